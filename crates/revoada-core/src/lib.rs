@@ -24,9 +24,9 @@ pub mod resource;
 pub mod roles;
 pub mod roster;
 pub mod snapshot;
-pub mod topology;
 #[cfg(test)]
-mod transcript;
+mod testing;
+pub mod topology;
 
 pub use feature_level::FeatureLevel;
 // The types that core shares with the chain, so that crates above need only core.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::fences::{TestFences, timing};
 use crate::fencing::FenceLease;
-use crate::transcript::{check_transcript, stories};
+use crate::testing::{check_transcript, stories};
 
 fn milliseconds(word: &str) -> u64 {
     let seconds: f64 = word.trim_end_matches('s').parse().expect("seconds");

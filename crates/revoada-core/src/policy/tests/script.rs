@@ -5,7 +5,7 @@ use revoada_attest::NodeId;
 use super::cluster::{TestCluster, TestShape, id, name, names};
 use crate::policy::{OperatorRequestKind, PlanStep, PlannedNodes, RoleIntent, RolePlan, rehearse};
 use crate::roles::{MemberLiveness, RoleNote};
-use crate::transcript::{check_transcript, stories};
+use crate::testing::{check_transcript, stories};
 
 /// Maximum number of steps until a scenario settles.
 const STEPS_MAX: usize = 200;
