@@ -423,6 +423,8 @@ pub const ETCD_TXN_OPS_MAX: usize = 128;
 pub const ETCD_LEASE_TTL_S_MIN: i64 = 2;
 /// Maximum number of keep-alives that one stream has in progress.
 pub const ETCD_KEEP_ALIVES_IN_FLIGHT_MAX: usize = 256;
+/// The longest time that the response headers of a stream of keep-alives wait for its first response, in milliseconds.
+pub const ETCD_KEEP_ALIVE_HEADERS_MS_MAX: u64 = 100;
 /// Maximum number of watches of one stream of the etcd API.
 pub const ETCD_WATCHES_MAX: usize = 100_000;
 /// Maximum number of event batches that are queued for one slow watch stream; the other events are read from the

@@ -4,11 +4,13 @@
 //! every lease.
 
 use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use revoada_core::keyspace::{KeyspaceOperation, KeyspaceView as View, LeaseId, OperationAnswer, Revision};
-use revoada_core::limits::{ETCD_KEEP_ALIVES_IN_FLIGHT_MAX, LEASE_TTL_MS_MAX};
+use revoada_core::limits::{ETCD_KEEP_ALIVE_HEADERS_MS_MAX, ETCD_KEEP_ALIVES_IN_FLIGHT_MAX, LEASE_TTL_MS_MAX};
 use revoada_etcd_api::etcdserverpb::lease_server::Lease;
 use revoada_etcd_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
@@ -16,6 +18,7 @@ use revoada_etcd_api::etcdserverpb::{
     LeaseTimeToLiveResponse,
 };
 use revoada_store::{Consistency, KeyspaceError};
+use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::auth::{EtcdCredentials, NeededPermission};
@@ -135,20 +138,26 @@ impl Lease for EtcdFace {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let credentials = EtcdCredentials::of(&request);
-        let face = self.clone();
-        let stopping = face.stopping();
-        // One stream renews all leases of a client. Several renewals run at once and share syncs; the responses stay in
-        // order.
+        let stream = Arc::new((self.clone(), EtcdCredentials::of(&request)));
+        // One stream renews all leases of a client. Several renewals run at once and share a confirmation of the leader;
+        // the responses stay in order.
         let answers = request
             .into_inner()
             .map(move |asked| {
-                let (face, credentials) = (face.clone(), credentials.clone());
-                async move { face.keep_alive(&credentials, asked?.id).await }
+                let stream = stream.clone();
+                async move {
+                    let (face, credentials) = &*stream;
+                    face.keep_alive(credentials, asked?.id).await
+                }
             })
             .buffered(ETCD_KEEP_ALIVES_IN_FLIGHT_MAX)
-            .take_until(stopping);
-        Ok(Response::new(Box::pin(answers)))
+            .take_until(self.stopping());
+        // The headers leave with the first response, as in etcd: a write of their own costs both sides as much as the
+        // renewal. A client that waits for them before it sends anything gets them after the time limit.
+        let mut answers = Box::pin(answers.peekable());
+        let limit = Duration::from_millis(ETCD_KEEP_ALIVE_HEADERS_MS_MAX);
+        drop(timeout(limit, answers.as_mut().peek()).await);
+        Ok(Response::new(answers))
     }
 
     async fn lease_time_to_live(

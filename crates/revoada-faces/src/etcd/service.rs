@@ -31,17 +31,22 @@ use super::{EtcdFace, gateway, http};
 
 /// Path prefix of the KV calls.
 const KV: &str = "/etcdserverpb.KV/";
+/// Path prefix of the calls about leases.
+const LEASE: &str = "/etcdserverpb.Lease/";
 
 /// The HTTP service of the etcd API. It is always ready, and cheap to clone.
 ///
-/// KV calls, which are most of a cluster's requests, bypass the router, because routing costs as much as a small read.
+/// Calls about keys and leases, which are most of a cluster's requests, bypass the router, because routing costs as much
+/// as a small read.
 #[derive(Clone)]
 pub struct EtcdApiService {
     kv: KvCallService,
+    lease: EtcdCallService<LeaseServer<EtcdFace>>,
     rest: Router,
 }
 
 type KvCallService = EtcdCallService<KvServer<EtcdFace>>;
+type DirectCall = <KvCallService as Service<Request<Body>>>::Future;
 type EtcdHttpResponse = Response<axum::body::Body>;
 
 impl EtcdFace {
@@ -52,8 +57,8 @@ impl EtcdFace {
         let kv = KvServer::from_arc(face.clone())
             .max_decoding_message_size(face.message_bytes_max())
             .max_encoding_message_size(ETCD_ANSWER_BYTES_MAX);
+        let lease = LeaseServer::from_arc(face.clone());
         let routes = Routes::new(passage.named_layer(WatchService(face.clone())))
-            .add_service(passage.named_layer(LeaseServer::from_arc(face.clone())))
             .add_service(passage.named_layer(ClusterServer::from_arc(face.clone())))
             .add_service(passage.named_layer(MaintenanceServer::from_arc(face.clone())))
             .add_service(passage.named_layer(AuthServer::from_arc(face.clone())))
@@ -64,6 +69,7 @@ impl EtcdFace {
         let router = routes.into_axum_router().merge(http::router(face));
         let mut service = EtcdApiService {
             kv: tower::Layer::layer(&passage, kv),
+            lease: tower::Layer::layer(&passage, lease),
             // Replaces tonic's fallback, which answers unknown paths with status 200.
             rest: router.fallback(http::unknown),
         };
@@ -75,6 +81,20 @@ impl EtcdFace {
     }
 }
 
+/// These functions are not generic, so tonic's code behind them is compiled in this crate, which is fully optimized, and
+/// not in the caller's.
+impl EtcdApiService {
+    #[inline(never)]
+    fn call_kv(&mut self, request: Request<Body>) -> DirectCall {
+        self.kv.call(request)
+    }
+
+    #[inline(never)]
+    fn call_lease(&mut self, request: Request<Body>) -> DirectCall {
+        self.lease.call(request)
+    }
+}
+
 impl<B> Service<Request<B>> for EtcdApiService
 where
     B: HttpBody<Data = Bytes> + Send + 'static,
@@ -82,21 +102,18 @@ where
 {
     type Response = EtcdHttpResponse;
     type Error = Infallible;
-    type Future = Either<
-        MapOk<<KvCallService as Service<Request<Body>>>::Future, fn(Response<Body>) -> EtcdHttpResponse>,
-        RouteFuture<Infallible>,
-    >;
+    type Future = Either<MapOk<DirectCall, fn(Response<Body>) -> EtcdHttpResponse>, RouteFuture<Infallible>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        if request.uri().path().starts_with(KV) {
-            let answer = self.kv.call(request.map(Body::new));
-            Either::Left(answer.map_ok(|answer| answer.map(axum::body::Body::new)))
-        } else {
-            Either::Right(self.rest.call(request))
-        }
+        let answer = match request.uri().path() {
+            path if path.starts_with(KV) => self.call_kv(request.map(Body::new)),
+            path if path.starts_with(LEASE) => self.call_lease(request.map(Body::new)),
+            _ => return Either::Right(self.rest.call(request)),
+        };
+        Either::Left(answer.map_ok(|answer| answer.map(axum::body::Body::new)))
     }
 }
