@@ -133,7 +133,15 @@ fn manifest(path: &Path) -> Result<Vec<(Resource, bool)>, CliError> {
             let message = format!("{} declares a cluster, and is not a resource", name(path));
             Err(CliError::invalid(message).hint("`revoada apply -f FILE` takes the declaration by itself"))
         }
-        Err(error) => Err(foreign_yaml(text).map_or_else(|| invalid(error), |what| foreign(path, what))),
+        Err(error) => match foreign_yaml(text, &error) {
+            Some(what) => {
+                // It is a guess, so the reason and its place stay.
+                let mut refused = foreign(path, what);
+                refused.failure.causes.push(error.to_string());
+                Err(refused)
+            }
+            None => Err(invalid(error)),
+        },
     }
 }
 
@@ -254,5 +262,26 @@ mod tests {
     fn stdin_is_read_only_once() {
         let twice = [PathBuf::from("-"), PathBuf::from("-")];
         assert_eq!(manifests(&twice, None).unwrap_err().code(), 2);
+    }
+
+    #[test]
+    fn only_an_error_that_a_template_causes_is_blamed_on_helm() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.yaml");
+        let argo = "kind: Workflow\nspec: {args: [\"{{inputs.parameters.a}}\"]}\n";
+        for (rest, expected) in [
+            ("metadata: {generateName: a-}\n", "metadata.name is missing"),
+            ("metadata: {name: a}\nb: c: d\n", "line 4"),
+            ("metadata:\n  name: {{ .Release.Name }}\n", "a Helm template"),
+            (
+                "{{- if .Values.on }}\nmetadata: {name: a}\n{{- end }}\n",
+                "a Helm template",
+            ),
+        ] {
+            fs::write(&path, format!("{argo}{rest}")).unwrap();
+            let error = manifests(std::slice::from_ref(&path), None).unwrap_err();
+            let message = &error.failure.message;
+            assert!(message.contains(expected), "{rest}: {message}");
+        }
     }
 }

@@ -7,10 +7,11 @@
 use std::path::Path;
 
 use revoada_bridges::systemd::document::is_unit_file;
-use revoada_core::resource::{HclBlock, ResourceFormat, hcl_blocks};
+use revoada_core::resource::{HclBlock, ManifestError, ManifestRefusal, ResourceFormat, hcl_blocks};
 
 const TERRAFORM: &str = "a Terraform file";
 const QUADLET: &str = "a Quadlet file";
+const NETWORKD: &str = "a systemd-networkd file";
 
 /// Kind of a file that `apply` reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +32,9 @@ pub fn recognize(path: Option<&Path>, text: &str) -> InputFile {
     let extension = Path::new(name).extension().and_then(|extension| extension.to_str());
     let extension = extension.unwrap_or_default().to_ascii_lowercase();
     let sections = sections(text);
+    if is_networkd(&sections, text) {
+        return InputFile::Foreign(NETWORKD);
+    }
     if sections.iter().any(|section| is_quadlet(section)) {
         return InputFile::Foreign(QUADLET);
     }
@@ -53,10 +57,10 @@ pub fn recognize(path: Option<&Path>, text: &str) -> InputFile {
     }
 }
 
-/// Returns what a text in YAML is that holds no valid resources, if it is a file of another program.
-pub fn foreign_yaml(text: &str) -> Option<&'static str> {
+/// Returns what a text in YAML is that was refused with `error`, if it is a file of another program.
+pub fn foreign_yaml(text: &str, error: &ManifestError) -> Option<&'static str> {
     let has = |key: &str| text.lines().any(|line| line.starts_with(key));
-    if text.lines().any(|line| line.contains("{{") && line.contains("}}")) {
+    if is_caused_by_template(text, error) {
         Some("a Helm template (apply what `helm template` prints)")
     } else if has("kind: Kustomization") || has("resources:") && !has("kind:") {
         Some("a Kustomize file (apply what `kustomize build` prints)")
@@ -64,6 +68,22 @@ pub fn foreign_yaml(text: &str) -> Option<&'static str> {
         Some("a Docker Compose file")
     } else {
         None
+    }
+}
+
+/// Returns true if the braces of a template cause the error. Valid resources have them in strings, as those of Argo do.
+fn is_caused_by_template(text: &str, error: &ManifestError) -> bool {
+    match &error.refusal {
+        ManifestRefusal::Syntax { .. } | ManifestRefusal::Unrepresentable { .. } => {
+            let line = error
+                .place
+                .position
+                .and_then(|at| text.lines().nth(at.line.checked_sub(1)?));
+            // After a line such as `{{- if .Values.on }}`, the parser may fail only on a later one.
+            line.is_some_and(|line| line.contains("{{")) || text.lines().any(|line| line.trim_start().starts_with("{{"))
+        }
+        ManifestRefusal::BadName { name, .. } => name.contains("{{"),
+        _ => false,
     }
 }
 
@@ -95,6 +115,16 @@ fn sections(text: &str) -> Vec<&str> {
     lines
         .filter_map(|line| section(line).map(|length| &line[1..=length]))
         .collect()
+}
+
+/// Returns true for the configuration of systemd-networkd, which shares `.network` and `[Network]` with Quadlet.
+fn is_networkd(sections: &[&str], text: &str) -> bool {
+    let has_own_key = || {
+        let mut keys = text.lines().filter_map(|line| Some(line.split_once('=')?.0.trim()));
+        keys.any(|key| matches!(key, "DHCP" | "Address" | "Bridge" | "Bond" | "VLAN"))
+    };
+    let is_own_section = |section: &&str| matches!(*section, "Match" | "NetDev" | "Link" | "Address" | "Route");
+    sections.iter().any(is_own_section) || sections.contains(&"Network") && has_own_key()
 }
 
 fn is_quadlet(section: &str) -> bool {
@@ -142,6 +172,17 @@ mod tests {
             ("a.tf", "locals {}\n", InputFile::Foreign(TERRAFORM)),
             ("web.container", quadlet, InputFile::Foreign(QUADLET)),
             ("-", quadlet, InputFile::Foreign(QUADLET)),
+            (
+                "a.network",
+                "[Network]\nSubnet=10.0.0.0/24\n",
+                InputFile::Foreign(QUADLET),
+            ),
+            (
+                "a.network",
+                "[Match]\nName=eth0\n[Network]\nDNS=10.0.0.1\n",
+                InputFile::Foreign(NETWORKD),
+            ),
+            ("a.network", "[Network]\nDHCP=yes\n", InputFile::Foreign(NETWORKD)),
             ("web.service", "[Service]\nType=oneshot\n", InputFile::Unit),
             ("a.service.d/b.conf", "[Service]\n", InputFile::Unit),
             ("a.yaml", "[a, b]\n", InputFile::Documents(None)),
