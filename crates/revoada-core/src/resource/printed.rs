@@ -17,7 +17,10 @@ impl Resource {
     pub fn stated_content(&self) -> Cow<'_, Value> {
         let namespace = &self.reference.namespace;
         let metadata = self.content.get("metadata").and_then(Value::as_object);
-        let is_stated = metadata.is_none_or(|metadata| metadata.get("namespace").and_then(Value::as_str).is_some());
+        let is_stated = metadata.is_none_or(|metadata| {
+            let stated = metadata.get("namespace").and_then(Value::as_str);
+            stated.is_some_and(|stated| !stated.is_empty())
+        });
         if namespace.is_empty() || is_stated {
             return Cow::Borrowed(&self.content);
         }
@@ -108,6 +111,11 @@ mod tests {
                 "{\"kind\": \"A\", \"metadata\": {\"name\": \"a\"}}",
                 "{\"kind\":\"A\",\"metadata\":{\"name\":\"a\",\"namespace\":\"no\"}}",
             ),
+            (
+                ResourceFormat::Json,
+                "{\"kind\": \"A\", \"metadata\": {\"namespace\": \"\", \"name\": \"a\"}}",
+                "{\"kind\":\"A\",\"metadata\":{\"name\":\"a\",\"namespace\":\"no\"}}",
+            ),
         ] {
             let given = Resource::parse(given.into(), format).unwrap();
             assert!(matches!(given.with_stated_namespace(), Cow::Borrowed(_)));
@@ -116,6 +124,15 @@ mod tests {
             assert_eq!(String::from_utf8_lossy(&printed), stated);
             assert_eq!(Resource::parse(printed, format).unwrap().reference, given.reference);
         }
+    }
+
+    #[test]
+    fn an_empty_namespace_in_yaml_is_replaced_in_the_output() {
+        let format = ResourceFormat::Yaml;
+        let given = Resource::parse("kind: A\nmetadata:\n  name: a\n  namespace: \"\"\n".into(), format).unwrap();
+        let given = given.with_default_namespace("prod").unwrap();
+        let printed = given.with_stated_namespace().render(format).unwrap();
+        assert_eq!(Resource::parse(printed, format).unwrap().reference, given.reference);
     }
 
     #[test]
