@@ -66,6 +66,9 @@ pub const HTTP_BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const HTTP_BODY_DURATION_MAX: Duration = Duration::from_secs(30);
 /// The most documents of one apply request.
 pub const APPLY_DOCUMENTS_MAX: usize = 10_000;
+/// The most memory that the parsed documents of one apply request take together, in bytes, as estimated while they are
+/// read. It holds any one document, and a request of [`HTTP_BODY_BYTES_MAX`] of usual manifests.
+pub const APPLY_CONTENT_BYTES_MAX: usize = 128 << 20;
 /// Maximum number of snapshots and restores that one node's native API handles at once.
 pub const SNAPSHOT_TRANSFERS_MAX: usize = 2;
 /// The largest snapshot that is accepted over HTTP, in bytes; it is spooled to disk before it is parsed.

@@ -2,8 +2,10 @@
 //!
 //! Their definitions have up to 1.2 MB as compact JSON, 2.9 MB as YAML, and 37 levels.
 
-use revoada_core::limits::DOCUMENT_BYTES_MAX;
-use revoada_core::resource::{Resource, ResourceFormat, parse_documents, render_content, render_contents};
+use revoada_core::limits::{APPLY_CONTENT_BYTES_MAX, APPLY_DOCUMENTS_MAX, DOCUMENT_BYTES_MAX};
+use revoada_core::resource::{
+    ContentBudget, Resource, ResourceFormat, parse_documents_up_to, render_content, render_contents,
+};
 use revoada_store::{
     ApplyRequest, FolderBackend, FolderConfig, KindFilter, ListRequest, MemoryBackend, ReadOptions, StoreBackend,
 };
@@ -94,7 +96,9 @@ async fn install_manifests_are_applied_backed_up_restored_and_read_from_a_folder
         "{largest}"
     );
     let text = render_contents(&manifests, ResourceFormat::Yaml).unwrap();
-    let resources = parse_documents(&text, None, "install.yaml").unwrap();
+    // They fit into one request, with room to spare.
+    let budget = ContentBudget::new(APPLY_CONTENT_BYTES_MAX / 2);
+    let resources = parse_documents_up_to(APPLY_DOCUMENTS_MAX, &budget, &text, None, "install.yaml").unwrap();
 
     let cluster = MemoryBackend::new();
     cluster.apply(ApplyRequest::many(resources.clone())).await.unwrap();

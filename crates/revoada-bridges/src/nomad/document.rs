@@ -5,7 +5,7 @@
 //! can be either, and a pipe has no name.
 
 use revoada_core::resource::{ManifestError, Resource, ResourceFormat, ResourceRef, hcl_blocks};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::job::KIND;
 
@@ -26,8 +26,27 @@ pub fn to_job_file(resource: &Resource) -> Option<String> {
     match &resource.content["spec"] {
         _ if kind != KIND || !group.is_empty() => None,
         Value::String(text) => Some(text.clone()),
-        Value::Object(job) => Some(format!("{:#}\n", Value::Object(job.clone()))),
+        Value::Object(job) => Some(format!("{:#}\n", addressed(job, &resource.reference))),
         _ => None,
+    }
+}
+
+/// Returns the object of a job with the ID and the namespace that only its resource states. It is inside `{"Job": …}` if
+/// it was given so, or if it has no task groups, by which `apply` recognizes a job alone.
+fn addressed(spec: &Map<String, Value>, reference: &ResourceRef) -> Value {
+    let inner = spec.get("Job").and_then(Value::as_object).filter(|_| spec.len() == 1);
+    let mut job = inner.unwrap_or(spec).clone();
+    let namespace = Some(&*reference.namespace).filter(|namespace| !matches!(*namespace, "" | "default"));
+    for (field, value) in [("ID", Some(&*reference.name)), ("Namespace", namespace)] {
+        if let Some(value) = value
+            && job.get(field).is_none_or(|stated| stated.is_null() || stated == "")
+        {
+            job.insert(field.to_owned(), value.into());
+        }
+    }
+    match inner.is_none() && job.get("TaskGroups").is_some_and(Value::is_array) {
+        true => Value::Object(job),
+        false => json!({"Job": job}),
     }
 }
 
@@ -79,11 +98,28 @@ mod tests {
         }
         let documents = parse_documents(spec.as_bytes(), Some(ResourceFormat::Hcl), "the test").unwrap();
         assert_eq!(to_job_file(&documents[0]).unwrap(), WEB);
-        let object = "kind: Job\nmetadata: {name: web}\nspec: {Type: batch}\n";
-        let object = &parse_documents(object.as_bytes(), None, "the test").unwrap()[0];
-        assert_eq!(to_job_file(object).unwrap(), "{\n  \"Type\": \"batch\"\n}\n");
         let other =
             &parse_documents(b"kind: ConfigMap\nmetadata: {name: web}\nspec: a\n", None, "the test").unwrap()[0];
         assert!(to_job_file(other).is_none());
+    }
+
+    #[test]
+    fn the_object_of_a_job_is_printed_so_that_it_can_be_applied_again() {
+        let whole = json!({"ID": "web", "Namespace": "prod", "TaskGroups": []});
+        let batch = json!({"Job": {"Type": "batch", "ID": "web", "Namespace": "prod"}});
+        for (spec, expected) in [
+            (whole.clone(), whole.clone()),
+            (json!({"TaskGroups": []}), whole.clone()),
+            (json!({"Job": {"TaskGroups": []}}), json!({"Job": whole})),
+            (json!({"Type": "batch"}), batch),
+        ] {
+            let content = json!({"kind": KIND, "metadata": {"name": "web", "namespace": "prod"}, "spec": spec});
+            let given = Resource::from_content(content, ResourceFormat::Json).unwrap();
+            let printed = to_job_file(&given).unwrap();
+            assert_eq!(serde_json::from_str::<Value>(&printed).unwrap(), expected);
+            let again = parse_documents(printed.as_bytes(), None, "the test").unwrap().remove(0);
+            assert_eq!(again.reference, given.reference);
+            assert_eq!(&again.content["spec"], expected.get("Job").unwrap_or(&expected));
+        }
     }
 }

@@ -16,7 +16,7 @@ use super::encoding::decode_text;
 use super::format::yaml_alike::YamlDifferences;
 use super::format::yaml_scalar::YamlRules;
 use super::format::{hcl, json, native, yaml};
-use super::meter::DocumentMeter;
+use super::meter::{ContentBudget, DocumentMeter};
 use super::refusal::{ManifestError, ManifestFault, ManifestPlace, ManifestRefusal, TextPosition};
 use super::wrapped::{WrappedContent, unwrapped};
 use super::{Resource, ResourceFormat, ResourceRef, content, render_content};
@@ -36,22 +36,24 @@ const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// `source_name` is the name of the input in errors: a path, or `stdin`.
 ///
 /// # Errors
-/// [`ManifestError`] for the first document that is refused, and [`ManifestRefusal::Empty`] if there is none.
+/// [`ManifestError`] for the first document that is refused, and [`ManifestRefusal::Empty`] if there is none. A list
+/// without items is a document, and has no resources.
 pub fn parse_documents(
     bytes: &[u8],
     format: Option<ResourceFormat>,
     source_name: &str,
 ) -> Result<Vec<Resource>, ManifestError> {
-    parse_documents_up_to(usize::MAX, bytes, format, source_name)
+    parse_documents_up_to(usize::MAX, &ContentBudget::unlimited(), bytes, format, source_name)
 }
 
-/// Parses all documents of an input like [`parse_documents`], if they have at most `resources_max` resources. More are
-/// refused while they are read, so that they take no memory.
+/// Parses all documents of an input like [`parse_documents`], if they have at most `resources_max` resources and fit into
+/// `budget`. More is refused while it is read, so that it takes no memory.
 ///
 /// # Errors
-/// Those of [`parse_documents`], and [`ManifestRefusal::TooManyResources`].
+/// Those of [`parse_documents`], [`ManifestRefusal::TooManyResources`] and [`ManifestRefusal::TooMuchContent`].
 pub fn parse_documents_up_to(
     resources_max: usize,
+    budget: &ContentBudget,
     bytes: &[u8],
     format: Option<ResourceFormat>,
     source_name: &str,
@@ -65,12 +67,17 @@ pub fn parse_documents_up_to(
         bytes,
         source_name,
         resources_max,
+        budget,
     };
+    let documents = input.find(format)?;
+    if documents.is_empty() {
+        return Err(unplaced(source_name, ManifestRefusal::Empty));
+    }
     let mut resources = Vec::new();
-    for found in input.find(format)? {
+    for found in documents {
         let document = Bytes::copy_from_slice(&bytes[found.range.clone()]);
         let refused = |refusal: ManifestRefusal| input.error(refusal.into(), found.range.start, found.number, None);
-        match unwrapped(found.content).map_err(refused)? {
+        match unwrapped(found.content, budget).map_err(refused)? {
             WrappedContent::Plain(content) => {
                 let document = alike(document, found.format, found.differences, &content);
                 resources.push(fitted(content, found.format, document).map_err(refused)?);
@@ -91,9 +98,6 @@ pub fn parse_documents_up_to(
         if resources.len() > resources_max {
             return Err(refused(input.too_many()));
         }
-    }
-    if resources.is_empty() {
-        return Err(unplaced(source_name, ManifestRefusal::Empty));
     }
     Ok(resources)
 }
@@ -129,6 +133,7 @@ fn unnamed(document: &[u8], format: ResourceFormat, fault: ManifestFault) -> Man
         bytes: document,
         source_name: UNNAMED,
         resources_max: 1,
+        budget: &ContentBudget::unlimited(),
     };
     match format {
         ResourceFormat::Native => unplaced(UNNAMED, fault.refusal),
@@ -176,7 +181,8 @@ fn read_one(
             .map_err(moved)?
             .ok_or_else(|| ManifestRefusal::Empty.into()),
         ResourceFormat::Yaml | ResourceFormat::Native => {
-            let compared = yaml::compare(trimmed, rules, DocumentMeter::new(1)).map_err(moved)?;
+            let compared =
+                yaml::compare(trimmed, rules, DocumentMeter::new(1, ContentBudget::unlimited())).map_err(moved)?;
             let (content, differences) = compared.ok_or(ManifestRefusal::Empty)?;
             return Ok((content, Some(differences)));
         }
@@ -259,6 +265,7 @@ struct ManifestInput<'a> {
     bytes: &'a [u8],
     source_name: &'a str,
     resources_max: usize,
+    budget: &'a ContentBudget,
 }
 
 impl<'a> ManifestInput<'a> {
@@ -276,6 +283,10 @@ impl<'a> ManifestInput<'a> {
             place: Box::new(place),
             refusal: fault.refusal,
         }
+    }
+
+    fn meter(&self) -> DocumentMeter {
+        DocumentMeter::new(self.resources_max, self.budget.clone())
     }
 
     const fn too_many(&self) -> ManifestRefusal {
@@ -336,6 +347,8 @@ impl<'a> ManifestInput<'a> {
             if length >= limits::DOCUMENT_BYTES_MAX {
                 return Err(self.error(ManifestRefusal::TooLarge { bytes: length }.into(), at, number, None));
             }
+            let spent = self.budget.spend_on(&content);
+            spent.map_err(|refusal| self.error(refusal.into(), at, number, None))?;
             found.push(FoundDocument {
                 content,
                 differences: None,
@@ -349,7 +362,7 @@ impl<'a> ManifestInput<'a> {
     }
 
     fn blocks(&self, text: &str, base: usize) -> Result<Vec<FoundDocument>, ManifestError> {
-        let resources = hcl::read(text, self.resources_max, || DocumentMeter::new(self.resources_max));
+        let resources = hcl::read(text, self.resources_max, || self.meter());
         let resources = resources.map_err(|fault| self.error(fault.moved_by(base), base, None, None))?;
         let several = resources.len() > 1;
         let found = resources
@@ -377,7 +390,6 @@ impl<'a> ManifestInput<'a> {
             let refusal = self.too_many();
             self.error(refusal.into(), base + at, None, None)
         })?;
-        let meter = || DocumentMeter::new(self.resources_max);
         let several = parts.len() > 1;
         for part in parts {
             let start = base + part.start;
@@ -388,7 +400,7 @@ impl<'a> ManifestInput<'a> {
             let opens = chunk.trim_start().starts_with(['{', '[']);
             let is_json = format == Some(ResourceFormat::Json) || format.is_none() && opens;
             if !is_json {
-                if let Some((content, differences)) = yaml::compare(chunk, YamlRules::Kubectl, meter())
+                if let Some((content, differences)) = yaml::compare(chunk, YamlRules::Kubectl, self.meter())
                     .map_err(|fault| self.error(fault.moved_by(start), start, at_number(number), None))?
                 {
                     let range = start..start + chunk.len();
@@ -421,7 +433,7 @@ impl<'a> ManifestInput<'a> {
                     let is_syntax = matches!(fault.refusal, ManifestRefusal::Syntax { .. });
                     if format.is_none()
                         && is_syntax
-                        && let Ok(Some((content, differences))) = yaml::compare(chunk, YamlRules::Kubectl, meter())
+                        && let Ok(Some((content, differences))) = yaml::compare(chunk, YamlRules::Kubectl, self.meter())
                     {
                         let range = start..start + chunk.len();
                         found.push(FoundDocument {
@@ -448,7 +460,7 @@ impl<'a> ManifestInput<'a> {
             if found + values.len() == self.resources_max {
                 return Err((self.too_many().at(at), values.len()));
             }
-            let read = json::read_prefix(&chunk[at..], DocumentMeter::new(self.resources_max));
+            let read = json::read_prefix(&chunk[at..], self.meter());
             let (value, length) = read.map_err(|fault| (fault.moved_by(at), values.len()))?;
             values.push((value, at..at + length));
             at += length;

@@ -27,12 +27,13 @@ use std::fmt;
 use bytes::Bytes;
 use revoada_attest::Digest;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub use content::content_digest;
 pub use document::{parse_documents, parse_documents_up_to};
 pub use encoding::decode_text;
 pub use format::hcl_outline::{HclBlock, hcl_blocks};
+pub use meter::ContentBudget;
 pub use reference::{RESOURCE_PREFIX, ResourceRef, key, key_prefix, parse_key};
 pub use refusal::{ManifestError, ManifestPlace, ManifestRefusal, TextPosition};
 pub use selector::{KindSelector, LabelSelector, ParseSelectorError};
@@ -188,11 +189,15 @@ pub fn render_content(content: &Value, format: ResourceFormat) -> Result<Bytes, 
     }))
 }
 
-/// Writes several resources as one text, which [`parse_documents`] reads again.
+/// Writes several resources as one text, which [`parse_documents`] reads again. No resources are a `List` without
+/// items, because an empty input is refused: it is what a command that failed leaves in a pipe.
 ///
 /// # Errors
 /// [`RenderError`] if one of them cannot be the content of a resource.
 pub fn render_contents(contents: &[Value], format: ResourceFormat) -> Result<Bytes, RenderError> {
+    if contents.is_empty() {
+        return render_contents(&[json!({"apiVersion": "v1", "kind": "List", "items": []})], format);
+    }
     let mut text = Vec::new();
     for content in contents {
         let document = render_content(content, format)?;

@@ -110,6 +110,12 @@ pub enum ManifestRefusal {
         /// The limit.
         max: usize,
     },
+    /// The parsed documents of one request would take more than [`limits::APPLY_CONTENT_BYTES_MAX`].
+    #[error("the documents of this request take more than {bytes_max} bytes of memory together; send fewer at once")]
+    TooMuchContent {
+        /// The limit.
+        bytes_max: usize,
+    },
     /// The values nest deeper than [`limits::DOCUMENT_DEPTH_MAX`].
     #[error("its values nest deeper than {} levels; flatten them", limits::DOCUMENT_DEPTH_MAX)]
     TooDeep,
@@ -230,6 +236,7 @@ impl ManifestRefusal {
         match self {
             Self::TooLarge { .. }
             | Self::TooManyResources { .. }
+            | Self::TooMuchContent { .. }
             | Self::TooDeep
             | Self::AliasBomb
             | Self::NumberTooLong => ErrorKind::Exhausted,

@@ -5,6 +5,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::meter::ContentBudget;
 use super::refusal::ManifestRefusal;
 
 /// The content of one document.
@@ -21,7 +22,7 @@ pub(super) enum WrappedContent {
 ///
 /// These are lists (`List`, or of one kind, such as `ConfigMapList`, whose items need not repeat it), the object of
 /// `revoada list -o json`, and the object `{"Job": …}` of Nomad's API.
-pub(super) fn unwrapped(content: Value) -> Result<WrappedContent, ManifestRefusal> {
+pub(super) fn unwrapped(content: Value, budget: &ContentBudget) -> Result<WrappedContent, ManifestRefusal> {
     if let Some(job) = nomad_job(&content) {
         return Ok(WrappedContent::Unwrapped(job));
     }
@@ -50,11 +51,12 @@ pub(super) fn unwrapped(content: Value) -> Result<WrappedContent, ManifestRefusa
                 typed.insert("apiVersion".to_owned(), version.clone());
             }
             typed.insert("kind".to_owned(), kind.into());
+            budget.spend_on_entries(&typed)?;
             item.retain(|key, _| !typed.contains_key(key));
             typed.append(item);
             *item = typed;
         }
-        match unwrapped(item)? {
+        match unwrapped(item, budget)? {
             WrappedContent::Plain(one) | WrappedContent::Unwrapped(one) => resources.push(one),
             WrappedContent::Items(mut inner) => resources.append(&mut inner),
         }
@@ -75,9 +77,12 @@ fn is_list(object: &Map<String, Value>) -> bool {
     }
 }
 
-/// Returns the resource of a job that `nomad job inspect` or `nomad job run -output` wrote.
+/// Returns the resource of a job that `nomad job inspect` or `nomad job run -output` wrote, or of the job alone, as
+/// Nomad's API returns it and `revoada get -o job` prints it.
 fn nomad_job(content: &Value) -> Option<Value> {
-    let job = content.get("Job").filter(|_| content.get("kind").is_none())?;
+    let alone = content.get("TaskGroups").is_some_and(Value::is_array) && content.get("metadata").is_none();
+    let job = content.get("Job").or(alone.then_some(content));
+    let job = job.filter(|_| content.get("kind").is_none())?;
     let field = |name: &str| job.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
     let mut metadata = json!({"name": field("ID").or_else(|| field("Name"))?});
     // Nomad writes this one for every job that names none.

@@ -170,10 +170,12 @@ impl<'a> YamlReader<'a> {
         if depth + height > limits::DOCUMENT_DEPTH_MAX {
             return Err(ManifestRefusal::TooDeep.at(at));
         }
-        self.anchors
+        let node = self
+            .anchors
             .get(&id)
-            .cloned()
-            .ok_or_else(|| ManifestRefusal::AliasCycle.at(at))
+            .ok_or_else(|| ManifestRefusal::AliasCycle.at(at))?;
+        self.meter.copy(&node.value).map_err(|refusal| refusal.at(at))?;
+        Ok(node.clone())
     }
 
     fn spend(&mut self, bytes: usize, at: usize) -> Result<(), ManifestFault> {

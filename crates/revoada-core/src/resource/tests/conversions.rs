@@ -466,8 +466,16 @@ fn a_list_stands_for_its_items() {
             assert_eq!(parse(resource.document.clone(), format), *resource);
         }
     }
-    let empty = parse_documents(b"kind: List\nitems: []\n", None, "list").unwrap_err();
-    assert_eq!(empty.refusal, ManifestRefusal::Empty);
+}
+
+#[test]
+fn what_an_empty_list_prints_is_read_as_no_resources() {
+    for format in ResourceFormat::ALL {
+        let text = render_contents(&[], format).unwrap();
+        assert_eq!(parse_documents(&text, None, "printed"), Ok(Vec::new()), "{format}");
+    }
+    let listed = b"{\"revision\": 7, \"items\": []}";
+    assert_eq!(parse_documents(listed, None, "printed"), Ok(Vec::new()));
 }
 
 #[test]

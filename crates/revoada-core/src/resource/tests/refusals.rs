@@ -583,7 +583,7 @@ fn more_resources_than_are_allowed_are_refused_in_every_form_and_no_fewer() {
         }),
     ];
     for (what, text) in forms {
-        let parse = |count| parse_documents_up_to(3, &text(count), None, "test");
+        let parse = |count| parse_documents_up_to(3, &ContentBudget::unlimited(), &text(count), None, "test");
         assert_eq!(parse(3).unwrap().len(), 3, "{what}");
         let refused = parse(4).unwrap_err();
         assert_eq!(
@@ -604,7 +604,7 @@ fn what_is_too_large_is_refused_before_it_is_read_to_its_end() {
         format!("kind: List\nitems:\n{yaml}!: ["),
         format!("kind = \"List\"\nitems = [{many}!"),
     ] {
-        let refused = parse_documents_up_to(3, text.as_bytes(), None, "test").unwrap_err();
+        let refused = parse_documents_up_to(3, &ContentBudget::unlimited(), text.as_bytes(), None, "test").unwrap_err();
         assert_eq!(refused.refusal, too_many, "{}", &text[..30]);
     }
     for text in [
@@ -612,7 +612,31 @@ fn what_is_too_large_is_refused_before_it_is_read_to_its_end() {
         format!("kind: A\nspec:\n{yaml}!: ["),
         format!("kind = \"A\"\nspec = [{many}!"),
     ] {
-        let refused = parse_documents_up_to(3, text.as_bytes(), None, "test").unwrap_err();
+        let refused = parse_documents_up_to(3, &ContentBudget::unlimited(), text.as_bytes(), None, "test").unwrap_err();
         assert!(matches!(refused.refusal, ManifestRefusal::TooLarge { .. }), "{refused}");
+    }
+}
+
+#[test]
+fn the_inputs_of_a_request_share_one_budget_of_memory() {
+    let bytes_max = 250_000;
+    let text = "x".repeat(1_000);
+    let copies = format!(
+        "kind: A\nmetadata: {{name: a}}\na: &a {text}\nb: [{}]\n",
+        "*a,".repeat(80)
+    );
+    let items = "{metadata: {name: a}},".repeat(120);
+    let typed = format!("kind: {}List\nitems: [{items}]\n", &text[..200]);
+    let zeros = in_every_format(&config_map(json!(vec![0; 1_000])))
+        .map(|(_, document)| document)
+        .collect::<Vec<_>>();
+    for document in zeros.into_iter().chain([copies.into(), typed.into()]) {
+        let budget = ContentBudget::new(bytes_max);
+        let parse = || parse_documents_up_to(usize::MAX, &budget, &document, None, "test");
+        parse().unwrap();
+        parse().unwrap();
+        let refused = parse().unwrap_err();
+        assert_eq!(refused.refusal, ManifestRefusal::TooMuchContent { bytes_max });
+        assert_eq!(refused.kind(), ErrorKind::Exhausted);
     }
 }

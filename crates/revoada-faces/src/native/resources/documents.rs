@@ -2,17 +2,19 @@
 
 use bytes::Bytes;
 use revoada_core::limits::APPLY_DOCUMENTS_MAX;
-use revoada_core::resource::{LabelSelector, ManifestError, Resource, ResourceFormat, parse_documents_up_to};
+use revoada_core::resource::{
+    ContentBudget, LabelSelector, ManifestError, Resource, ResourceFormat, parse_documents_up_to,
+};
 
 use crate::native::Failure;
 use crate::native::message::Document;
 
 /// Parses the resources in one document; `source` is its name in errors.
-pub fn parse(document: &Document, source: &str) -> Result<Vec<Resource>, Failure> {
+pub fn parse(document: &Document, source: &str, budget: &ContentBudget) -> Result<Vec<Resource>, Failure> {
     let failure = |error: ManifestError| Failure::of(error.kind(), &error);
     let namespace = document.default_namespace.as_deref().unwrap_or_default();
-    let resources =
-        parse_documents_up_to(APPLY_DOCUMENTS_MAX, &document.document, document.format, source).map_err(failure)?;
+    let resources = parse_documents_up_to(APPLY_DOCUMENTS_MAX, budget, &document.document, document.format, source)
+        .map_err(failure)?;
     resources
         .into_iter()
         .map(|resource| resource.with_default_namespace(namespace).map_err(failure))

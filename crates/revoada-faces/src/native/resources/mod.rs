@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use revoada_core::error::ErrorKind;
-use revoada_core::limits::APPLY_DOCUMENTS_MAX;
-use revoada_core::resource::{Resource, ResourceFormat, ResourceRef};
+use revoada_core::limits::{APPLY_CONTENT_BYTES_MAX, APPLY_DOCUMENTS_MAX};
+use revoada_core::resource::{ContentBudget, Resource, ResourceFormat, ResourceRef};
 use revoada_store::{
     ApplyRequest, KindFilter, ListRequest, ReadOptions, ResourcePage, StoreBackend, StoreError, StoredResource,
     WatchRequest, WatchStream,
@@ -245,6 +245,7 @@ fn exact(target: Target) -> ResourceRef {
 }
 
 fn parse_all(documents: &[Document]) -> Result<Vec<Resource>, Failure> {
+    let budget = ContentBudget::new(APPLY_CONTENT_BYTES_MAX);
     let mut resources = Vec::with_capacity(documents.len());
     for (index, document) in documents.iter().enumerate() {
         let source = if documents.len() == 1 {
@@ -252,7 +253,7 @@ fn parse_all(documents: &[Document]) -> Result<Vec<Resource>, Failure> {
         } else {
             format!("documents[{index}]")
         };
-        resources.append(&mut parse(document, &source)?);
+        resources.append(&mut parse(document, &source, &budget)?);
         if resources.len() > APPLY_DOCUMENTS_MAX {
             let message = format!("more than {APPLY_DOCUMENTS_MAX} resources; send fewer at once");
             return Err(Failure::new(ErrorKind::Exhausted, message));
@@ -307,4 +308,25 @@ async fn away_if<T: Send + 'static>(
             &error,
         )
     })?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documents_that_fit_alone_are_refused_if_they_take_too_much_memory_together() {
+        let zeros = "0,".repeat(750_000);
+        let document = Document {
+            format: Some(ResourceFormat::Json),
+            document: format!(r#"{{"kind":"A","metadata":{{"name":"a"}},"spec":[{zeros}0]}}"#).into(),
+            default_namespace: None,
+        };
+        let refused = parse_all(&[document.clone(), document]).map(drop).unwrap_err();
+        let message = &refused.message;
+        assert!(
+            message.contains("documents[1]") && message.contains("send fewer at once"),
+            "{message}"
+        );
+    }
 }
