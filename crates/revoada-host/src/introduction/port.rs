@@ -28,13 +28,14 @@ use revoada_core::machine::ClusterCommand;
 use revoada_core::roster::RosterChange;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::transport::NodeProtocol;
-use revoada_net::handshake;
+use revoada_net::handshake::{self, RefusedHandshakeLog};
 use revoada_net::listener::{HandshakePlace, HandshakePlaces, StreamListener, accept};
 use rustls::server::Acceptor;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, mpsc};
+use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tower::ServiceExt as _;
@@ -284,6 +285,8 @@ impl PeerPort {
                     .map(TlsAcceptor::from),
                 router: router(introductions.clone()),
                 nodes: sender.clone(),
+                refused: Arc::default(),
+                opened: Instant::now(),
             };
             tokio::spawn(closed.clone().run_until_cancelled_owned(door.attend(listener)));
         }
@@ -304,6 +307,8 @@ struct PeerPortListener {
     acceptor: Option<TlsAcceptor>,
     router: Router,
     nodes: mpsc::Sender<(TcpStream, SocketAddr)>,
+    refused: Arc<RefusedHandshakeLog>,
+    opened: Instant,
 }
 
 /// The kind of a client, according to its first bytes.
@@ -338,6 +343,9 @@ impl PeerPortListener {
     /// Serves one connection, or hands it over to the node.
     async fn answer(self, tcp: TcpStream, address: SocketAddr) {
         let limit = Duration::from_millis(limits::HANDSHAKE_MS_MAX);
+        let refuse = |reason: &str| {
+            self.refused.log(address, reason, self.opened.elapsed());
+        };
         match (tokio::time::timeout(limit, caller(&tcp)).await, self.acceptor) {
             // If the queue is full, the other node connects again.
             (Ok(Ok(PeerPortClient::Node)), _) => drop(self.nodes.try_send((tcp, address))),
@@ -347,10 +355,12 @@ impl PeerPortListener {
                     introduce(tls, self.router).await;
                 }
             }
-            (Ok(Ok(PeerPortClient::OverTls)), None) => {
-                tracing::warn!("remote-addr" = %address, "rejected connection: the URL of this port has no TLS");
+            (Ok(Ok(PeerPortClient::OverTls)), None) => refuse("the URL of this port has no TLS"),
+            (Ok(Ok(PeerPortClient::InTheClear)), Some(_)) => {
+                refuse("the URL of this port has TLS, and the client sent plaintext");
             }
-            _ => tracing::debug!(%address, "refused a connection: this port does not accept its kind"),
+            (Ok(Err(error)), _) if error.kind() == io::ErrorKind::InvalidData => refuse("the ClientHello is too long"),
+            _ => tracing::debug!(%address, "a connection closed or timed out before its first message"),
         }
     }
 }
@@ -369,7 +379,8 @@ async fn caller(tcp: &TcpStream) -> io::Result<PeerPortClient> {
         let seen = tcp.peek(&mut buffer).await?;
         match judge(&buffer[..seen]) {
             Some(caller) => return Ok(caller),
-            None if seen == 0 || seen == buffer.len() => return Err(io::ErrorKind::InvalidData.into()),
+            None if seen == 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            None if seen == buffer.len() => return Err(io::ErrorKind::InvalidData.into()),
             // Inspected bytes stay readable, so readiness does not announce further ones.
             None => tokio::time::sleep(Duration::from_millis(limits::CLIENT_HELLO_POLL_MS)).await,
         }

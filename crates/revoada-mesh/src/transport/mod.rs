@@ -511,7 +511,9 @@ impl<R: Runtime> NodeTransport<R> {
 
     async fn welcome(&self, socket: SocketOf<R>, address: SocketAddr) -> io::Result<AcceptedConnection<R>> {
         let before = self.gate.known_positions();
-        let (protocol, peer, mut frames) = self.wire.accept(socket).await?;
+        let (protocol, peer, mut frames) = self.wire.accept(socket).await.inspect_err(|error| {
+            self.refusals.log_handshake(address, error);
+        })?;
         if protocol == NodeProtocol::Join {
             return self
                 .read_newcomer(peer, address, frames)

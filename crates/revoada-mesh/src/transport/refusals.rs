@@ -4,11 +4,14 @@
 //! logging on the refused side alone, whose operator may be somebody else.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
+use revoada_core::error::ErrorChain;
+use revoada_net::handshake::RefusedHandshakeLog;
 
 use super::{Hello, NodeRefusal, NodeRefusalKind};
 use crate::runtime::{Instant as _, InstantOf, Runtime, elapsed};
@@ -26,6 +29,9 @@ pub(super) struct NewestRefusals<R: Runtime> {
     logged: Mutex<BTreeMap<(NodeId, NodeRefusalKind), InstantOf<R>>>,
     /// Time and text of the refusal by each node that refuses this one.
     by_others: Mutex<BTreeMap<NodeId, (InstantOf<R>, String)>>,
+    handshakes: RefusedHandshakeLog,
+    /// Time of the first refused handshake, from which the time of their log counts.
+    first_handshake: Mutex<Option<InstantOf<R>>>,
 }
 
 impl<R: Runtime> Default for NewestRefusals<R> {
@@ -33,6 +39,8 @@ impl<R: Runtime> Default for NewestRefusals<R> {
         Self {
             logged: Mutex::default(),
             by_others: Mutex::default(),
+            handshakes: RefusedHandshakeLog::default(),
+            first_handshake: Mutex::default(),
         }
     }
 }
@@ -43,6 +51,17 @@ impl<R: Runtime> NewestRefusals<R> {
         if self.is_due(peer, refusal.kind) {
             tracing::warn!(%address, peer = %peer.short(), name = %hello.name, reason = %refusal, "a node was refused");
         }
+    }
+
+    /// Logs a TLS handshake that was refused, unless it has logged that lately; returns true if it did. A connection that
+    /// only closes or times out is no refusal.
+    pub fn log_handshake(&self, address: SocketAddr, error: &io::Error) -> bool {
+        if error.kind() != io::ErrorKind::InvalidData {
+            return false;
+        }
+        let first = *self.first_handshake.lock().get_or_insert_with(InstantOf::<R>::now);
+        self.handshakes
+            .log(address, &ErrorChain(error).to_string(), elapsed::<R>(first))
     }
 
     /// Returns true once per interval for each node and kind of refusal.
@@ -107,5 +126,18 @@ mod tests {
         assert_eq!(refusals.by_others(), ["node-2 refuses this node: a copy"]);
         tokio::time::advance(SHOWN).await;
         assert!(refusals.by_others().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_handshake_is_logged_and_a_closed_connection_is_not() {
+        let refusals = NewestRefusals::<Tokio>::default();
+        let is_logged = |kind: io::ErrorKind| refusals.log_handshake(([192, 0, 2, 1], 1).into(), &kind.into());
+        assert!(!is_logged(io::ErrorKind::UnexpectedEof));
+        assert!(!is_logged(io::ErrorKind::ConnectionReset));
+        assert!(!is_logged(io::ErrorKind::TimedOut));
+        assert!(is_logged(io::ErrorKind::InvalidData));
+        assert!(!is_logged(io::ErrorKind::InvalidData));
+        tokio::time::advance(LOG_INTERVAL).await;
+        assert!(is_logged(io::ErrorKind::InvalidData));
     }
 }
