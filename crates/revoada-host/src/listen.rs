@@ -209,6 +209,29 @@ impl HttpsListener {
     }
 }
 
+/// Serves a webhook that only an API server calls, until `stop`. Requests of all web pages are refused.
+#[cfg(feature = "kubernetes")]
+pub(crate) fn serve_webhook(
+    listener: TcpListener,
+    acceptor: TlsAcceptor,
+    router: Router,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    let router = router.layer(axum::middleware::from_fn(ListenerOrigins::refuse_pages));
+    let mut connections = Connections::new(listener, limits::CONNECTIONS_MAX, stop.clone());
+    Box::pin(async move {
+        while let Some(((stream, client), place)) = connections.next().await {
+            let (acceptor, router, stop) = (acceptor.clone(), router.clone(), stop.clone());
+            tokio::spawn(async move {
+                if let Some(tls) = handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {
+                    let service = move |request: Request<_>| router.clone().oneshot(request.map(Body::new));
+                    http_server::serve(tls, place, service, stop).await;
+                }
+            });
+        }
+    })
+}
+
 fn bearer<B>(request: &Request<B>, token: Result<Digest, String>) -> Result<AuthenticatedCaller, (StatusCode, String)> {
     let given = request
         .headers()
@@ -380,5 +403,40 @@ mod tests {
         let error = bind_control(&path).unwrap_err();
         assert!(error.to_string().contains("notes.txt"), "{error}");
         assert_eq!(std::fs::read(&path).unwrap(), b"mine");
+    }
+
+    #[cfg(feature = "kubernetes")]
+    #[tokio::test]
+    async fn a_webhook_answers_programs_and_refuses_web_pages() {
+        use revoada_net::tls::{ClientTls, ServerTrust};
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+        let dir = tempfile::tempdir().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let acceptor = TlsAcceptor::from(certificate(dir.path(), "node-1", [address.ip(); 2]).unwrap());
+        let router = Router::new().route("/", axum::routing::post(async || "reviewed"));
+        let stop = CancellationToken::new();
+        let served = tokio::spawn(serve_webhook(listener, acceptor, router, stop.clone()));
+        let client = ClientTls {
+            shown: None,
+            trust: ServerTrust::Roots(dir.path().join(CERTIFICATE)),
+            rules: TlsRules::default(),
+        };
+        let connector = tokio_rustls::TlsConnector::from(client.config(&[]).unwrap());
+        for (origin, status) in [
+            ("", b"HTTP/1.1 200"),
+            ("Origin: https://page.example\r\n", b"HTTP/1.1 403"),
+        ] {
+            let tcp = tokio::net::TcpStream::connect(address).await.unwrap();
+            let mut tls = connector.connect("localhost".try_into().unwrap(), tcp).await.unwrap();
+            let request = format!("POST / HTTP/1.1\r\nHost: localhost\r\n{origin}Content-Length: 0\r\n\r\n");
+            tls.write_all(request.as_bytes()).await.unwrap();
+            let mut head = [0; 12];
+            tls.read_exact(&mut head).await.unwrap();
+            assert_eq!(&head, status, "{origin}");
+        }
+        stop.cancel();
+        served.await.unwrap();
     }
 }

@@ -9,25 +9,21 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::State;
 use axum::routing::post;
-use axum::serve::Listener;
 use axum::{Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_core::FeatureLevel;
 use revoada_core::limits;
 use revoada_net::tls::{CertificateFiles, ServerTls, TlsRules};
-use revoada_net::{handshake, listener};
 use serde_json::{Value, json};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use super::api::{KubernetesClient, KubernetesClientError};
@@ -42,8 +38,11 @@ const WEBHOOK: &str = "fencing.revoada.dev";
 /// Name of the condition that reports that nobody listens here.
 const LISTENER: &str = "fence-address";
 
+/// Serves the routes of a webhook over TLS until the token is cancelled, with the limits of the node's other listeners.
+pub type ServeWebhook = fn(TcpListener, TlsAcceptor, Router, CancellationToken) -> BoxFuture<'static, ()>;
+
 /// Answers this machine's API server until `stop`.
-pub(super) async fn serve(host: Arc<KubernetesHost>, stop: CancellationToken) {
+pub(super) async fn serve(host: Arc<KubernetesHost>, serve_https: ServeWebhook, stop: CancellationToken) {
     let keys = host.folder.join(flags::KEYS);
     let tls = ServerTls {
         shown: CertificateFiles {
@@ -73,62 +72,13 @@ pub(super) async fn serve(host: Arc<KubernetesHost>, stop: CancellationToken) {
         })
     })
     .await;
-    let listener = WebhookListener::start(listener, TlsAcceptor::from(config));
     let router = Router::new()
         .route(PATH, post(answer))
         .with_state(Arc::new(BindingReviewer {
             host,
             client: Mutex::default(),
         }));
-    let served = axum::serve(listener, router).with_graceful_shutdown(stop.cancelled_owned());
-    // It accepts connections until it is stopped.
-    drop(served.await);
-}
-
-/// Connections of the API server whose handshakes are complete. It keeps them open.
-struct WebhookListener {
-    accepted: mpsc::Receiver<(TlsStream<TcpStream>, SocketAddr)>,
-}
-
-impl WebhookListener {
-    /// Starts to accept connections, until this is dropped. A client that is slow delays no other one.
-    fn start(mut listener: TcpListener, acceptor: TlsAcceptor) -> Self {
-        let (accept, accepted) = mpsc::channel(1);
-        tokio::spawn(async move {
-            loop {
-                let (stream, client) = tokio::select! {
-                    connection = listener::accept(&mut listener) => connection,
-                    () = accept.closed() => return,
-                };
-                let (accept, acceptor) = (accept.clone(), acceptor.clone());
-                tokio::spawn(async move {
-                    let limit = Duration::from_millis(limits::HANDSHAKE_MS_MAX);
-                    if let Some(stream) = handshake::accept(&acceptor, stream, client, limit).await {
-                        // The listener may have stopped.
-                        drop(accept.send((stream, client)).await);
-                    }
-                });
-            }
-        });
-        Self { accepted }
-    }
-}
-
-impl Listener for WebhookListener {
-    type Io = TlsStream<TcpStream>;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Self::Io, Self::Addr) {
-        match self.accepted.recv().await {
-            Some(accepted) => accepted,
-            // The task ends only after this.
-            None => std::future::pending().await,
-        }
-    }
-
-    fn local_addr(&self) -> std::io::Result<Self::Addr> {
-        Ok(ADDRESS)
-    }
+    serve_https(listener, TlsAcceptor::from(config), router, stop).await;
 }
 
 /// Decides about the bindings of one API server.

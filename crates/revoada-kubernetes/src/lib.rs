@@ -79,6 +79,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
+pub use admission::ServeWebhook;
 pub use config::KubernetesPlace;
 pub use doors::EtcdSocket;
 pub use feature::KubernetesFeature;
@@ -206,6 +207,8 @@ pub struct KubernetesContext {
     pub fencing: Arc<Fencing>,
     /// The etcd API of the node.
     pub etcd: EtcdSocket,
+    /// Its HTTP server, for the admission webhook.
+    pub serve_webhook: ServeWebhook,
     /// Receives the routes for calls that other nodes forward to this one.
     pub passed_on: ForwardedCallRoutes,
 }
@@ -262,7 +265,7 @@ impl Kubernetes {
             let mut beside = JoinSet::new();
             beside.spawn(doors::serve_etcd(running.clone(), parts.etcd, ended.clone()));
             if running.place.has_own_machine() {
-                beside.spawn(admission::serve(running.clone(), ended.clone()));
+                beside.spawn(admission::serve(running.clone(), parts.serve_webhook, ended.clone()));
             }
             beside.spawn(doors::serve_api(running.clone(), servers, ended));
             beside.spawn(learn(running.consensus.clone(), tell_knowledge));

@@ -81,6 +81,7 @@ pub(crate) fn start(settings: KubernetesSettings, node: KubernetesSurroundings<'
                 bind: |path| listen::bind_control(path).map_err(Into::into),
                 serve: Box::new(|socket, stop| Box::pin(listen::serve_etcd_socket(socket, etcd, stop))),
             },
+            serve_webhook: listen::serve_webhook,
             passed_on: node.passed_on,
         },
     );
