@@ -394,6 +394,41 @@ fn a_cluster_with_the_face_etcd_says_where_its_clients_find_it_and_answers_there
 }
 
 #[test]
+fn what_an_empty_list_prints_is_applied_and_changes_nothing() {
+    let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
+    for format in ["json", "yaml", "hcl"] {
+        let listed = cluster.run(&["list", "all", "-o", format]);
+        let applied = cluster.run_with(&["apply", "-f", "-", "-o", "json"], &listed.stdout);
+        assert_eq!(applied.code, 0, "{format}: {}", applied.stderr);
+        assert_eq!(applied.json()["results"], json!([]), "{format}");
+    }
+    assert_eq!(cluster.run_with(&["apply", "-f", "-"], "").code, 2);
+}
+
+#[test]
+fn a_drop_in_keeps_the_name_that_an_older_version_stored_for_its_unit() {
+    let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
+    let text = "[Service]\nNice=5\n";
+    for folder in ["units/a.service.d", "units/b.service.d"] {
+        std::fs::create_dir_all(cluster.path(folder)).unwrap();
+        std::fs::write(cluster.path(folder).join("override.conf"), text).unwrap();
+    }
+    let unit = revoada_bridges::systemd::document::from_unit_file("a.service.d/override.conf", text);
+    let mut older = unit.unwrap().content;
+    older["metadata"]["name"] = "override".into();
+    assert_eq!(cluster.apply(&older).code, 0);
+    let names = || -> Vec<Value> {
+        let listed = cluster.json(&["list", "all"]);
+        let items = listed["items"].as_array().unwrap();
+        items.iter().map(|item| item["metadata"]["name"].clone()).collect()
+    };
+    cluster.json(&["apply", "-f", "units"]);
+    assert_eq!(names(), ["override", "override.b.service"]);
+    cluster.json(&["delete", "-f", "units"]);
+    assert_eq!(names().len(), 0);
+}
+
+#[test]
 fn a_kind_is_found_by_what_kubectl_accepts_and_everything_is_listed() {
     let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
     let service = |version: &str| json!({"apiVersion": version, "kind": "Service", "metadata": {"name": "web"}});

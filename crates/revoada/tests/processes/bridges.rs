@@ -315,6 +315,51 @@ async fn resources_are_moved_with_a_plan_and_a_comparison_at_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_migration_to_nomad_resets_stopped_and_scaled_jobs_and_one_back_duplicates_none() {
+    let agent = nomad::Agent::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let declaration = format!(
+        "apiVersion: revoada.dev/v1\nkind: Cluster\nname: lab\nstrategy: homelab-3node\nface: {{kind: pure-raft}}\n\
+         topology: {{kind: cluster-3m-nw}}\nbackend: {{kind: nomad-http, address: '{}'}}\n",
+        agent.url()
+    );
+    std::fs::write(dir.path().join("nomad.yaml"), declaration).unwrap();
+    let config = FolderConfig {
+        path: dir.path().join("home"),
+    };
+    // One job states its namespace, and Nomad gives the other one the same.
+    let jobs = "kind: Job\nmetadata: {name: scaled}\nspec: {TaskGroups: [{Name: all, Count: 2}]}\n---\n\
+                kind: Job\nmetadata: {name: stopped, namespace: default}\nspec: |\n  job \"stopped\" {}\n";
+    let home = FolderBackend::open(&config).unwrap();
+    home.apply(ApplyRequest::many(resources(jobs))).await.unwrap();
+    drop(home);
+    let migrate = async |from: &str, to: &str| {
+        let done = revoada(dir.path(), &["migrate", "--from", from, "--to", to, "--yes"]).await;
+        assert!(done.status.success(), "{done:?}");
+        json(&done)
+    };
+    assert_eq!(migrate("folder:home", "nomad.yaml").await["copied"], 2);
+
+    let [scaled, stopped] = ["scaled", "stopped"].map(|name| ("default".to_owned(), name.to_owned()));
+    agent.with(|state| {
+        state.operate(&scaled, |job| job["TaskGroups"][0]["Count"] = 3.into());
+        state.operate(&stopped, |job| job["Stop"] = true.into());
+    });
+    assert_eq!(migrate("folder:home", "nomad.yaml").await["copied"], 2);
+    agent.with(|state| {
+        assert_eq!(state.jobs.len(), 2);
+        assert_eq!(state.jobs[&scaled].value["TaskGroups"][0]["Count"], 2);
+        assert_eq!(state.jobs[&stopped].value["Stop"], false);
+    });
+
+    migrate("nomad.yaml", "folder:home").await;
+    let home = FolderBackend::open(&config).unwrap();
+    let all = home.list(ListRequest::of(KindFilter::ANY)).await.unwrap().items;
+    let names: Vec<String> = all.iter().map(|got| got.resource.reference.to_string()).collect();
+    assert_eq!(names, ["Job scaled", "Job default/stopped"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_migration_that_was_interrupted_goes_on_where_it_was() {
     let etcd = match RealEtcd::start() {
         Ok(etcd) => etcd,

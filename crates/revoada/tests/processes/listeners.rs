@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::support::wire::mesh_tls;
-use crate::support::{Load, PATIENCE, TestCluster};
+use crate::support::{Load, PATIENCE, TestCluster, until};
 
 /// Number of connections that are held open and send next to nothing: more than the limit on concurrent handshakes.
 const SLOW_CALLERS: usize = 100;
@@ -180,4 +180,29 @@ async fn the_https_port_lets_in_the_clusters_token_and_nobody_else() {
     )
     .unwrap();
     assert_eq!(other.status().await.unwrap_err().kind(), ErrorKind::Unavailable);
+}
+
+#[tokio::test]
+async fn a_refused_handshake_is_logged_with_the_clients_address_and_a_closed_connection_is_not() {
+    let cluster = TestCluster::start("solo", 1).await;
+    let node = &cluster.nodes[0];
+    for listener in [node.config.listen, node.config.http.as_ref().unwrap().listen] {
+        let mut silent = TcpStream::connect(listener).await.unwrap();
+        silent.shutdown().await.unwrap();
+        send_and_be_hung_up(silent, b"").await;
+
+        let client = TcpStream::connect(listener).await.unwrap();
+        let address = client.local_addr().unwrap().to_string();
+        send_and_be_hung_up(client, b"GET / HTTP/1.1\r\n\r\n").await;
+        until("the handshake is logged", PATIENCE, async || {
+            let log = node.log_text();
+            let is_logged = log
+                .lines()
+                .any(|line| line.contains("rejected connection") && line.contains(&address));
+            is_logged.then_some(()).ok_or(log)
+        })
+        .await;
+    }
+    let log = node.log_text();
+    assert_eq!(log.matches("rejected connection").count(), 2, "{log}");
 }

@@ -1,9 +1,11 @@
 use std::collections::BTreeMap;
 
 use revoada_attest::NodeKey;
-use revoada_net::tls::{ClientTls, ServerTls, ServerTrust, TlsRules, self_signed};
+use revoada_net::tls::{AllowedNames, ClientTls, ServerTls, ServerTrust, TlsRules, self_signed};
 use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio_rustls::TlsConnector;
 
 use super::super::{InitialCluster, meet};
 use super::*;
@@ -148,6 +150,45 @@ async fn who_shows_no_certificate_of_a_peer_learns_nothing_and_tells_nothing() {
         tokio::time::timeout(Duration::from_millis(500), found).await.is_err()
     });
     assert_eq!(futures::future::join_all(all).await, [true; 3]);
+}
+
+#[tokio::test]
+async fn a_peer_whose_common_name_is_not_allowed_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let shown = self_signed(dir.path(), vec!["localhost".to_owned()], 1).unwrap();
+    let client = ClientTls {
+        shown: Some(shown.clone()),
+        trust: ServerTrust::Roots(shown.cert.clone()),
+        rules: TlsRules::default(),
+    };
+    let connector = TlsConnector::from(client.config(&[]).unwrap());
+    // The first is the common name of a certificate that `self_signed` makes.
+    for (allowed, is_answered) in [("rcgen self signed cert", true), ("another", false)] {
+        let server = ServerTls {
+            shown: shown.clone(),
+            client_ca: Some(shown.cert.clone()),
+            revoked: None,
+            rules: TlsRules {
+                allowed_names: AllowedNames::CommonNames(vec![allowed.to_owned()]),
+                ..TlsRules::default()
+            },
+        };
+        let tls = PeerTls {
+            server: Some(server.config(&[]).unwrap()),
+            client: None,
+        };
+        let founder = Founder::new(1, tls).await;
+        let address = founder.url[0].replace("https://localhost", "127.0.0.1");
+        let tcp = TcpStream::connect(address).await.unwrap();
+        // In TLS 1.3 the client completes its handshake before the server checks the certificate.
+        let answer = async {
+            let mut tls = connector.connect("localhost".try_into().unwrap(), tcp).await?;
+            tls.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").await?;
+            tls.read_u8().await
+        };
+        let answer = answer.await;
+        assert_eq!(answer.is_ok(), is_answered, "{allowed}: {answer:?}");
+    }
 }
 
 #[tokio::test]

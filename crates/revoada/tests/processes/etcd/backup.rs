@@ -93,6 +93,8 @@ pub struct RealEtcd {
     ports: [u16; 2],
     /// Clients have to show a certificate.
     asks: bool,
+    /// It serves clients with a certificate that it makes itself.
+    auto_tls: bool,
 }
 
 impl RealEtcd {
@@ -111,6 +113,7 @@ impl RealEtcd {
             folder: tempfile::Builder::new().prefix("rve").tempdir().unwrap(),
             ports: [0, 1].map(|port: usize| held[port].local_addr().unwrap().port()),
             asks: false,
+            auto_tls: false,
         };
         drop(held);
         Ok(etcd)
@@ -133,6 +136,10 @@ impl RealEtcd {
     pub fn run(&mut self) {
         let [mut client, peer] = self.ports.map(|port| format!("http://127.0.0.1:{port}"));
         let mut command = Command::new(&self.program);
+        if self.auto_tls {
+            client = client.replace("http://", "https://");
+            command.arg("--auto-tls");
+        }
         if self.asks {
             client = client.replace("http://", "https://");
             for (flag, name) in [
@@ -505,6 +512,35 @@ async fn a_migration_shows_a_certificate_to_an_etcd_that_asks_for_one() {
         by_the_machines_authorities.contains("certificate"),
         "{by_the_machines_authorities}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_trusts_the_certificate_of_an_etcd_with_auto_tls() {
+    let mut etcd = match RealEtcd::prepared() {
+        Ok(etcd) => etcd,
+        Err(missing) => return not_run("a migration from an etcd with --auto-tls", &missing),
+    };
+    etcd.auto_tls = true;
+    etcd.run();
+    let cluster = TestCluster::start_with_etcd("solo", 1).await;
+    // It is self-signed, with a key of P-521.
+    let certificate = etcd.folder.path().join("data/fixtures/client/cert.pem");
+    let certificate = certificate.to_str().unwrap();
+    let source = Ctl::of(format!("https://{}", etcd.address())).unwrap();
+    until("etcd stores a key", PATIENCE, async || {
+        let output = ran(source.command(&["--cacert", certificate, "put", "key", "value"])).await;
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
+    })
+    .await;
+
+    let from = format!("etcd://{}", etcd.address());
+    told(
+        &cluster,
+        &["migrate", "--yes", "--from", &from, "--cacert", certificate],
+    )
+    .await;
+    let here = Ctl::of(cluster.etcd_endpoints()).unwrap();
+    assert_eq!(here.run(&["get", "key", "--print-value-only"]), "value\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

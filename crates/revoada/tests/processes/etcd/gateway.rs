@@ -3,9 +3,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use revoada::node::tls::{ClientTls, ServerTrust, TlsRules};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::process::Command;
+use tokio_rustls::TlsConnector;
 
 use crate::support::{TestCluster, not_run, peer};
 
@@ -31,7 +33,7 @@ async fn patroni_and_etcd3gw_work_with_the_gateway() {
 }
 
 /// Returns the head of the response to a page of this origin.
-async fn asked(
+pub(super) async fn asked(
     mut stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
     request: &str,
     origin: &str,
@@ -44,8 +46,11 @@ async fn asked(
 }
 
 #[tokio::test]
-async fn only_pages_of_the_listener_itself_use_an_api() {
-    let cluster = TestCluster::start_with_etcd("solo", 1).await;
+async fn only_pages_of_the_listener_itself_and_of_named_origins_use_an_api() {
+    let mut cluster = TestCluster::prepare_with_etcd("solo", 1);
+    cluster.nodes[0].config.cors = "https://named.example".parse().unwrap();
+    cluster.start_all();
+    cluster.settled().await;
     let address: SocketAddr = cluster.etcd_doors()[0].address;
     let control = cluster.nodes[0].config.control_socket();
     for (origin, status) in [("http://evil.example", "403"), (&format!("http://{address}"), "200")] {
@@ -64,4 +69,29 @@ async fn only_pages_of_the_listener_itself_use_an_api() {
         options.starts_with("http/1.1 200") && !options.contains("access-control"),
         "{options}"
     );
+
+    let https = cluster.nodes[0].config.http.as_ref().unwrap().listen;
+    let tls = ClientTls {
+        shown: None,
+        trust: ServerTrust::Anyone,
+        rules: TlsRules::default(),
+    };
+    let connector = TlsConnector::from(tls.config(&[]).unwrap());
+    // A page that is not refused is asked for the token.
+    for (origin, status, may_read) in [
+        ("https://evil.example", "403", false),
+        (&format!("http://{https}"), "403", false),
+        (&format!("https://{https}"), "401", false),
+        ("https://named.example", "401", true),
+    ] {
+        let tcp = TcpStream::connect(https).await.unwrap();
+        let stream = connector.connect(https.ip().into(), tcp).await.unwrap();
+        let head = asked(stream, "GET /v1/status", origin).await;
+        assert!(head.starts_with(&format!("http/1.1 {status}")), "{origin}: {head}");
+        assert_eq!(
+            head.contains("access-control-allow-origin"),
+            may_read,
+            "{origin}: {head}"
+        );
+    }
 }

@@ -13,6 +13,7 @@ use revoada_etcd_api::etcdserverpb::{PutRequest, RangeRequest};
 use serde_json::Value;
 use tonic::Code;
 
+use super::gateway::asked;
 use crate::support::{Channel, Door, PATIENCE, not_run, peer, program, until};
 
 const READY: &str = "ready to serve client requests";
@@ -485,6 +486,45 @@ async fn a_member_listens_on_unix_sockets_and_logs_refused_handshakes() {
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
     members.ended(0).await;
     assert!(!Path::new(&open).exists() && !Path::new(&secure).exists());
+}
+
+#[tokio::test]
+async fn a_member_serves_the_pages_that_cors_names() {
+    let page = "https://named.example";
+    let mut members = match Members::new(1, &[&format!("--cors={page}")], "http") {
+        Ok(members) => members,
+        Err(missing) => return not_run("--cors of a member", &missing),
+    };
+    members.start_all(&[0]);
+    members.ready(0, 1).await;
+    for (origin, status) in [(page, "200"), ("https://other.example", "403")] {
+        let stream = tokio::net::TcpStream::connect(("127.0.0.1", members.ports[0].0)).await;
+        let head = asked(stream.unwrap(), "GET /version", origin).await;
+        assert!(head.starts_with(&format!("http/1.1 {status}")), "{origin}: {head}");
+        let may_read = head.contains(&format!("access-control-allow-origin: {origin}"));
+        assert_eq!(may_read, origin == page, "{origin}: {head}");
+    }
+}
+
+#[tokio::test]
+async fn a_peer_port_with_tls_logs_the_address_of_a_client_without() {
+    let mut members = match Members::new(1, &["--peer-auto-tls"], "https") {
+        Ok(members) => members,
+        Err(missing) => return not_run("the log of a peer port", &missing),
+    };
+    members.start_all(&[0]);
+    members.ready(0, 1).await;
+    let mut client = std::net::TcpStream::connect(("127.0.0.1", members.ports[0].1)).unwrap();
+    let address = client.local_addr().unwrap().to_string();
+    client.write_all(b"GET /version HTTP/1.1\r\n\r\n").unwrap();
+    until("the connection is logged", PATIENCE, async || {
+        let log = std::fs::read_to_string(members.log(0)).unwrap();
+        let is_logged = log
+            .lines()
+            .any(|line| line.contains(&address) && line.contains("sent plaintext"));
+        is_logged.then_some(()).ok_or(log)
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -284,4 +284,34 @@ mod tests {
             assert!(message.contains(expected), "{rest}: {message}");
         }
     }
+
+    #[test]
+    fn a_folder_stands_for_its_manifests_and_drop_ins_in_the_order_of_their_names() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = [dir.path().to_owned()];
+        let write = |name: &str, text: &str| {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        let is_refused = || {
+            let error = manifests(&folder, None).unwrap_err();
+            error.code() == 2 && error.failure.message.contains("has no files of resources")
+        };
+        assert!(is_refused());
+        for skipped in [".hidden.yaml", "notes.txt", "a.conf", "below/a.yaml"] {
+            write(skipped, "not: [valid");
+        }
+        assert!(is_refused());
+
+        write("z.yml", "kind: A\nmetadata: {name: z}\n");
+        write("x.service.d/override.conf", "[Service]\nNice=5\n");
+        write("x.service.d/.hidden.conf", "not valid");
+        write("x.service", "[Service]\nExecStart=/bin/true\n");
+        write("10.json", r#"{"kind": "A", "metadata": {"name": "ten"}}"#);
+        write("b.nomad", "job \"b\" {}\n");
+        let resources = manifests(&folder, None).unwrap();
+        let names: Vec<&str> = resources.iter().map(|one| one.reference.name.as_str()).collect();
+        assert_eq!(names, ["ten", "b", "x", "override.x.service", "z"]);
+    }
 }
