@@ -43,7 +43,8 @@ pub(crate) fn fencing(
     let options = FencingOptions {
         me: member.key().id(),
         consensus: member.consensus().clone(),
-        files: (log.files.clone(), path.clone()),
+        files: log.files.clone(),
+        note: path.clone(),
         timing: FenceTiming::of(genesis.declaration().strategy().consensus.election_timeout),
         clock_ms,
     };

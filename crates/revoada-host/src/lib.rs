@@ -47,7 +47,7 @@ pub use revoada_store::admin::kubernetes::{
 };
 pub use revoada_supervise::guard;
 pub use revoada_supervise::{LogPart, LogPosition, log_begin, log_part};
-pub use roster::EtcdMemberSettings;
+pub use roster::{ElectionTiming, EtcdMemberSettings};
 pub use served::unserved;
 
 /// The name of [`ClusterNode`] in the first release.

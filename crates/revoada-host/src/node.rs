@@ -361,8 +361,10 @@ impl NodeServices {
         let as_member = options.as_member.as_ref();
         let strategy = declaration.strategy();
         let timing = as_member.and_then(|member| member.timing);
-        let (heartbeat, election_timeout) =
-            timing.unwrap_or((strategy.consensus.heartbeat, strategy.consensus.election_timeout));
+        let (heartbeat, election_timeout) = timing.map_or(
+            (strategy.consensus.heartbeat, strategy.consensus.election_timeout),
+            |timing| (timing.heartbeat, timing.election_timeout),
+        );
         let snapshot_interval = as_member.and_then(|member| member.snapshot_interval);
         let me = key.id();
         let addresses = Arc::new(ConfiguredAddresses::of(config));

@@ -84,7 +84,7 @@ fn authority_status(authority: &CertificateAuthority, signs: bool) -> Result<Aut
     Ok(AuthorityStatus {
         name: authority.name.clone(),
         signs,
-        valid_until: time(authority.valid_ms.1),
+        valid_until: time(authority.valid_ms.until_ms),
         sha256: sha256_of(authority)?,
     })
 }

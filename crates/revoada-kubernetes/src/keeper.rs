@@ -113,7 +113,7 @@ impl StoredKubernetesKeys {
             sealed: SealedSecret::seal(keys, holders)?,
             changed_ms: keys.changed_ms,
             due_ms: keys.due_ms(),
-            valid_until_ms: Some(keys.signers.cluster.valid_ms.1),
+            valid_until_ms: Some(keys.signers.cluster.valid_ms.until_ms),
         })
     }
 

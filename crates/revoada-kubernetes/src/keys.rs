@@ -112,14 +112,36 @@ pub(crate) struct KubernetesKeySet {
     pub accounts: String,
 }
 
+/// The validity of a CA. It is stored as an array of its two fields.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "(u64, u64)", into = "(u64, u64)")]
+pub(crate) struct AuthorityValidity {
+    /// Its begin, in milliseconds since 1970.
+    pub from_ms: u64,
+    /// Its end, in milliseconds since 1970.
+    pub until_ms: u64,
+}
+
+impl From<(u64, u64)> for AuthorityValidity {
+    fn from((from_ms, until_ms): (u64, u64)) -> Self {
+        Self { from_ms, until_ms }
+    }
+}
+
+impl From<AuthorityValidity> for (u64, u64) {
+    fn from(validity: AuthorityValidity) -> Self {
+        (validity.from_ms, validity.until_ms)
+    }
+}
+
 /// A CA: its certificate and its private key, in PEM.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CertificateAuthority {
     /// Its name.
     pub name: String,
-    /// Begin and end of its validity, in milliseconds since 1970.
+    /// Its validity.
     #[serde(default)]
-    pub valid_ms: (u64, u64),
+    pub valid_ms: AuthorityValidity,
     /// Its certificate, which is public.
     pub cert: String,
     key: String,
@@ -264,10 +286,10 @@ impl CertificateAuthority {
         let key = KeyPair::generate()?;
         Ok(Self {
             name: name.to_owned(),
-            valid_ms: (
-                since_1970_ms(now),
-                since_1970_ms(now + limits::KUBERNETES_AUTHORITY_VALID),
-            ),
+            valid_ms: AuthorityValidity {
+                from_ms: since_1970_ms(now),
+                until_ms: since_1970_ms(now + limits::KUBERNETES_AUTHORITY_VALID),
+            },
             cert: parameters.self_signed(&key)?.pem(),
             key: key.serialize_pem(),
         })

@@ -45,7 +45,7 @@ use tokio::sync::watch;
 
 use crate::api_token;
 use crate::backend_health::BackendHealthCache;
-use crate::driver::{Driver, StepError, WishError};
+use crate::driver::{Driver, NamedMember, StepError, WishError};
 use crate::events::StoredEvents;
 use crate::features::NodeFeatures;
 use crate::joining::directory::StoredDirectory;
@@ -71,6 +71,14 @@ pub(crate) const RESTART: u8 = EXTRA_VERBS + 12;
 
 pub(crate) use problems::lacks_quorum;
 pub(crate) use refusal::LeaderRefusal;
+
+/// The status of a cluster and its nodes, as one node computes it.
+pub(crate) struct StatusReadings {
+    /// The nodes, sorted by name.
+    pub nodes: Vec<NodeStatus>,
+    /// The cluster.
+    pub cluster: ClusterSummary,
+}
 
 /// Reason for stopping a node's services.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -293,14 +301,17 @@ impl<R: Runtime> NodeAdmin<R> {
             .map_err(|error| OutcomeUnknown::because("the leader's answer cannot be decoded", error).into())
     }
 
-    fn find(&self, node: &str) -> Result<(NodeId, String), AdminError> {
+    fn find(&self, node: &str) -> Result<NamedMember, AdminError> {
         let (by_roles, blocks) = self.driver.consensus.read(|state| {
             let roles = state.roles();
             let record = roles
                 .by_name(node)
                 .or_else(|| node.parse().ok().and_then(|id| roles.get(&id)));
             (
-                record.map(|record| (record.id, record.name.clone())),
+                record.map(|record| NamedMember {
+                    id: record.id,
+                    name: record.name.clone(),
+                }),
                 state.chain().len(),
             )
         });
@@ -312,7 +323,10 @@ impl<R: Runtime> NodeAdmin<R> {
                 founders
                     .iter()
                     .find(|(id, founder)| founder.name == node || id.to_string() == node)
-                    .map(|(id, founder)| (*id, founder.name.clone()))
+                    .map(|(id, founder)| NamedMember {
+                        id: *id,
+                        name: founder.name.clone(),
+                    })
             })
             .ok_or_else(|| AdminError::UnknownNode { node: node.to_owned() })
     }
@@ -335,7 +349,7 @@ impl<R: Runtime> NodeAdmin<R> {
 
     /// Returns the status of each node, sorted by name, and of the cluster. Nothing is expected of the voters in `silent`,
     /// which gossip still reports as alive.
-    pub fn figures(&self, silent: &BTreeSet<NodeId>) -> (Vec<NodeStatus>, ClusterSummary) {
+    pub fn figures(&self, silent: &BTreeSet<NodeId>) -> StatusReadings {
         let driver = &self.driver;
         let raft = driver.consensus.view();
         let view = driver.view.borrow().clone();
@@ -426,7 +440,12 @@ impl<R: Runtime> NodeAdmin<R> {
             nodes.push(NodeStatus {
                 down: lost_since_ms.filter(|_| !alive).map(|since_ms| {
                     let needed = lacks_quorum && raft.voters.contains(&id);
-                    problems::outage(&name, since_ms, facts, (needed, reaches_nobody))
+                    problems::outage(
+                        &name,
+                        since_ms,
+                        facts,
+                        problems::OutageContext { needed, reaches_nobody },
+                    )
                 }),
                 quarantine: record.and_then(|record| self.quarantine(record)),
                 name,
@@ -505,7 +524,10 @@ impl<R: Runtime> NodeAdmin<R> {
             feature_level: Some(driver.consensus.read(|state| state.feature_level().number())),
             upgrade: upgrade::status(driver),
         };
-        (nodes, summary)
+        StatusReadings {
+            nodes,
+            cluster: summary,
+        }
     }
 }
 
@@ -624,7 +646,7 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     }
 
     async fn role_wish(&self, node: &str, wish: RoleRequest, wait: bool) -> Result<GrantedRoleRequest, AdminError> {
-        let (id, name) = self.find(node)?;
+        let NamedMember { id, name } = self.find(node)?;
         let fate = if self.driver.consensus.view().leads {
             grant(&self.driver, id, wish).await
         } else {
@@ -640,7 +662,7 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
             }
         };
         let (done, why) = if wait {
-            self.wait_until_done(&id, &name, wish).await?
+            (true, self.wait_until_done(&id, &name, wish).await?)
         } else {
             (self.is_done(&id, wish), Vec::new())
         };
@@ -654,7 +676,7 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     }
 
     async fn excuse(&self, node: &str) -> Result<(), AdminError> {
-        let (id, _) = self.find(node)?;
+        let id = self.find(node)?.id;
         self.driver
             .note(RoleNote::Excuse { node: id })
             .await
@@ -665,7 +687,7 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     }
 
     async fn recover(&self, reason: &str) -> Result<(), AdminError> {
-        let (_, cluster) = self.figures(&BTreeSet::new());
+        let cluster = self.figures(&BTreeSet::new()).cluster;
         if cluster.state == QuorumState::Formed {
             return Err(AdminError::Refused {
                 node: self.name.clone(),

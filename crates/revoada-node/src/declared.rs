@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use revoada_attest::Digest;
-use revoada_core::declaration::{ClusterDeclaration, DeclaredPosition, differences, needs_restart};
+use revoada_core::declaration::{ClusterDeclaration, RaftPosition, differences, needs_restart};
 use revoada_core::error::ErrorChain;
 use revoada_core::genesis::Genesis;
 use revoada_mesh::consensus::Consensus;
@@ -54,13 +54,13 @@ impl DeclarationInForce {
     }
 
     /// Returns the position of the newest change, if it is one for which nodes have to restart.
-    pub fn restarts_for<R: Runtime>(&self, consensus: &Consensus<R>) -> Option<DeclaredPosition> {
+    pub fn restarts_for<R: Runtime>(&self, consensus: &Consensus<R>) -> Option<RaftPosition> {
         let newest = self.newest(consensus).filter(|newest| newest.needs_restart);
         newest.and_then(|_| consensus.read(|state| state.declared().map(|declared| declared.position())))
     }
 
     /// Returns the position of the change that this node has stored; zeros if there was none.
-    pub fn stored(&self) -> DeclaredPosition {
+    pub fn stored(&self) -> RaftPosition {
         self.directory.declared_at()
     }
 
@@ -93,7 +93,7 @@ impl DeclarationInForce {
 
     fn newest<R: Runtime>(&self, consensus: &Consensus<R>) -> Option<ReadDeclaration> {
         let applied = consensus.read(|state| state.declared().cloned());
-        let applied_at = applied.as_ref().map_or((0, 0), |declared| declared.position());
+        let applied_at = applied.as_ref().map(|declared| declared.position()).unwrap_or_default();
         if self.directory.declared_at() > applied_at {
             let heard = self.directory.declared()?;
             return Some(self.read(heard.change.digest, &heard.change.text));

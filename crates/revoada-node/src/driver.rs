@@ -38,6 +38,33 @@ use crate::declared::DeclarationInForce;
 use crate::member::{DeclarationCheck, RunsPrograms};
 use crate::positions::PeerPositions;
 
+/// A member with its name.
+pub(crate) struct NamedMember {
+    /// Its key.
+    pub id: NodeId,
+    /// Its name.
+    pub name: String,
+}
+
+/// The next steps of the policy.
+pub(crate) struct PlanOutlook {
+    /// The plan that a leader would follow now.
+    pub plan: RolePlan,
+    /// A node that does not vote has to wait before its role may change again.
+    pub waits: bool,
+}
+
+/// A restart of a node, which the leader has requested.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestedRestart<I> {
+    /// The node.
+    pub node: NodeId,
+    /// Its generation before the restart.
+    pub generation: u64,
+    /// The instant of the request.
+    pub since: I,
+}
+
 /// State of the reconciliation loop. Cheap to clone.
 pub(crate) struct Driver<R: Runtime = Tokio> {
     pub me: NodeId,
@@ -83,8 +110,8 @@ pub(crate) struct DirectContacts<R: Runtime = Tokio> {
     leads_since: Option<InstantOf<R>>,
     /// Term in which this node has last restarted the TTLs of all leases.
     renewed_in: u64,
-    /// The node that restarts because this leader told it to, the generation that it had, and since when.
-    pub restarting: Option<(NodeId, u64, InstantOf<R>)>,
+    /// The restart that this leader has requested and waits for.
+    pub restarting: Option<RequestedRestart<InstantOf<R>>>,
 }
 
 impl<R: Runtime> Default for DirectContacts<R> {
@@ -360,14 +387,16 @@ impl<R: Runtime> Driver<R> {
         fell_silent.or(never_spoke.then_some(awaited_since))
     }
 
-    /// Returns the plan that this node would follow now if it led, and true if a node that does not vote has to wait
-    /// before its role may change again.
-    pub fn outlook(&self) -> (RolePlan, bool) {
+    /// Returns the plan that this node would follow now if it led.
+    pub fn outlook(&self) -> PlanOutlook {
         let now_ms = (self.clock_ms)();
         let observed = self.observe();
         let mut others = observed.roles.members().filter(|record| !record.is_voter());
         let waits = others.any(|record| record.is_fit() && record.is_damped(now_ms));
-        (plan(&observed, &self.intent(&self.declaration()), now_ms), waits)
+        PlanOutlook {
+            plan: plan(&observed, &self.intent(&self.declaration()), now_ms),
+            waits,
+        }
     }
 
     /// Returns true if a voter runs the components that the declared API needs. Until then, the former voters keep

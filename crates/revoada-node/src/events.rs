@@ -19,6 +19,16 @@ use revoada_store::admin::{ClusterEvent, ClusterEventKind};
 
 use crate::file_warning::FileWarning;
 
+/// The free space on a node's disk.
+pub(crate) struct FreeDiskSpace<'a> {
+    /// The node.
+    pub node: NodeId,
+    /// Its name.
+    pub name: &'a str,
+    /// The free space.
+    pub free_bytes: u64,
+}
+
 /// Renders a time in milliseconds since 1970 as RFC 3339.
 pub(crate) fn rfc3339(ms: u64) -> String {
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms)).to_string()
@@ -186,9 +196,9 @@ impl ObservedEvents {
         }
     }
 
-    /// Compares the free space of each node's disk with the limit. `disks` has the name and the free bytes of each node.
-    pub fn see_disks<'a>(&mut self, now_ms: u64, disks: impl Iterator<Item = (NodeId, &'a str, u64)>) {
-        for (node, name, free_bytes) in disks {
+    /// Compares the free space of each node's disk with the limit.
+    pub fn see_disks<'a>(&mut self, now_ms: u64, disks: impl Iterator<Item = FreeDiskSpace<'a>>) {
+        for FreeDiskSpace { node, name, free_bytes } in disks {
             if free_bytes >= limits::DISK_FREE_BYTES_MIN {
                 self.low_disks.remove(&node);
             } else if self.low_disks.insert(node) {
@@ -250,7 +260,15 @@ mod tests {
         let mut observed = ObservedEvents::default();
         for now_ms in [1_000, 2_000] {
             observed.see_leader(now_ms, 3, NODE, || "node-7".to_owned());
-            observed.see_disks(now_ms, [(NODE, "node-7", 5 << 20)].into_iter());
+            observed.see_disks(
+                now_ms,
+                [FreeDiskSpace {
+                    node: NODE,
+                    name: "node-7",
+                    free_bytes: 5 << 20,
+                }]
+                .into_iter(),
+            );
         }
         observed.see_leader(3_000, 4, NODE, || "node-7".to_owned());
         assert_eq!(

@@ -52,7 +52,7 @@ pub(crate) async fn run<R: Runtime>(
     let mut refusals = LoggedRefusals::new();
     let mut pause = BootstrapPause::new();
     loop {
-        if consensus.position().1 > 0 {
+        if consensus.position().index > 0 {
             return;
         }
         let (answers, refused) = ask(&seeds.addresses().await, &peers, &mut refusals).await;
@@ -113,7 +113,7 @@ pub(crate) async fn run<R: Runtime>(
             let formed = match consensus.form(&first_voters).await {
                 Ok(BootstrapResult::Voted) if elapsed::<R>(*voted_since.get_or_insert(now)) >= patience => {
                     tracing::warn!(
-                        "the candidate that this node voted for is down, and no member has heard from it: starting the \
+                        "the candidate that this node voted for is down, and no member has a message from it: starting the \
                          bootstrap again"
                     );
                     consensus.form_without_candidate(&first_voters).await
@@ -142,7 +142,7 @@ enum BootstrapObstacle {
 }
 
 /// The pause between two attempts. It grows while the answers stay the same, so that a node that waits for a member
-/// until tomorrow does not contact all others constantly. It is no [`revoada_net::backoff::Backoff`], because the answers
+/// until tomorrow does not contact all others constantly. It is no [`revoada_mesh::runtime::Backoff`], because the answers
 /// decide how fast it grows, and up to which limit.
 struct BootstrapPause {
     last: Duration,

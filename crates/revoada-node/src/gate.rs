@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
+use revoada_core::declaration::RaftPosition;
 use revoada_core::genesis::Genesis;
 use revoada_core::machine::ReplicatedState;
 use revoada_mesh::addresses::{AddressBook, OwnAddress};
@@ -33,7 +34,7 @@ pub(crate) struct NodeGate<R: Runtime = Tokio> {
     /// The members, for a node whose log is older than that.
     pub directory: Arc<StoredDirectory>,
     /// Term and index that were found on disk, for as long as consensus does not run.
-    pub opened_at: (u64, u64),
+    pub opened_at: RaftPosition,
     /// Set while consensus runs. Taken out when it stops, because consensus owns the transport that owns this gate.
     pub consensus: RwLock<Option<Consensus<R>>>,
 }
@@ -44,7 +45,10 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 impl<R: Runtime> ConnectionGate for NodeGate<R> {
     fn hello(&self, to: &NodeId) -> Hello {
         let consensus = self.consensus.read().clone();
-        let (term, last_index) = consensus.as_ref().map_or(self.opened_at, Consensus::position);
+        let RaftPosition {
+            term,
+            index: last_index,
+        } = consensus.as_ref().map_or(self.opened_at, Consensus::position);
         let announced = self.address.announced();
         Hello {
             cluster: self.genesis.digest(),
@@ -65,7 +69,7 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
     fn known_positions(&self) -> KnownPositions {
         // A voter may reconnect before the driver has recorded how far it had replicated.
         if let Some(consensus) = &*self.consensus.read()
-            && consensus.told().2
+            && consensus.summary().leads
         {
             self.positions.saw_replicated(&self.me, &consensus.view());
         }
@@ -256,7 +260,7 @@ fn is_unvouched(standing: Option<CommittedPeerState>, hello: &Hello) -> bool {
 }
 
 fn unknown(me: &str, them: &str, peer: &NodeId) -> String {
-    format!("{me} does not know the key {peer} of {them}: it is not a member of this cluster")
+    format!("{me} does not trust the key {peer} of {them}: it is not a member of this cluster")
 }
 
 #[cfg(test)]
@@ -296,7 +300,7 @@ mod tests {
             directory: Arc::new(
                 StoredDirectory::open(Arc::new(SystemFiles::default()), folder.join("directory.json")).unwrap(),
             ),
-            opened_at: (3, 9),
+            opened_at: RaftPosition { term: 3, index: 9 },
             consensus: RwLock::new(None),
         }
     }

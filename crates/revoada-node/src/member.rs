@@ -445,15 +445,15 @@ async fn tell<R: Runtime>(
             measured = (measure(), InstantOf::<R>::now());
             now_ms = clock_ms();
         }
-        let (term, applied, leads) = consensus.told();
-        let (kept_term, kept) = consensus.kept();
+        let summary = consensus.summary();
+        let kept = consensus.kept();
         let (blocks, head) = consensus.read(|state| (state.chain().len(), state.chain().head()));
         facts.send_modify(|facts| {
-            facts.term = term;
-            facts.applied = applied;
-            facts.leads = leads;
-            facts.kept_term = kept_term;
-            facts.kept = kept;
+            facts.term = summary.term;
+            facts.applied = summary.applied;
+            facts.leads = summary.leads;
+            facts.kept_term = kept.term;
+            facts.kept = kept.index;
             facts.blocks = blocks;
             facts.head = head;
             facts.rss_bytes = measured.0.resident_bytes;

@@ -11,7 +11,7 @@ use prometheus_client::registry::Registry;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::runtime::Runtime;
 
-use crate::admin::NodeAdmin;
+use crate::admin::{NodeAdmin, StatusReadings};
 use crate::driver::Driver;
 
 /// The text of `/metrics`.
@@ -91,7 +91,7 @@ pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) ->
             state.chain().len(),
         );
     });
-    let (nodes, cluster) = admin.figures(&BTreeSet::new());
+    let StatusReadings { nodes, cluster } = admin.figures(&BTreeSet::new());
     let redundancy = cluster.redundancy;
     gauge(
         "revoada_redundancy_voters_declared",

@@ -18,7 +18,7 @@ use revoada_mesh::membership::GossipPeer;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 
 use crate::admin::{RESTART, StopReason};
-use crate::driver::Driver;
+use crate::driver::{Driver, NamedMember, RequestedRestart};
 
 /// The body of the request to forget a refusal instead of restarting.
 pub(crate) const AGAIN: &[u8] = b"again";
@@ -83,18 +83,23 @@ impl<R: Runtime> Driver<R> {
     pub fn awaits(&self, node: &NodeId) -> bool {
         let restarting = self.spoke.lock().restarting;
         let limit = Duration::from_millis(limits::RESTART_MS_MAX);
-        restarting.is_some_and(|(restarts, _, since)| restarts == *node && elapsed::<R>(since) < limit)
+        restarting.is_some_and(|restart| restart.node == *node && elapsed::<R>(restart.since) < limit)
     }
 
     /// Returns the members in the order in which they restart, with their names.
-    pub fn restart_order(&self, observed: &PolicyObservations) -> Vec<(NodeId, String)> {
+    pub fn restart_order(&self, observed: &PolicyObservations) -> Vec<NamedMember> {
         let members = observed.roles.members().filter(|record| !record.leaving);
-        let mut members: Vec<(NodeId, String)> = members.map(|record| (record.id, record.name.clone())).collect();
-        members.sort_by(|(a, a_name), (b, b_name)| {
+        let mut members: Vec<NamedMember> = members
+            .map(|record| NamedMember {
+                id: record.id,
+                name: record.name.clone(),
+            })
+            .collect();
+        members.sort_by(|a, b| {
             let rank = |node: &NodeId| (*node == self.me, observed.voters.contains(node));
-            rank(a)
-                .cmp(&rank(b))
-                .then_with(|| NaturalName(a_name).cmp(&NaturalName(b_name)))
+            rank(&a.id)
+                .cmp(&rank(&b.id))
+                .then_with(|| NaturalName(&a.name).cmp(&NaturalName(&b.name)))
         });
         members
     }
@@ -132,12 +137,16 @@ impl<R: Runtime> Driver<R> {
             return;
         }
         let order = self.restart_order(&observed);
-        let next = order.iter().find(|(node, _)| outdated(node));
+        let next = order.iter().find(|member| outdated(&member.id));
         match (next, heir) {
-            (Some((node, name)), _) if *node != self.me => {
+            (Some(NamedMember { id: node, name }), _) if *node != self.me => {
                 tracing::info!("{name} restarts its services with the changed declaration");
                 let generation = self.view.borrow().get(node).map_or(0, |peer| peer.generation);
-                self.spoke.lock().restarting = Some((*node, generation, InstantOf::<R>::now()));
+                self.spoke.lock().restarting = Some(RequestedRestart {
+                    node: *node,
+                    generation,
+                    since: InstantOf::<R>::now(),
+                });
                 self.ask_to_restart(*node, &[]).await;
             }
             (Some(_), Some(heir)) => self.hand_over_to(*heir).await,
@@ -154,7 +163,7 @@ impl<R: Runtime> Driver<R> {
 
     /// Returns true while a node restarts, and forgets it when it is back.
     fn is_any_awaited(&self) -> bool {
-        let Some((node, generation, _)) = self.spoke.lock().restarting else {
+        let Some(RequestedRestart { node, generation, .. }) = self.spoke.lock().restarting else {
             return false;
         };
         let is_back = self.view.borrow().get(&node).is_some_and(|peer| {

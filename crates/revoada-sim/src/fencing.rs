@@ -308,7 +308,8 @@ pub(crate) fn open(
     let options = FencingOptions {
         me: member.key().id(),
         consensus: member.consensus().clone(),
-        files: (files, folder.join("fence.json")),
+        files,
+        note: folder.join("fence.json"),
         timing: fences.timing,
         clock_ms: clock_ms.clone(),
     };

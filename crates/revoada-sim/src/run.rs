@@ -352,7 +352,7 @@ impl OracleRunner {
                 .trace
                 .say(format_args!("node-{place} leads in term {}", view.term));
             if let Ok(entries) = consensus.log_digests(0).await {
-                let first = entries.first().map_or(0, |(index, ..)| *index);
+                let first = entries.first().map_or(0, |entry| entry.index);
                 let whole = self
                     .ledger
                     .look(|truth| leader_completeness::leads(truth, place, view.term, first, &entries));

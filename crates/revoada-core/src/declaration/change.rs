@@ -37,14 +37,23 @@ pub struct CommittedDeclaration {
     pub change: DeclarationChange,
 }
 
-/// The term and the index of a change. A recovery without a majority may lose entries, so the index alone does not order
-/// them.
-pub type DeclaredPosition = (u64, u64);
+/// A term and an index of the log, ordered by the term first. A recovery without a majority may lose entries, so the index
+/// alone does not order two positions.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RaftPosition {
+    /// The term.
+    pub term: u64,
+    /// The index.
+    pub index: u64,
+}
 
 impl CommittedDeclaration {
     /// Returns its position: a later change has a higher one.
-    pub const fn position(&self) -> DeclaredPosition {
-        (self.term, self.index)
+    pub const fn position(&self) -> RaftPosition {
+        RaftPosition {
+            term: self.term,
+            index: self.index,
+        }
     }
 }
 

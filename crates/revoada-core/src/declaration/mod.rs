@@ -36,7 +36,7 @@ use serde::{Serialize, Serializer};
 
 pub use backend::{BackendConfig, BackendKind, BackendSpec, FaceNeed, face_needs};
 pub use change::{
-    CommittedDeclaration, DeclarationChange, DeclaredDifference, DeclaredPosition, differences, needs_restart, refusals,
+    CommittedDeclaration, DeclarationChange, DeclaredDifference, RaftPosition, differences, needs_restart, refusals,
 };
 pub use face::{ContainerRuntime, FabricFace, FaceKind, FaceSpec};
 pub use file::{API_VERSION, KIND, schema};

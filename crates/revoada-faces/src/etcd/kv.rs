@@ -166,7 +166,7 @@ impl Kv for EtcdFace {
         caller.may_administer()?;
         caller.may_change()?;
         let revision = u64::try_from(request.into_inner().revision).unwrap_or(0);
-        let (revision, _) = self.execute(KeyspaceOperation::Compact { revision }).await?;
+        let revision = self.execute(KeyspaceOperation::Compact { revision }).await?.revision;
         Ok(Response::new(CompactionResponse {
             header: self.header(revision),
         }))

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use revoada_core::keyspace::{KeyspaceOperation, KeyspaceView as View, LeaseId, OperationAnswer, Revision};
+use revoada_core::keyspace::{KeyspaceOperation, KeyspaceOutcome, KeyspaceView, LeaseId, OperationAnswer, Revision};
 use revoada_core::limits::{ETCD_KEEP_ALIVE_HEADERS_MS_MAX, ETCD_KEEP_ALIVES_IN_FLIGHT_MAX, LEASE_TTL_MS_MAX};
 use revoada_etcd_api::etcdserverpb::lease_server::Lease;
 use revoada_etcd_api::etcdserverpb::{
@@ -27,10 +27,19 @@ use super::{EtcdFace, alarm, keys, mismatched, refusal, refused};
 /// The TTL that is reported for a lease that does not exist.
 const NOT_THERE: i64 = -1;
 
+/// A lease that was granted.
+pub(super) struct EtcdLeaseGrant {
+    /// The revision of the keyspace.
+    pub revision: Revision,
+    /// The lease's id.
+    pub id: LeaseId,
+    /// The granted TTL, which may be longer than the requested one.
+    pub ttl_s: i64,
+}
+
 impl EtcdFace {
-    /// Grants a lease with a TTL in seconds; with `id` 0 this node chooses the id. Returns the revision, the id and the
-    /// granted TTL.
-    pub(super) async fn grant(&self, id: i64, ttl_s: i64) -> Result<(Revision, LeaseId, i64), Status> {
+    /// Grants a lease with a TTL in seconds; with `id` 0 this node chooses the id.
+    pub(super) async fn grant(&self, id: i64, ttl_s: i64) -> Result<EtcdLeaseGrant, Status> {
         let ttl_s = ttl_s.max(self.options.lease_ttl_s_min);
         let ttl_ms = (ttl_s as u64).saturating_mul(1_000);
         if ttl_ms > LEASE_TTL_MS_MAX {
@@ -48,7 +57,13 @@ impl EtcdFace {
                 now_ms: 0,
             };
             match self.keyspace.execute(operation).await {
-                Ok(outcome) => return Ok((outcome.revision, drawn, ttl_s)),
+                Ok(outcome) => {
+                    return Ok(EtcdLeaseGrant {
+                        revision: outcome.revision,
+                        id: drawn,
+                        ttl_s,
+                    });
+                }
                 Err(KeyspaceError::Refused(taken))
                     if id == 0 && taken.kind() == revoada_core::error::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(refused(error)),
@@ -73,12 +88,16 @@ impl EtcdFace {
             now_ms: 0,
         };
         match self.execute(operation).await {
-            Ok((revision, OperationAnswer::Lease { ttl_ms, .. })) => Ok(LeaseKeepAliveResponse {
+            Ok(KeyspaceOutcome {
+                revision,
+                answer: OperationAnswer::Lease { ttl_ms, .. },
+                ..
+            }) => Ok(LeaseKeepAliveResponse {
                 header: self.header(revision),
                 id,
                 ttl: (ttl_ms / 1_000) as i64,
             }),
-            Ok((_, other)) => Err(mismatched(&other)),
+            Ok(other) => Err(mismatched(&other.answer)),
             // An expired lease is reported by a TTL of 0, and the stream continues.
             Err(status) if status.code() == Code::NotFound => Ok(LeaseKeepAliveResponse {
                 header: self.header_now(),
@@ -91,7 +110,7 @@ impl EtcdFace {
 }
 
 /// Returns the permissions for the keys that a lease has in a view.
-fn lease_needs(view: &View, id: LeaseId, writes: bool) -> Vec<NeededPermission> {
+fn lease_needs(view: &KeyspaceView, id: LeaseId, writes: bool) -> Vec<NeededPermission> {
     let keys = view.lease_keys(id).into_iter().flatten();
     keys.filter(|key| key.first() == Some(&keys::SPACE))
         .map(|key| NeededPermission {
@@ -109,7 +128,11 @@ impl Lease for EtcdFace {
         caller.is_somebody()?;
         self.room_for(&caller, alarm::LEASE_BYTES).await?;
         let request = request.into_inner();
-        let (revision, id, ttl) = self.grant(request.id, request.ttl).await?;
+        let EtcdLeaseGrant {
+            revision,
+            id,
+            ttl_s: ttl,
+        } = self.grant(request.id, request.ttl).await?;
         Ok(Response::new(LeaseGrantResponse {
             header: self.header(revision),
             id: id as i64,
@@ -126,7 +149,7 @@ impl Lease for EtcdFace {
         let caller = self.caller(&request).await?;
         caller.may_change()?;
         caller.may(&self.lease_needs(id, true))?;
-        let (revision, _) = self.execute(KeyspaceOperation::LeaseRevoke { id }).await?;
+        let revision = self.execute(KeyspaceOperation::LeaseRevoke { id }).await?.revision;
         Ok(Response::new(LeaseRevokeResponse {
             header: self.header(revision),
         }))

@@ -6,7 +6,7 @@ mod pinned;
 use std::pin::Pin;
 
 use futures::{Stream, StreamExt, stream};
-use revoada_core::keyspace::{KeyspaceView as View, RangeQuery, Revision};
+use revoada_core::keyspace::{KeyspaceView, RangeQuery, Revision};
 use revoada_etcd_api::database::SNAPSHOT_FORMAT;
 use revoada_etcd_api::etcdserverpb as pb;
 use revoada_etcd_api::etcdserverpb::alarm_request::AlarmAction;
@@ -27,7 +27,7 @@ use super::{API_VERSION, EtcdFace, SERVED_AS, keys, refusal};
 
 /// Hashes every key of etcd's clients at a revision, with its revisions, value and lease: the result is equal on all
 /// members. It is 32 bits of BLAKE3. etcd's own hash covers its file format, so no other implementation can match it.
-fn digest(view: &View, revision: Revision) -> Result<u32, Status> {
+fn digest(view: &KeyspaceView, revision: Revision) -> Result<u32, Status> {
     let query = RangeQuery {
         revision: Some(revision),
         ..RangeQuery::of(keys::every())
@@ -55,7 +55,7 @@ fn digest(view: &View, revision: Revision) -> Result<u32, Status> {
 }
 
 /// Runs [`digest`] on a thread for blocking work.
-async fn digest_beside(view: View, revision: Revision) -> Result<u32, Status> {
+async fn digest_beside(view: KeyspaceView, revision: Revision) -> Result<u32, Status> {
     tokio::task::spawn_blocking(move || digest(&view, revision))
         .await
         .map_err(|error| Status::internal(error.to_string()))?
@@ -91,9 +91,21 @@ fn version(text: &str) -> Option<(u64, u64)> {
     numbers.next().is_none().then_some((major, minor))
 }
 
-/// Returns the size of a keyspace, and that of its newest revision, in bytes.
-pub fn sizes(view: &View) -> (u64, u64) {
-    (alarm::taken(view), alarm::in_use(view))
+/// The sizes of a keyspace, as etcd reports those of its database.
+#[derive(Debug, Clone, Copy)]
+pub struct DatabaseSizes {
+    /// The size with the history.
+    pub total_bytes: u64,
+    /// The size of the newest revision.
+    pub in_use_bytes: u64,
+}
+
+/// Returns the sizes of a keyspace.
+pub fn sizes(view: &KeyspaceView) -> DatabaseSizes {
+    DatabaseSizes {
+        total_bytes: alarm::taken(view),
+        in_use_bytes: alarm::in_use(view),
+    }
 }
 
 #[tonic::async_trait]
@@ -143,7 +155,7 @@ impl Maintenance for EtcdFace {
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         self.caller_at_hand(&request)?.is_somebody()?;
         let standing = self.group.standing();
-        let (revision, (taken, in_use)) = self.at_hand(|view| (view.revision(), sizes(view)));
+        let (revision, sizes) = self.at_hand(|view| (view.revision(), sizes(view)));
         let downgrade = self.at_hand(|view| self.downgrade_record.of(view))?;
         let downgrade = downgrade.map(|(_, downgrade)| downgrade).unwrap_or_default();
         let mut errors = match standing.leader {
@@ -154,8 +166,8 @@ impl Maintenance for EtcdFace {
         Ok(Response::new(StatusResponse {
             header: self.header(revision),
             version: SERVED_AS.to_owned(),
-            db_size: taken as i64,
-            db_size_in_use: in_use as i64,
+            db_size: sizes.total_bytes as i64,
+            db_size_in_use: sizes.in_use_bytes as i64,
             leader: standing.leader.unwrap_or(0),
             raft_index: standing.last_index,
             raft_term: standing.term,

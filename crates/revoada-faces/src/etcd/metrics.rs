@@ -391,11 +391,19 @@ impl EtcdFace {
     }
 
     fn keyspace_figures(&self, text: &mut PrometheusText) {
-        let (taken, in_use) = self.at_hand(super::maintenance::sizes);
+        let sizes = self.at_hand(super::maintenance::sizes);
         let name = "etcd_mvcc_db_total_size_in_bytes";
-        text.gauge(name, "The size of keys, values and history, in bytes", taken);
+        text.gauge(
+            name,
+            "The size of keys, values and history, in bytes",
+            sizes.total_bytes,
+        );
         let name = "etcd_mvcc_db_total_size_in_use_in_bytes";
-        text.gauge(name, "The size of the present keys and values, in bytes", in_use);
+        text.gauge(
+            name,
+            "The size of the present keys and values, in bytes",
+            sizes.in_use_bytes,
+        );
         let (keys, revision, compacted) =
             self.at_hand(|view| (view.len() as u64, view.revision(), view.compacted_revision()));
         text.gauge("etcd_debugging_mvcc_keys_total", "The number of keys", keys);

@@ -47,7 +47,7 @@ use std::sync::Arc;
 use axum::http::{Extensions, HeaderMap};
 use bytes::Bytes;
 use revoada_core::keyspace::{
-    KeyEntry, KeyVersion, KeyspaceOperation, KeyspaceView as View, OperationAnswer, Revision,
+    KeyEntry, KeyVersion, KeyspaceOperation, KeyspaceOutcome, KeyspaceView, OperationAnswer, Revision,
 };
 use revoada_core::limits::ETCD_REQUEST_ROOM_BYTES;
 use revoada_etcd_api::etcdserverpb::ResponseHeader;
@@ -191,7 +191,7 @@ impl EtcdFace {
     }
 
     /// Calls `look` with this node's present state.
-    fn at_hand<T>(&self, look: impl FnOnce(&View) -> T) -> T {
+    fn at_hand<T>(&self, look: impl FnOnce(&KeyspaceView) -> T) -> T {
         let mut look = Some(look);
         let mut seen = None;
         self.keyspace.look(&mut |view| {
@@ -204,17 +204,16 @@ impl EtcdFace {
 
     /// Returns the revision of this node's present state.
     fn revision(&self) -> Revision {
-        self.at_hand(View::revision)
+        self.at_hand(KeyspaceView::revision)
     }
 
-    async fn view(&self, consistency: Consistency) -> Result<View, Status> {
+    async fn view(&self, consistency: Consistency) -> Result<KeyspaceView, Status> {
         self.keyspace.view(consistency).await.map_err(refused)
     }
 
-    /// Executes an operation, and returns the revision after it with the answer.
-    async fn execute(&self, operation: KeyspaceOperation) -> Result<(Revision, OperationAnswer), Status> {
-        let outcome = self.keyspace.execute(operation).await.map_err(refused)?;
-        Ok((outcome.revision, outcome.answer))
+    /// Executes an operation. A refusal becomes etcd's error.
+    async fn execute(&self, operation: KeyspaceOperation) -> Result<KeyspaceOutcome, Status> {
+        self.keyspace.execute(operation).await.map_err(refused)
     }
 
     /// Resolves when this node stops.

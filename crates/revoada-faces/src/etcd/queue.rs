@@ -82,7 +82,7 @@ impl EtcdFace {
         let caller = self.caller_with(credentials).await?;
         caller.may(&queue_needs(name))?;
         self.room_for(&caller, LEASE_BYTES).await?;
-        self.grant(0, OWN_LEASE_TTL_S).await.map(|(_, id, _)| id)
+        self.grant(0, OWN_LEASE_TTL_S).await.map(|granted| granted.id)
     }
 
     /// Enters the queue of `name` with `value`, and waits until it is first.

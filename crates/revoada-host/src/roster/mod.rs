@@ -16,6 +16,15 @@ pub(crate) use keep::keep;
 use crate::introduction::{IntroductionServer, MemberIdentity, PeerPort};
 use crate::listen::EtcdListen;
 
+/// The timing of Raft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ElectionTiming {
+    /// The interval between two heartbeats of the leader.
+    pub heartbeat: Duration,
+    /// The time without a heartbeat after which a voter stands for election.
+    pub election_timeout: Duration,
+}
+
 /// Settings of a node that is a member in the sense of etcd, in addition to its configuration.
 pub struct EtcdMemberSettings {
     /// Its identity, and the other members that it knows.
@@ -35,7 +44,7 @@ pub struct EtcdMemberSettings {
     /// Maximum number of learners at the same time.
     pub learners_max: usize,
     /// Heartbeat interval and election timeout; the declaration's by default.
-    pub timing: Option<(Duration, Duration)>,
+    pub timing: Option<ElectionTiming>,
     /// Number of log entries between two checkpoints; the declaration's by default.
     pub snapshot_interval: Option<u64>,
     /// The node continues as the only member, because the others are lost for good (`--force-new-cluster`).

@@ -6,7 +6,10 @@ use crate::pinned_file::compare_pinned;
 fn signers(nth: u64) -> KubernetesKeySet {
     let authority = |name: &str| CertificateAuthority {
         name: name.to_owned(),
-        valid_ms: (nth, nth + 1),
+        valid_ms: AuthorityValidity {
+            from_ms: nth,
+            until_ms: nth + 1,
+        },
         cert: format!("certificate {nth}"),
         key: format!("key {nth}"),
     };

@@ -12,7 +12,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_core::machine::ClusterCommand;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -39,9 +39,30 @@ pub(super) mod verb {
     pub const SETTLE_RENEWALS: u8 = u8::MAX - 1;
 }
 
-/// The answer to a forwarded read: the index that must be applied before it may be served, and the leader's time in
-/// milliseconds.
-pub(super) type ReadConfirmation = Result<(u64, u64), LinearizableReadError>;
+/// The answer to a forwarded read.
+pub(super) type ReadConfirmation = Result<ConfirmedRead, LinearizableReadError>;
+
+/// A read that the leader has confirmed. On the wire it is an array of its two fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "(u64, u64)", into = "(u64, u64)")]
+pub(super) struct ConfirmedRead {
+    /// The index that must be applied before the read may be served.
+    pub index: u64,
+    /// The leader's time, in milliseconds.
+    pub leader_ms: u64,
+}
+
+impl From<(u64, u64)> for ConfirmedRead {
+    fn from((index, leader_ms): (u64, u64)) -> Self {
+        Self { index, leader_ms }
+    }
+}
+
+impl From<ConfirmedRead> for (u64, u64) {
+    fn from(read: ConfirmedRead) -> Self {
+        (read.index, read.leader_ms)
+    }
+}
 
 /// Handles requests that do not belong to consensus: takes a verb and a body, and returns the answer's body.
 pub type ExtraRequestHandler =

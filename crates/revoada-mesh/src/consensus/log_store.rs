@@ -21,6 +21,7 @@ use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_attest::{Digest, NodeId};
+use revoada_core::declaration::RaftPosition;
 use revoada_core::limits;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -38,6 +39,17 @@ mod slot {
     pub const COMMITTED: u8 = 1;
     pub const PURGED: u8 = 2;
     pub const DISK: u8 = 3;
+}
+
+/// The identity of a log entry, by which two logs are compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogEntryDigest {
+    /// Its index.
+    pub index: u64,
+    /// Its term.
+    pub term: u64,
+    /// The digest of its payload.
+    pub digest: Digest,
 }
 
 /// The newest entries, contiguous, up to the log's end.
@@ -230,9 +242,10 @@ impl<R: Runtime> LogStore<R> {
     }
 
     /// Returns the term of the durable vote and the index of the last entry, or 0 for either if there is none.
-    pub fn position(&self) -> (u64, u64) {
+    pub fn position(&self) -> RaftPosition {
         let term = self.vote.lock().as_ref().map_or(0, |vote| vote.leader_id().term);
-        (term, self.engine.bounds().last_index.unwrap_or_default())
+        let index = self.engine.bounds().last_index.unwrap_or_default();
+        RaftPosition { term, index }
     }
 
     /// Returns the highest index that was ever durable here.
@@ -241,7 +254,7 @@ impl<R: Runtime> LogStore<R> {
     }
 
     /// Returns the index, the term and a digest of each entry from `first` on.
-    pub async fn digests(&self, first: u64) -> io::Result<Vec<(u64, u64, Digest)>> {
+    pub async fn digests(&self, first: u64) -> io::Result<Vec<LogEntryDigest>> {
         let held = self.engine.bounds();
         let (mut start, end) = (first.max(held.first_index), held.last_index.map_or(0, |last| last + 1));
         let mut digests = Vec::new();
@@ -252,7 +265,11 @@ impl<R: Runtime> LogStore<R> {
             for entry in &entries {
                 let digest = blake3::hash(&encode(&entry.payload)?);
                 let term = entry.log_id.committed_leader_id().term;
-                digests.push((entry.index(), term, Digest::from_bytes(*digest.as_bytes())));
+                digests.push(LogEntryDigest {
+                    index: entry.index(),
+                    term,
+                    digest: Digest::from_bytes(*digest.as_bytes()),
+                });
             }
         }
         Ok(digests)
@@ -275,7 +292,7 @@ impl<R: Runtime> LogStore<R> {
             drop(done.send(entries));
         });
         wait.await
-            .map_err(|_| io::Error::other("the thread that reads the log is gone"))?
+            .map_err(|_| io::Error::other("the thread that reads the log has stopped"))?
     }
 
     /// Returns the bytes of the newest entries that are kept decoded, or 0 for a single entry, which may exceed the
@@ -290,7 +307,8 @@ impl<R: Runtime> LogStore<R> {
         let (done, wait) = oneshot::channel();
         // The caller may have been cancelled.
         change(&self.engine, Box::new(move |result| drop(done.send(result))));
-        wait.await.map_err(|_| io::Error::other("the log's writer is gone"))?
+        wait.await
+            .map_err(|_| io::Error::other("the log's writer has stopped"))?
     }
 }
 

@@ -39,8 +39,9 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::Fatal;
 use openraft::{Config, Instant as _, ServerState, SnapshotPolicy, StorageHelper};
+use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
-use revoada_attest::{Digest, NodeId};
+use revoada_core::declaration::RaftPosition;
 use revoada_core::error::ErrorChain;
 use revoada_core::genesis::Genesis;
 use revoada_core::limits;
@@ -71,6 +72,7 @@ use types::{Raft, RaftMember};
 pub use checkpoint::CheckpointFileError;
 pub use form::BootstrapResult;
 pub use forward::{EXTRA_VERBS, ExtraRequestHandler};
+pub use log_store::LogEntryDigest;
 pub use machine::AppliedProgress;
 pub use propose::ProposeError;
 pub use queues::QueueLength;
@@ -81,6 +83,17 @@ pub use seats::VoterSeat;
 /// milliseconds: a tenth more than the declared timeout.
 pub const fn election_ms_max(timeout_ms: u64) -> u64 {
     timeout_ms + timeout_ms / 10 + 1
+}
+
+/// The state of consensus on one node, as gossip announces it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ConsensusSummary {
+    /// The current term.
+    pub term: u64,
+    /// The index of the last applied entry.
+    pub applied: u64,
+    /// This node is the leader.
+    pub leads: bool,
 }
 
 /// Returns the time after an answered append during which a node is sent no heartbeat, because that would carry nothing
@@ -274,7 +287,7 @@ impl<R: Runtime> OpenedConsensus<R> {
         let log = LogStore::new(engine, config.id).map_err(|error| ConsensusOpenError::Start {
             what: error.to_string(),
         })?;
-        if log.seats().own() == PresentedDisk::default() && log.position() != (0, 0) {
+        if log.seats().own() == PresentedDisk::default() && log.position() != RaftPosition::default() {
             return Err(ConsensusOpenError::Start {
                 what: "an early version of revoada without disk ids wrote this log, and this version cannot read it"
                     .to_owned(),
@@ -300,9 +313,10 @@ impl<R: Runtime> OpenedConsensus<R> {
     }
 
     /// Returns the term of the durable vote, and the last index of the log and the checkpoint.
-    pub fn position(&self) -> (u64, u64) {
-        let (term, last) = self.log.position();
-        (term, last.max(self.machine.shared().applied().borrow_watched().index))
+    pub fn position(&self) -> RaftPosition {
+        let RaftPosition { term, index } = self.log.position();
+        let index = index.max(self.machine.shared().applied().borrow_watched().index);
+        RaftPosition { term, index }
     }
 
     /// Starts Raft.
@@ -527,7 +541,7 @@ impl<R: Runtime> Consensus<R> {
 
     /// Returns the index, the term and a digest of each log entry from `first` on, to compare logs. Reads entries that
     /// are not in memory from the disk.
-    pub async fn log_digests(&self, first: u64) -> io::Result<Vec<(u64, u64, Digest)>> {
+    pub async fn log_digests(&self, first: u64) -> io::Result<Vec<LogEntryDigest>> {
         self.log.digests(first).await
     }
 
@@ -590,13 +604,16 @@ impl<R: Runtime> Consensus<R> {
         }
     }
 
-    /// Returns the term, the index of the last applied entry, and whether this node leads: the parts of the view that
-    /// gossip announces.
-    pub fn told(&self) -> (u64, u64, bool) {
+    /// Returns the parts of the view that gossip announces.
+    pub fn summary(&self) -> ConsensusSummary {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let applied = metrics.last_applied.map_or(0, |id| id.index);
-        (metrics.current_term, applied, metrics.state == ServerState::Leader)
+        ConsensusSummary {
+            term: metrics.current_term,
+            applied,
+            leads: metrics.state == ServerState::Leader,
+        }
     }
 
     /// True if a node is a voter of the committed membership.
@@ -734,19 +751,20 @@ impl<R: Runtime> Consensus<R> {
     }
 
     /// Returns the term of the durable vote, and the last index of the log and the state.
-    pub fn position(&self) -> (u64, u64) {
-        let (term, last) = self.log.position();
-        (term, last.max(self.shared.applied().borrow_watched().index))
+    pub fn position(&self) -> RaftPosition {
+        let RaftPosition { term, index } = self.log.position();
+        let index = index.max(self.shared.applied().borrow_watched().index);
+        RaftPosition { term, index }
     }
 
     /// Returns the term of the durable vote, and the last index that is both committed and durable here: this node
     /// still has it after a kill at any time. Excluded are entries that a leader applied before its own disk had them,
     /// and durable entries of a follower that were never committed.
-    pub fn kept(&self) -> (u64, u64) {
-        (
-            self.log.position().0,
-            self.log.durable().min(self.shared.applied().borrow_watched().index),
-        )
+    pub fn kept(&self) -> RaftPosition {
+        RaftPosition {
+            term: self.log.position().term,
+            index: self.log.durable().min(self.shared.applied().borrow_watched().index),
+        }
     }
 
     /// Stops Raft and closes the log. All accepted entries are on disk afterwards.

@@ -37,6 +37,15 @@ use super::types::{CommandBatch, Raft};
 use crate::runtime::{InstantOf, Runtime, elapsed};
 use crate::transport::link::{LinkCallError, NodeLink};
 
+/// The proposals that have no reply yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PendingProposals {
+    /// The number of commands that wait for a batch.
+    pub commands: usize,
+    /// The number of entries in flight.
+    pub batches: usize,
+}
+
 /// A proposed command has no reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ProposeError {
@@ -148,9 +157,12 @@ impl Proposer {
     }
 
     /// Returns the number of waiting commands, and the number of entries in flight.
-    pub fn waiting(&self) -> (usize, usize) {
+    pub fn waiting(&self) -> PendingProposals {
         let waiting = self.queue.max_capacity() - self.queue.capacity();
-        (waiting, self.batches.load(Ordering::Relaxed))
+        PendingProposals {
+            commands: waiting,
+            batches: self.batches.load(Ordering::Relaxed),
+        }
     }
 
     /// Proposes one command to a cluster of this level, and waits for its reply.

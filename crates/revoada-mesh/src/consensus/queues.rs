@@ -23,11 +23,11 @@ impl<R: Runtime> Consensus<R> {
     /// Returns the present lengths of this node's queues. Of queues that exist several times, it returns the fullest.
     pub fn queues(&self) -> Vec<QueueLength> {
         let of = |queue, holds, limit| QueueLength { queue, holds, limit };
-        let (writes, batches) = self.proposer.waiting();
+        let pending = self.proposer.waiting();
         let log = self.log.engine();
         vec![
-            of("writes", writes, limits::WRITES_WAITING_MAX),
-            of("batches", batches, limits::BATCHES_IN_FLIGHT_MAX),
+            of("writes", pending.commands, limits::WRITES_WAITING_MAX),
+            of("batches", pending.batches, limits::BATCHES_IN_FLIGHT_MAX),
             of("reads", self.reads.waiting(), limits::READS_WAITING_MAX),
             of("calls", self.peers.calls_most(), limits::LINK_CALLS_MAX),
             of(

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-use super::forward::{self, ReadConfirmation};
+use super::forward::{self, ConfirmedRead, ReadConfirmation};
 use super::machine::SharedAppliedState;
 use super::peers::{LinkLane, PeerLinks};
 use super::propose::superseded;
@@ -205,9 +205,9 @@ impl<R: Runtime> ReadConfirmer<R> {
             };
             let failed = match confirmed {
                 Ok(_) if is_planted(Bug::ReadsBeforeApplied) => return Ok(()),
-                Ok((index, time_ms)) => match self.wait_applied(index, deadline).await {
+                Ok(ConfirmedRead { index, leader_ms }) => match self.wait_applied(index, deadline).await {
                     Ok(()) => {
-                        *self.leaders_time.lock() = (InstantOf::<R>::now(), time_ms);
+                        *self.leaders_time.lock() = (InstantOf::<R>::now(), leader_ms);
                         return Ok(());
                     }
                     Err(error) => error,
@@ -227,7 +227,10 @@ impl<R: Runtime> ReadConfirmer<R> {
             .await
             .map_err(late)?
             .map_err(|error| LinearizableReadError::Unavailable(ErrorChain(&error).to_string()))?;
-        Ok((linearizer.read_log_id().index(), self.uptime.ms()))
+        Ok(ConfirmedRead {
+            index: linearizer.read_log_id().index(),
+            leader_ms: self.uptime.ms(),
+        })
     }
 
     async fn ask(&self, leader: NodeId) -> ReadConfirmation {

@@ -1,7 +1,7 @@
 //! The facts that a node announces about itself by gossip: small, and never the basis of a decision about another node.
 
 use revoada_attest::Digest;
-use revoada_core::declaration::DeclaredPosition;
+use revoada_core::declaration::RaftPosition;
 use revoada_core::payloads::{self, ProgramSeen};
 
 use crate::addresses::SignedAddress;
@@ -16,7 +16,7 @@ pub struct NodeFacts {
     /// The highest feature level that its version supports; 0 for versions without feature levels.
     pub feature_level: u32,
     /// The newest change of the declaration that it has stored; zeros if there was none.
-    pub declared: DeclaredPosition,
+    pub declared: RaftPosition,
     /// It runs with an older declaration, and has to restart its services.
     pub is_outdated: bool,
     /// It has started with the newest declaration, and may yet go back to the former one.
@@ -92,8 +92,8 @@ impl NodeFacts {
         if self.feature_level > 0 {
             pairs.push(("feature-level".to_owned(), self.feature_level.to_string()));
         }
-        if self.declared > DeclaredPosition::default() {
-            let (term, index) = self.declared;
+        if self.declared > RaftPosition::default() {
+            let RaftPosition { term, index } = self.declared;
             pairs.push(("declared".to_owned(), format!("{term}:{index}")));
             pairs.push(("outdated".to_owned(), self.is_outdated.to_string()));
             pairs.push(("trying".to_owned(), self.is_trying.to_string()));
@@ -130,7 +130,12 @@ impl NodeFacts {
                 "etcd" => facts.etcd_url = value.to_owned(),
                 "declared" => {
                     let position = value.split_once(':');
-                    let position = position.and_then(|(term, index)| Some((term.parse().ok()?, index.parse().ok()?)));
+                    let position = position.and_then(|(term, index)| {
+                        Some(RaftPosition {
+                            term: term.parse().ok()?,
+                            index: index.parse().ok()?,
+                        })
+                    });
                     facts.declared = position.unwrap_or_default();
                 }
                 "outdated" => facts.is_outdated = value.parse().unwrap_or_default(),
@@ -159,7 +164,7 @@ mod tests {
             name: "node-1".to_owned(),
             version: "0.1.0".to_owned(),
             feature_level: 4,
-            declared: (2, 5),
+            declared: RaftPosition { term: 2, index: 5 },
             is_outdated: true,
             is_trying: true,
             refused: "a file is missing".to_owned(),

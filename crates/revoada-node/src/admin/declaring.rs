@@ -101,7 +101,7 @@ fn prepare<R: Runtime>(
         true => driver
             .restart_order(&observed)
             .into_iter()
-            .map(|(_, name)| name)
+            .map(|member| member.name)
             .collect(),
         false => Vec::new(),
     };

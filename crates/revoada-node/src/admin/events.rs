@@ -14,7 +14,7 @@ use revoada_mesh::runtime::{Runtime, elapsed};
 use revoada_store::admin::{ClusterEvent, ClusterEventKind, ClusterEvents};
 
 use super::{EVENTS, NodeAdmin};
-use crate::events::{node_down, rfc3339};
+use crate::events::{FreeDiskSpace, node_down, rfc3339};
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Looks for new events. `is_thorough` includes those that take longer to find.
@@ -41,7 +41,13 @@ impl<R: Runtime> NodeAdmin<R> {
         let mine = self.facts.borrow();
         let others = view.iter().map(|(id, peer)| (*id, &*peer.facts));
         let disks = others.chain([(self.driver.me, &*mine)]);
-        let disks = disks.filter_map(|(id, facts)| Some((id, facts.name.as_str(), facts.disk_free_bytes?)));
+        let disks = disks.filter_map(|(id, facts)| {
+            Some(FreeDiskSpace {
+                node: id,
+                name: &facts.name,
+                free_bytes: facts.disk_free_bytes?,
+            })
+        });
         observed.see_disks(now_ms, disks);
     }
 

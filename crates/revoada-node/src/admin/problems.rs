@@ -15,13 +15,21 @@ use super::NodeAdmin;
 use crate::driver::Driver;
 use crate::events::rfc3339;
 
-/// Describes the outage of a node that is down since `since_ms`. Without a `needed` node the cluster has no quorum, and no
-/// other machine can take its place. If this node reaches nobody, the fault is probably its own.
+/// The state of the cluster during the outage of a node.
+#[derive(Clone, Copy)]
+pub(super) struct OutageContext {
+    /// The cluster has no quorum without the node, and no other machine can replace it.
+    pub needed: bool,
+    /// This node reaches no other, so the fault is probably its own.
+    pub reaches_nobody: bool,
+}
+
+/// Describes the outage of a node that is down since `since_ms`.
 pub(super) fn outage(
     name: &str,
     since_ms: u64,
     facts: Option<&NodeFacts>,
-    (needed, reaches_nobody): (bool, bool),
+    OutageContext { needed, reaches_nobody }: OutageContext,
 ) -> NodeOutage {
     let disk_free = facts.and_then(|facts| facts.disk_free_bytes);
     // `revoada up` and `revoada start` configure the nodes that they start in this way.

@@ -14,7 +14,8 @@ use revoada_store::admin::{AdminError, NodeStatus, QuorumState, RoleRequest};
 use serde::{Deserialize, Serialize};
 
 use super::problems::silent_voters;
-use super::{NodeAdmin, SHAPE};
+use super::{NodeAdmin, SHAPE, StatusReadings};
+use crate::driver::PlanOutlook;
 
 /// Progress towards the desired topology, as the leader reports it.
 #[derive(Serialize, Deserialize, Default)]
@@ -63,13 +64,13 @@ impl<R: Runtime> NodeAdmin<R> {
     }
 
     /// Waits until the node has the requested state and the cluster its desired topology, which includes a replacement
-    /// for the node. Returns true, and the obstacles if the topology cannot be reached without further action.
+    /// for the node. Returns the obstacles if the topology cannot be reached without further action.
     pub(super) async fn wait_until_done(
         &self,
         id: &NodeId,
         name: &str,
         wish: RoleRequest,
-    ) -> Result<(bool, Vec<String>), AdminError> {
+    ) -> Result<Vec<String>, AdminError> {
         let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::WISH_WAIT_MS_MAX);
         let mut stuck_since = None;
         loop {
@@ -77,12 +78,12 @@ impl<R: Runtime> NodeAdmin<R> {
             let done = self.is_done(id, wish);
             let shape = self.shape().await;
             if done && shape.whole {
-                return Ok((true, Vec::new()));
+                return Ok(Vec::new());
             }
             stuck_since = shape.stuck.then(|| stuck_since.unwrap_or(now));
             let stuck = stuck_since.is_some_and(|since| elapsed::<R>(since) >= Duration::from_millis(limits::STUCK_MS));
             if done && (stuck || now >= deadline) {
-                return Ok((true, shape.why));
+                return Ok(shape.why);
             }
             if now >= deadline {
                 let mut what = format!(
@@ -122,8 +123,8 @@ impl<R: Runtime> NodeAdmin<R> {
         }
         // Planned now: for a moment after a voter is quarantined, the stored plan still says that the topology is
         // complete.
-        let (plan, waits) = self.driver.outlook();
-        let (nodes, cluster) = self.figures(&silent_voters(&self.driver).await);
+        let PlanOutlook { plan, waits } = self.driver.outlook();
+        let StatusReadings { nodes, cluster } = self.figures(&silent_voters(&self.driver).await);
         let redundancy = &cluster.redundancy;
         let moves = |node: &NodeStatus| matches!(node.state, NodeState::Promoting | NodeState::Demoting);
         let acts = !plan

@@ -7,12 +7,12 @@ use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::{ClusterStatus, QuorumState};
 
 use super::problems::silent_voters;
-use super::{NodeAdmin, STATUS};
+use super::{NodeAdmin, STATUS, StatusReadings};
 
 impl<R: Runtime> NodeAdmin<R> {
     /// The status as this node sees it.
     pub(super) async fn status_here(&self) -> ClusterStatus {
-        let (nodes, cluster) = self.figures(&silent_voters(&self.driver).await);
+        let StatusReadings { nodes, cluster } = self.figures(&silent_voters(&self.driver).await);
         ClusterStatus {
             warnings: self.warnings(&nodes),
             cluster,

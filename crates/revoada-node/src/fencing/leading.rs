@@ -10,7 +10,7 @@ use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::FeatureLevel;
 use revoada_core::fencing::{FenceChange, FenceContacts, FenceRecord, FenceRecords, FenceRefused};
 use revoada_core::keyspace::space;
-use revoada_mesh::consensus::ProposeError;
+use revoada_mesh::consensus::{ConsensusSummary, ProposeError};
 use revoada_mesh::runtime::{PeriodicTimer, Runtime};
 
 use super::message::{FenceAnswer, FenceRequest};
@@ -83,7 +83,7 @@ impl<R: Runtime> Fencing<R> {
 
     /// Returns the term in which this node leads, if it does.
     pub(super) fn leading_term(&self) -> Option<u64> {
-        let (term, _, leads) = self.options.consensus.told();
+        let ConsensusSummary { term, leads, .. } = self.options.consensus.summary();
         leads.then_some(term)
     }
 

@@ -89,8 +89,10 @@ pub struct FencingOptions<R: Runtime = Tokio> {
     pub me: NodeId,
     /// Its consensus.
     pub consensus: Consensus<R>,
-    /// Its file system, and the file that remembers its session.
-    pub files: (Arc<dyn NodeFileSystem>, PathBuf),
+    /// Its file system.
+    pub files: Arc<dyn NodeFileSystem>,
+    /// The file that remembers its session.
+    pub note: PathBuf,
     /// The deadlines of the sessions that it grants while it leads.
     pub timing: FenceTiming,
     /// The time, in milliseconds since 1970.
@@ -109,7 +111,7 @@ pub struct Fencing<R: Runtime = Tokio> {
 impl<R: Runtime> Fencing<R> {
     /// Reads the file. An error is that of the file, without which nobody can know what may run.
     pub fn open(options: FencingOptions<R>) -> io::Result<Arc<Self>> {
-        let note = note::read(&*options.files.0, &options.files.1)?;
+        let note = note::read(&*options.files, &options.note)?;
         Ok(Arc::new(Self {
             own: Mutex::new(OwnFence::new(note)),
             memory: Mutex::default(),
@@ -138,7 +140,7 @@ impl<R: Runtime> Fencing<R> {
 
     /// Returns the file that remembers the session of this node.
     pub fn note(&self) -> &Path {
-        &self.options.files.1
+        &self.options.note
     }
 
     /// Returns true if a node has a session, also one that was removed from the cluster.

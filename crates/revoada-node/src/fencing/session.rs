@@ -22,6 +22,15 @@ const KEPT: u32 = 6;
 /// Number of renewals for which a guard may be missing, as after a crash, before the leader learns of it.
 const GUARD_MISSED: u32 = 3;
 
+/// The demand of a node's work for a session.
+#[derive(Clone, Copy)]
+pub(super) struct SessionDemand {
+    /// Work needs a session.
+    pub is_wanted: bool,
+    /// The leader has the session, and no work has asked for it for a while.
+    pub is_unused: bool,
+}
+
 /// This node as a machine with work.
 pub(super) struct OwnFence<R: Runtime> {
     /// The contents of the file; none if the node is not fenced.
@@ -67,12 +76,12 @@ pub(super) enum SessionStep {
     Leave { session: u64 },
 }
 
-/// Decides the next step. `is_unused` is true if the leader knows the session, and no work has asked for it for a while.
+/// Decides the next step.
 pub(super) fn next_step(
     note: Option<&FenceNote>,
     boot: &str,
     report: &GuardReport,
-    (is_wanted, is_unused): (bool, bool),
+    SessionDemand { is_wanted, is_unused }: SessionDemand,
 ) -> SessionStep {
     // Work may run that no guard stops yet.
     let first = SessionStep::Arm {
@@ -238,9 +247,15 @@ impl<R: Runtime> Fencing<R> {
             let kept = self.options.timing.hold * KEPT;
             let is_known = own.started.is_some() && own.started == own.note.as_ref().and_then(|note| note.session);
             let is_unused = own.unwanted_since.is_some_and(|since| elapsed::<R>(since) >= kept);
-            (own.note.clone(), (own.is_wanted, is_known && is_unused))
+            (
+                own.note.clone(),
+                SessionDemand {
+                    is_wanted: own.is_wanted,
+                    is_unused: is_known && is_unused,
+                },
+            )
         };
-        if note.is_none() && !wants.0 {
+        if note.is_none() && !wants.is_wanted {
             return Ok(FencedState::Free);
         }
         let report = match guard.report().await {
@@ -273,7 +288,7 @@ impl<R: Runtime> Fencing<R> {
                     self.remember(guard, Some(session), false).await?;
                     grant(guard, session, (sent, hold_ms))?;
                 }
-                Err("the guard begins a new session".to_owned())
+                Err("the guard starts a new session".to_owned())
             }
             SessionStep::Renew { session } => self.keep_lease(guard, session, &report).await,
             SessionStep::Leave { session } => {
@@ -317,7 +332,7 @@ impl<R: Runtime> Fencing<R> {
                 let hold_ms = self.options.timing.hold_ms();
                 grant(guard, session, (BootTime::since_boot(Duration::ZERO), hold_ms))?;
             }
-            return Err("the guard begins a session".to_owned());
+            return Err("the guard starts a session".to_owned());
         }
         if report.state != GuardState::Open {
             renewed?;
@@ -406,7 +421,7 @@ impl<R: Runtime> Fencing<R> {
     }
 
     async fn write(&self, note: Option<FenceNote>) -> Result<(), String> {
-        let (files, path) = self.options.files.clone();
+        let (files, path) = (self.options.files.clone(), self.options.note.clone());
         let shown = path.display().to_string();
         let written = R::blocking(move || note::write(&*files, &path, note.as_ref())).await;
         written

@@ -7,7 +7,7 @@ use revoada_core::fencing::{BootTime, GuardReport, GuardState, LEASE_VERSION};
 
 use super::message::{FenceAnswer, FenceRequest};
 use super::note::FenceNote;
-use super::session::{SessionStep, next_step};
+use super::session::{SessionDemand, SessionStep, next_step};
 use crate::pinned_file::compare_pinned;
 
 fn report(state: GuardState, session: Option<u64>) -> GuardReport {
@@ -32,11 +32,18 @@ fn note(boot: &str, session: Option<u64>) -> FenceNote {
 
 #[test]
 fn a_node_asks_for_a_session_only_when_the_last_one_is_over() {
-    let wanted = (true, false);
+    let wanted = SessionDemand {
+        is_wanted: true,
+        is_unused: false,
+    };
     let arm = |ended, is_empty| SessionStep::Arm { ended, is_empty };
     let step = |note: Option<&FenceNote>, report: &GuardReport| next_step(note, "b", report, wanted);
     let open = report(GuardState::Open, None);
-    assert_eq!(next_step(None, "b", &open, (false, false)), SessionStep::Rest);
+    let unwanted = SessionDemand {
+        is_wanted: false,
+        is_unused: false,
+    };
+    assert_eq!(next_step(None, "b", &open, unwanted), SessionStep::Rest);
     assert_eq!(step(None, &open), arm(None, false), "its work runs already");
     assert_eq!(
         step(Some(&note("b", None)), &open),
@@ -68,7 +75,10 @@ fn a_node_asks_for_a_session_only_when_the_last_one_is_over() {
 
 #[test]
 fn an_unused_session_is_left_and_one_that_is_over_is_not() {
-    let unused = (true, true);
+    let unused = SessionDemand {
+        is_wanted: true,
+        is_unused: true,
+    };
     let mine = note("b", Some(3));
     let leave = SessionStep::Leave { session: 3 };
     assert_eq!(

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use revoada_attest::{NodeId, TransitionKind};
-use revoada_core::declaration::{CommittedDeclaration, DeclaredPosition, differences, needs_restart};
+use revoada_core::declaration::{CommittedDeclaration, RaftPosition, differences, needs_restart};
 use revoada_core::error::ErrorChain;
 use revoada_core::genesis::Genesis;
 use revoada_core::limits;
@@ -25,7 +25,7 @@ use revoada_mesh::transport::NodeTransport;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::MEMBERS;
-use crate::driver::Driver;
+use crate::driver::{Driver, NamedMember};
 
 /// The members after a number of blocks of the chain, or the changes since an earlier block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,8 +156,11 @@ impl MemberDirectory {
     }
 
     /// Returns the position of the newest change of the declaration; zeros if there was none.
-    fn declared_at(&self) -> DeclaredPosition {
-        self.declared.as_ref().map_or((0, 0), CommittedDeclaration::position)
+    fn declared_at(&self) -> RaftPosition {
+        self.declared
+            .as_ref()
+            .map(CommittedDeclaration::position)
+            .unwrap_or_default()
     }
 }
 
@@ -205,14 +208,17 @@ impl StoredDirectory {
     }
 
     /// Finds a member by its name or its key, if this is newer than a state with `blocks` blocks.
-    pub(crate) fn find(&self, node: &str, blocks: u64) -> Option<(NodeId, String)> {
+    pub(crate) fn find(&self, node: &str, blocks: u64) -> Option<NamedMember> {
         let known = &self.known.read().directory;
         if known.blocks <= blocks {
             return None;
         }
         let mut members = known.members.iter();
         let found = members.find(|(id, name)| *name == node || id.to_string() == node);
-        found.map(|(id, name)| (*id, name.clone()))
+        found.map(|(id, name)| NamedMember {
+            id: *id,
+            name: name.clone(),
+        })
     }
 
     /// Returns what it says about a node, if it is newer than a state with `blocks` blocks.
@@ -234,7 +240,7 @@ impl StoredDirectory {
     }
 
     /// Returns the position of the newest change of the declaration that it holds; zeros if there was none.
-    pub(crate) fn declared_at(&self) -> DeclaredPosition {
+    pub(crate) fn declared_at(&self) -> RaftPosition {
         self.known.read().directory.declared_at()
     }
 

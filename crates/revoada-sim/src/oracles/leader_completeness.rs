@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use revoada_attest::Digest;
+use revoada_mesh::consensus::LogEntryDigest;
 
 use super::Violation;
 use crate::ledger::CommittedHistory;
@@ -15,11 +16,11 @@ pub fn leads(
     place: MachineIndex,
     term: u64,
     first: u64,
-    entries: &[(u64, u64, Digest)],
+    entries: &[LogEntryDigest],
 ) -> Result<(), Violation> {
     let held: BTreeMap<u64, (u64, Digest)> = entries
         .iter()
-        .map(|(index, term, digest)| (*index, (*term, *digest)))
+        .map(|entry| (entry.index, (entry.term, entry.digest)))
         .collect();
     for (index, committed) in truth.committed.range(first..) {
         if committed.0 < term && held.get(index) != Some(committed) {

@@ -1,7 +1,7 @@
 //! If two logs contain an entry with the same index and term, they are identical up to it (Raft, figure 3: log
 //! matching); and two nodes apply the same entry at an index (state machine safety).
 
-use revoada_attest::Digest;
+use revoada_mesh::consensus::LogEntryDigest;
 
 use super::Violation;
 use crate::ledger::CommittedHistory;
@@ -12,10 +12,10 @@ pub fn log(
     truth: &mut CommittedHistory,
     place: MachineIndex,
     applied: u64,
-    entries: &[(u64, u64, Digest)],
+    entries: &[LogEntryDigest],
 ) -> Result<(), Violation> {
     let mut before: Option<(u64, u64)> = None;
-    for (index, term, digest) in entries {
+    for LogEntryDigest { index, term, digest } in entries {
         let previous = before.filter(|(at, _)| at + 1 == *index).map(|(_, term)| term);
         before = Some((*index, *term));
         let known = truth.entries.entry((*index, *term)).or_insert((*digest, previous));

@@ -35,7 +35,13 @@ fn the_answers_to_forwarded_requests_are_pinned() {
             pin(file, name, verb::PROPOSE, answer);
         }
         let answers: [(&str, ReadConfirmation); 3] = [
-            ("read index", Ok((300, 5_000))),
+            (
+                "read index",
+                Ok(ConfirmedRead {
+                    index: 300,
+                    leader_ms: 5_000,
+                }),
+            ),
             ("no read index", Err(LinearizableReadError::Unavailable(why()))),
             ("left out", Err(LinearizableReadError::LeftOut)),
         ];

@@ -2,6 +2,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::{EntryPayload, RaftLogReader};
+use revoada_core::declaration::RaftPosition;
 
 use super::super::types::{CommandBatch, Entry, RaftTypes};
 use super::*;
@@ -76,7 +77,7 @@ async fn a_restart_finds_entries_vote_and_committed() {
     let mut store = reopen(store, dir.path());
     assert_eq!(store.read_vote().await.unwrap(), Some(Vote::new(3, id(2))));
     assert_eq!(store.read_committed().await.unwrap(), Some(log_id(2, 3)));
-    assert_eq!(store.position(), (3, 4));
+    assert_eq!(store.position(), RaftPosition { term: 3, index: 4 });
     assert_eq!(
         held(&mut store).await,
         (0..5).map(|index| (2, index)).collect::<Vec<_>>()
@@ -97,9 +98,9 @@ async fn a_vote_counts_for_hellos_only_once_it_is_durable() {
     let mut clone = store.clone();
     let vote = Vote::new(9, id(1));
     let saved = clone.save_vote(&vote);
-    assert_eq!(store.position().0, 0);
+    assert_eq!(store.position().term, 0);
     saved.await.unwrap();
-    assert_eq!(store.position().0, 9);
+    assert_eq!(store.position().term, 9);
     assert_eq!(store.read_vote().await.unwrap(), Some(vote));
 }
 

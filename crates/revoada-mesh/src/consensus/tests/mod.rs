@@ -83,7 +83,10 @@ struct OpenGate(Mutex<Option<Consensus>>, Digest, SocketAddr);
 
 impl ConnectionGate for OpenGate {
     fn hello(&self, _: &NodeId) -> Hello {
-        let (term, last_index) = self.0.lock().as_ref().map_or((0, 0), Consensus::position);
+        let RaftPosition {
+            term,
+            index: last_index,
+        } = self.0.lock().as_ref().map(Consensus::position).unwrap_or_default();
         Hello {
             cluster: self.1,
             name: "node".to_owned(),

@@ -36,6 +36,15 @@ pub type ResourcesByAddress = BTreeMap<ResourceRef, Resource>;
 /// The address of a resource at one side, and the effect of the write there.
 pub type ApplyOutcome = (ResourceRef, ApplyAction);
 
+/// The pace at which resources are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MigrationPace {
+    /// The number of resources in one call.
+    pub resources_per_call: usize,
+    /// The number of calls in flight.
+    pub concurrent_calls: usize,
+}
+
 /// A place that `--from` and `--to` can name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MigrationPlace {
@@ -250,10 +259,16 @@ impl<'a> MigrationSide<'a> {
     }
 
     /// Returns the number of resources per call, and the number of concurrent calls.
-    pub const fn pace(&self) -> (usize, usize) {
+    pub const fn pace(&self) -> MigrationPace {
         match self.held {
-            MigrationStore::Cluster { is_foreign: false, .. } => (REQUEST_RESOURCES, 1),
-            MigrationStore::Cluster { .. } | MigrationStore::Backend { .. } => (1, BACKEND_AT_ONCE),
+            MigrationStore::Cluster { is_foreign: false, .. } => MigrationPace {
+                resources_per_call: REQUEST_RESOURCES,
+                concurrent_calls: 1,
+            },
+            MigrationStore::Cluster { .. } | MigrationStore::Backend { .. } => MigrationPace {
+                resources_per_call: 1,
+                concurrent_calls: BACKEND_AT_ONCE,
+            },
         }
     }
 

@@ -19,7 +19,7 @@ use revoada_store::ApplyAction;
 use serde::Serialize;
 
 use super::MigrateArguments;
-use super::place::{ApplyOutcome, MigrationPlace, MigrationSide, ResourcesByAddress};
+use super::place::{ApplyOutcome, MigrationPace, MigrationPlace, MigrationSide, ResourcesByAddress};
 use super::progress::MigrationProgress;
 use crate::commands::confirm::confirm;
 use crate::connect::CommandContext;
@@ -319,7 +319,10 @@ async fn put(
     if resources.is_empty() {
         return Ok(TargetAnswers::default());
     }
-    let (size, at_once) = target.pace();
+    let MigrationPace {
+        resources_per_call: size,
+        concurrent_calls: at_once,
+    } = target.pace();
     let bar = MigrationProgress::new(doing, resources.len() as u64);
     let mut done = 0;
     let mut told = TargetAnswers::default();

@@ -13,7 +13,7 @@ use revoada::EtcdOptions;
 use revoada::node::config::{AllowedOrigins, InvalidOrigin};
 use revoada::node::introduction::InitialCluster;
 use revoada::node::tls::{ClientTls, ServerTls};
-use revoada::node::{BootError, EtcdListen, EtcdServes};
+use revoada::node::{BootError, ElectionTiming, EtcdListen, EtcdServes};
 
 use super::flags::{EtcdFlagValues, FlagError};
 use super::urls::{EtcdClientUrl, EtcdUrl};
@@ -46,7 +46,7 @@ pub struct EtcdServerSettings {
     /// Certificates for peers.
     peer_tls: CertificateFlags,
     /// The heartbeat interval and the election timeout, if they are set.
-    pub timing: Option<(Duration, Duration)>,
+    pub timing: Option<ElectionTiming>,
     /// Number of log entries between two checkpoints, if it is set.
     pub snapshot_count: Option<u64>,
     /// See `--strict-reconfig-check`.
@@ -307,7 +307,7 @@ fn places(urls: &[String]) -> Vec<String> {
 }
 
 /// Returns the heartbeat interval and the election timeout if either is set. Both then have to follow etcd's rules.
-fn timing(given: &EtcdFlagValues) -> Result<Option<(Duration, Duration)>, FlagError> {
+fn timing(given: &EtcdFlagValues) -> Result<Option<ElectionTiming>, FlagError> {
     if !given.has("heartbeat-interval") && !given.has("election-timeout") {
         return Ok(None);
     }
@@ -325,10 +325,10 @@ fn timing(given: &EtcdFlagValues) -> Result<Option<(Duration, Duration)>, FlagEr
             "--election-timeout[{election}ms] is too long, and should be set less than 50000ms"
         )));
     }
-    Ok(Some((
-        Duration::from_millis(heartbeat),
-        Duration::from_millis(election),
-    )))
+    Ok(Some(ElectionTiming {
+        heartbeat: Duration::from_millis(heartbeat),
+        election_timeout: Duration::from_millis(election),
+    }))
 }
 
 #[cfg(test)]
