@@ -14,6 +14,10 @@ use openraft_rt::watch::{Watch, WatchReceiver as _};
 
 use crate::transport::NodeWire;
 
+/// Pauses between attempts. Code that runs on a [`Runtime`] passes [`Backoff::next_pause`] to its `sleep`, because
+/// [`Backoff::wait`] uses the clock of tokio.
+pub use revoada_net::backoff::Backoff;
+
 pub use openraft_rt::Instant;
 /// The runtime of production.
 pub use openraft_rt_tokio::TokioRuntime as Tokio;

@@ -22,7 +22,7 @@ use revoada_mesh::consensus::Consensus;
 use revoada_mesh::consensus::peers::PeerLinks;
 use revoada_mesh::files::{NodeFileSystem, read_whole, replace_durably};
 use revoada_mesh::membership::GossipView;
-use revoada_mesh::runtime::Runtime;
+use revoada_mesh::runtime::{Backoff, Runtime};
 use revoada_mesh::transport::NodeProtocol;
 use tokio::sync::watch;
 
@@ -53,7 +53,7 @@ pub(crate) async fn keep<R: Runtime>(
 ) {
     let shortest = Duration::from_millis(limits::CONTACT_PAUSE_MS);
     let longest = Duration::from_millis(limits::CONTACT_PAUSE_MS_MAX);
-    let mut pause = shortest;
+    let mut backoff = Backoff::new(shortest, longest);
     let mut missed = BTreeSet::new();
     loop {
         let members: BTreeSet<NodeId> = consensus.read(|state| {
@@ -68,7 +68,7 @@ pub(crate) async fn keep<R: Runtime>(
         };
         let missing: BTreeSet<NodeId> = members.difference(&alive).copied().collect();
         if !missing.is_subset(&missed) {
-            pause = shortest;
+            backoff.reset();
         }
         if !missing.is_empty() {
             let reached: BTreeSet<SocketAddr> = alive.iter().filter_map(|id| peers.book().address(id)).collect();
@@ -77,8 +77,7 @@ pub(crate) async fn keep<R: Runtime>(
             futures::future::join_all(calls).await;
         }
         missed = missing;
-        R::sleep(pause).await;
-        pause = (pause * 2).min(longest);
+        R::sleep(backoff.next_pause()).await;
     }
 }
 
