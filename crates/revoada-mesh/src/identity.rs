@@ -9,7 +9,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use revoada_attest::NodeKey;
-use revoada_net::durable_file::{folder_of, sync_folder};
+use revoada_net::durable_file::DurableFile;
 
 /// A key file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +58,7 @@ pub fn load_or_create(path: &Path, seed: impl FnOnce() -> io::Result<[u8; 32]>) 
         other => return other,
     }
     let key = NodeKey::from_seed(seed().map_err(failed("generate a seed for"))?);
+    // Whatever deletes a node recognizes this name, so a crash leaves no key behind under an unknown one.
     let part = path.with_extension("part");
     let mut file = OpenOptions::new()
         .write(true)
@@ -65,6 +66,7 @@ pub fn load_or_create(path: &Path, seed: impl FnOnce() -> io::Result<[u8; 32]>) 
         .truncate(true)
         .mode(0o600)
         .open(&part)
+        .and_then(|file| DurableFile::adopt(file, &part, path))
         .map_err(failed("create"))?;
     let text: String = key
         .seed()
@@ -72,16 +74,12 @@ pub fn load_or_create(path: &Path, seed: impl FnOnce() -> io::Result<[u8; 32]>) 
         .map(|byte| format!("{byte:02x}"))
         .chain(["\n".to_owned()])
         .collect();
-    file.set_permissions(fs::Permissions::from_mode(0o600))
+    file.file()
+        .set_permissions(fs::Permissions::from_mode(0o600))
         .map_err(failed("create"))?;
-    file.write_all(text.as_bytes())
-        .and_then(|()| file.sync_all())
-        .map_err(failed("write"))?;
-    // A link never replaces a key that another process created meanwhile, as the rename of `durable_file::write` would.
-    fs::hard_link(&part, path)
-        .and_then(|()| fs::remove_file(&part))
-        .map_err(failed("install"))?;
-    sync_folder(folder_of(path)).map_err(failed("sync the folder of"))?;
+    file.write_all(text.as_bytes()).map_err(failed("write"))?;
+    // Another process may have created a key meanwhile.
+    file.commit_new().map_err(failed("install"))?;
     Ok(key)
 }
 

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempPath};
 
 /// The users who may read a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +47,15 @@ impl DurableFile {
         })
     }
 
+    /// Takes over `file`, which the caller has opened at `temporary`, in the folder of `path`. This is for callers that
+    /// recognize what a killed process has left by its name or its lock.
+    pub fn adopt(file: File, temporary: &Path, path: &Path) -> io::Result<Self> {
+        Ok(Self {
+            file: NamedTempFile::from_parts(file, TempPath::try_from_path(temporary)?),
+            path: path.to_owned(),
+        })
+    }
+
     /// Returns the file, to be read back or given another owner before it is committed.
     pub fn file(&self) -> &File {
         self.file.as_file()
@@ -62,6 +71,19 @@ impl DurableFile {
         self.file.as_file().sync_all()?;
         self.file.persist(&self.path)?;
         sync_folder(folder_of(&self.path))
+    }
+
+    /// Commits the file, but never replaces another: fails with [`io::ErrorKind::AlreadyExists`] if the name is taken.
+    pub fn commit_new(self) -> io::Result<()> {
+        self.file.as_file().sync_all()?;
+        self.file.persist_noclobber(&self.path)?;
+        sync_folder(folder_of(&self.path))
+    }
+
+    /// Commits the file under another name in the same folder, for a name that depends on the content.
+    pub fn commit_as(mut self, path: &Path) -> io::Result<()> {
+        path.clone_into(&mut self.path);
+        self.commit()
     }
 
     /// Gives the file its name without waiting for the disk. A power loss can leave it empty, so this is for files that
@@ -130,6 +152,42 @@ mod tests {
         newest.commit_without_sync().unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"newest");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn a_new_file_never_replaces_another() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("f");
+        let commit = |bytes: &[u8]| {
+            let mut file = DurableFile::create(&path, FileReaders::Owner).unwrap();
+            file.write_all(bytes).unwrap();
+            file.commit_new()
+        };
+        commit(b"first").unwrap();
+        assert_eq!(commit(b"second").unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(fs::read(&path).unwrap(), b"first");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_file_is_committed_under_another_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut file = DurableFile::create(&folder.path().join("f"), FileReaders::Owner).unwrap();
+        file.write_all(b"content").unwrap();
+        file.commit_as(&folder.path().join("g")).unwrap();
+        assert_eq!(fs::read(folder.path().join("g")).unwrap(), b"content");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn an_adopted_file_is_deleted_unless_it_is_committed() {
+        let folder = tempfile::tempdir().unwrap();
+        let (part, path) = (folder.path().join("f.part"), folder.path().join("f"));
+        let adopt = || DurableFile::adopt(File::create(&part).unwrap(), &part, &path).unwrap();
+        drop(adopt());
+        assert!(!part.exists() && !path.exists());
+        adopt().commit().unwrap();
+        assert!(!part.exists() && path.exists());
     }
 
     #[test]

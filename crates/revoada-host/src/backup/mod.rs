@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use revoada_attest::Digest;
 use revoada_core::error::ErrorKind;
 use revoada_core::snapshot::SnapshotInspection;
-use revoada_net::durable_file::sync_folder;
+use revoada_net::durable_file::{DurableFile, sync_folder};
 use revoada_store::{StoreError, verify_snapshot};
 
 pub(crate) use keep::of;
@@ -184,8 +184,7 @@ impl BackupFolder {
                 Ok(()) if is_at(&file, &path) => {
                     return Ok(UnfinishedBackup {
                         folder: self.clone(),
-                        file,
-                        path: Some(path),
+                        file: DurableFile::adopt(file, &path, &path).map_err(failed)?,
                     });
                 }
                 Ok(()) | Err(fs::TryLockError::WouldBlock) => {}
@@ -285,14 +284,12 @@ fn remove(path: &Path) -> Result<(), BackupError> {
     }
 }
 
-/// A backup that is being written. Its file is deleted if it is dropped before [`Self::finish`]. It is no
-/// [`revoada_net::durable_file::DurableFile`], because only its contents determine its name, and because the lock on it
-/// shows other processes that it is being written.
+/// A backup that is being written. Its file is deleted if it is dropped before [`Self::finish`]. A lock on the
+/// file shows other processes that it is being written.
 #[derive(Debug)]
 pub struct UnfinishedBackup {
     folder: BackupFolder,
-    file: File,
-    path: Option<PathBuf>,
+    file: DurableFile,
 }
 
 impl UnfinishedBackup {
@@ -301,15 +298,21 @@ impl UnfinishedBackup {
     ///
     /// # Errors
     /// The snapshot is not valid, or the disk failed. The file is deleted in both cases.
-    pub fn finish(mut self, now_ms: u64) -> Result<Backup, BackupError> {
-        let (folder, path) = (self.folder.clone(), self.path.clone().unwrap_or_default());
+    pub fn finish(self, now_ms: u64) -> Result<Backup, BackupError> {
+        let Self {
+            folder,
+            file: unfinished,
+        } = self;
         let failed = |verb, source| BackupError::File {
             verb,
             path: folder.path.clone(),
             source,
         };
-        self.file.sync_all().map_err(|source| failed("write to", source))?;
-        let written = File::open(&path).map_err(|source| failed("read back from", source))?;
+        unfinished
+            .file()
+            .sync_all()
+            .map_err(|source| failed("write to", source))?;
+        let written = File::open(unfinished.temporary_path()).map_err(|source| failed("read back from", source))?;
         // Drops the file from the page cache, so that it is read from the disk. On file systems without support for
         // that, it is read from memory.
         let _ = rustix::fs::fadvise(&written, 0, None, rustix::fs::Advice::DontNeed);
@@ -321,9 +324,9 @@ impl UnfinishedBackup {
         let inspection = verified.inspection;
         let name = BackupName::new(now_ms, inspection.revision);
         let file = folder.file(&name);
-        fs::rename(&path, &file).map_err(|source| failed("write to", source))?;
-        self.path = None;
-        folder.sync()?;
+        unfinished
+            .commit_as(&file)
+            .map_err(|source| failed("write to", source))?;
         Ok(Backup {
             file,
             taken_ms: name.taken_ms(),
@@ -339,20 +342,6 @@ impl Write for UnfinishedBackup {
 
     fn flush(&mut self) -> io::Result<()> {
         self.file.flush()
-    }
-}
-
-impl Drop for UnfinishedBackup {
-    fn drop(&mut self) {
-        if let Some(path) = self.path.take()
-            && let Err(error) = remove(&path)
-        {
-            // Harmless: the next backup of this writer removes it.
-            tracing::debug!(
-                error = &error as &dyn std::error::Error,
-                "cannot delete an unfinished backup"
-            );
-        }
     }
 }
 

@@ -117,7 +117,7 @@ fn what_is_not_whole_gets_no_name_and_replaces_nothing() {
         let mut unfinished = folder.begin().unwrap();
         unfinished.write_all(&whole).unwrap();
         // The disk gives back something else than it was given.
-        unfinished.file.seek(SeekFrom::Start(at as u64)).unwrap();
+        unfinished.file.file().seek(SeekFrom::Start(at as u64)).unwrap();
         unfinished.file.write_all(&[whole[at] ^ 1]).unwrap();
         assert!(unfinished.finish(2_000).is_err(), "byte {at}");
     }
@@ -139,7 +139,7 @@ fn what_a_dead_process_left_is_removed_and_what_another_writes_is_not() {
     assert!(!left.exists());
     let second = mine.begin().unwrap();
     for unfinished in [&writing, &first, &second] {
-        assert!(unfinished.path.as_ref().unwrap().exists(), "it is being written");
+        assert!(unfinished.file.temporary_path().exists(), "it is being written");
     }
     drop((writing, first, second));
     assert!(names(dir.path()).is_empty());
@@ -151,7 +151,7 @@ fn a_backup_that_begins_is_not_taken_for_an_abandoned_one() {
     let begin = || {
         for _ in 0..200 {
             let unfinished = folder(dir.path(), "a").begin().unwrap();
-            assert!(unfinished.path.as_ref().unwrap().exists(), "it was deleted");
+            assert!(unfinished.file.temporary_path().exists(), "it was deleted");
         }
     };
     std::thread::scope(|threads| {

@@ -59,7 +59,8 @@ pub async fn renew(context: &CommandContext, path: &Path) -> Result<(), CliError
     context
         .call(async |client| client.renew_api_token(digest).await)
         .await?;
-    std::fs::rename(&next, path).map_err(cannot_write)
+    std::fs::rename(&next, path).map_err(cannot_write)?;
+    durable_file::sync_folder(durable_file::folder_of(path)).map_err(cannot_write)
 }
 
 /// Returns the file of the token that the command replaces.

@@ -397,6 +397,9 @@ impl MachineFolders {
             let name = path.file_name().unwrap_or_default();
             fs::rename(&path, former.join(name)).map_err(|error| failed(&error))?;
         }
+        for folder in [&former, &self.data] {
+            durable_file::sync_folder(folder).map_err(|error| failed(&error))?;
+        }
         Ok(Some(former))
     }
 
