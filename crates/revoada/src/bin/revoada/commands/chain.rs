@@ -92,14 +92,10 @@ async fn show(context: &CommandContext) -> CommandOutcome {
 fn render_blocks(history: &TransitionHistory, colour: bool) -> String {
     let mut table = TextTable::new(&["#", "DIGEST", "TIME", "CHANGE", "NODE", "BY", "WITNESSES"]);
     for item in &history.items {
-        let time = match item.time.split_once('.') {
-            Some((seconds, _)) => format!("{seconds}Z"),
-            None => item.time.clone(),
-        };
         table.row([
             item.index.to_string().into(),
             item.digest.short().into(),
-            time.into(),
+            super::history::whole_seconds(&item.time).into(),
             item.transition.name().into(),
             item.node.as_str().into(),
             item.proposed_by.as_str().into(),

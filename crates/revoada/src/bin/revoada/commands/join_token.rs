@@ -176,3 +176,27 @@ fn table(permits: &JoinPermitList, colour: bool) -> String {
     }
     table.render(colour)
 }
+
+#[cfg(test)]
+mod tests {
+    use revoada_store::admin::joining::{JoinPermitState, JoinPermitStatus};
+
+    use super::*;
+    use crate::output::assert_fits;
+
+    #[test]
+    fn the_table_fits_a_terminal() {
+        let permit = JoinPermitStatus {
+            id: "8a88e3dd".to_owned(),
+            state: JoinPermitState::Expired,
+            name: Some("node-12".to_owned()),
+            zone: None,
+            rack: None,
+            replaces: Some("node-11".to_owned()),
+            created: "2025-11-24T15:00:00.000Z".to_owned(),
+            expires: "2025-11-24T16:00:00.000Z".to_owned(),
+            used_by: Some("node-12".to_owned()),
+        };
+        assert_fits(&table(&JoinPermitList { items: vec![permit] }, false));
+    }
+}

@@ -149,3 +149,23 @@ pub fn row(table: &mut TextTable, content: &Value) {
         target::labels(content).into(),
     ]);
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::output::assert_fits;
+
+    #[test]
+    fn the_table_of_usual_resources_fits_a_terminal() {
+        let labels = json!({"app": "storefront", "tier": "web"});
+        let metadata = json!({"namespace": "kube-system", "name": "storefront-web", "labels": labels});
+        let mut table = table();
+        row(
+            &mut table,
+            &json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata}),
+        );
+        assert_fits(&table.render(false));
+    }
+}

@@ -297,7 +297,6 @@ fn render(
     let mut row = |what: &str, cell: &dyn Fn(&Report) -> TableCell| {
         table.row(std::iter::once(TableCell::from(what)).chain(reports.iter().map(cell)));
     };
-    row("declaration", &|report| TableCell::from(report.id.as_str()));
     row("nodes, and how many vote", &|report| {
         let Report {
             nodes, voters_declared, ..
@@ -308,26 +307,44 @@ fn render(
     row("availability", &|report| {
         TableCell::styled(availability(report), TextStyle::Bold)
     });
+    if reports.iter().any(|report| report.nines.is_some()) {
+        row("", &|report| {
+            report
+                .nines
+                .map(|nines| format!("{nines:.1} nines"))
+                .unwrap_or_default()
+                .into()
+        });
+    }
     row("no writes, in a year", &|report| {
         length(report.downtime.per_year_ms).into()
     });
-    row("no writes", &|report| span(&report.downtime.span).into());
-    row("  a leader was elected", &|report| span(&report.elections).into());
-    row("  the quorum was lost", &|report| {
-        let losses = &report.quorum_losses.span;
-        let style = if losses.count > 0 {
-            TextStyle::Bad
-        } else {
-            TextStyle::Plain
-        };
-        TableCell::styled(span(losses), style)
-    });
-    row("fewer voters than declared", &|report| {
-        span(&report.reduced_redundancy).into()
-    });
-    row("one more failure would stop it", &|report| {
-        span(&report.no_loss_survived).into()
-    });
+    let mut periods = |what: &str, of: &dyn Fn(&Report) -> &Span, style: TextStyle| {
+        row(what, &|report| {
+            let style = if of(report).count > 0 { style } else { TextStyle::Plain };
+            TableCell::styled(span(of(report)), style)
+        });
+        if reports.iter().any(|report| of(report).count > 1) {
+            row("", &|report| longest(of(report)).into());
+        }
+    };
+    periods("no writes", &|report| &report.downtime.span, TextStyle::Plain);
+    periods("  a leader was elected", &|report| &report.elections, TextStyle::Plain);
+    periods(
+        "  the quorum was lost",
+        &|report| &report.quorum_losses.span,
+        TextStyle::Bad,
+    );
+    periods(
+        "fewer voters than declared",
+        &|report| &report.reduced_redundancy,
+        TextStyle::Plain,
+    );
+    periods(
+        "one more failure would stop it",
+        &|report| &report.no_loss_survived,
+        TextStyle::Plain,
+    );
     let kinds = |of: &dyn Fn(&Report) -> &BTreeMap<&'static str, u64>| -> BTreeSet<&'static str> {
         reports.iter().flat_map(|report| of(report).keys().copied()).collect()
     };
@@ -355,12 +372,14 @@ fn render(
             TableCell::styled(times(report.everything_lost), TextStyle::Bad)
         });
     }
-    let names = subjects.iter().map(|subject| subject.label.as_str());
-    let names: Vec<&str> = names.collect();
+    let declarations = subjects
+        .iter()
+        .zip(reports)
+        .map(|(subject, report)| format!("{}: {}\n", subject.label, report.id));
     format!(
-        "{}: {}\n{}{}",
-        names.join(" | "),
+        "{}\n{}{}{}",
         title(arguments, faults),
+        declarations.collect::<Vec<_>>().concat(),
         table.render(colour),
         left_out(arguments, faults)
     )
@@ -371,8 +390,8 @@ fn render(
 fn left_out(arguments: &SimulateArguments, faults: &Faults) -> String {
     match (arguments.zones, faults.zones) {
         (None, Some(Happening { per_year, duration })) => format!(
-            "\nNot counted: zones that fail as a whole ({per_year} a year, {}), as with the power of a house.\n\
-             --zones 1 puts all nodes into one, --zones 3 into three.\n",
+            "\nNot counted: zones that fail as a whole ({per_year} a year, {}), as with the\n\
+             power of a house. --zones 1 puts all nodes into one, --zones 3 into three.\n",
             length(duration.as_millis() as f64)
         ),
         _ => String::new(),
@@ -385,7 +404,7 @@ fn availability(report: &Report) -> String {
         None => "100 %".to_owned(),
         Some(nines) => {
             let digits = nines.floor().clamp(0.0, 12.0) as usize;
-            format!("{:.digits$} % ({nines:.1} nines)", report.availability * 100.0)
+            format!("{:.digits$} %", report.availability * 100.0)
         }
     }
 }
@@ -394,8 +413,15 @@ fn span(span: &Span) -> String {
     let (times, total) = (times(span.count), length(span.total_ms as f64));
     match span.count {
         0 => times,
-        1 => format!("{times}, {total}"),
-        _ => format!("{times}, {total}, at most {}", length(span.longest_ms as f64)),
+        _ => format!("{times}, {total}"),
+    }
+}
+
+/// Returns the longest of several periods, and nothing for fewer. It has its own row, so that two columns fit a terminal.
+fn longest(span: &Span) -> String {
+    match span.count {
+        0 | 1 => String::new(),
+        _ => format!("at most {}", length(span.longest_ms as f64)),
     }
 }
 
@@ -463,7 +489,11 @@ impl SimulationProgress {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Command, FromArgMatches as _};
+    use revoada_core::declaration::prescribed_for;
+
     use super::*;
+    use crate::output::assert_fits;
 
     #[test]
     fn years_are_finite_and_some() {
@@ -477,5 +507,35 @@ mod tests {
     fn a_length_has_the_unit_that_suits_it() {
         let lengths = [0.0, 340.0, 32_300.0, 1_111_750.0, 370_023_043.0].map(length);
         assert_eq!(lengths, ["0 ms", "340 ms", "32.3 s", "18.5 min", "4.3 d"]);
+    }
+
+    #[test]
+    fn a_comparison_of_two_clusters_fits_a_terminal() {
+        let command = SimulateArguments::augment_args(Command::new("simulate"));
+        let matches = command.get_matches_from(["simulate", "cluster.yaml", "--years", "1"]);
+        let arguments = SimulateArguments::from_arg_matches(&matches).unwrap();
+        let faults = Faults::by_name("homelab").unwrap();
+        let subjects =
+            [("DECLARED", true), ("WITHOUT REPLACEMENT", false)].map(|(heading, replacement)| SimulatedCluster {
+                heading,
+                label: "cluster.yaml".to_owned(),
+                declaration: ClusterDeclaration::prove(prescribed_for("quorum-3m", 5).unwrap()).unwrap(),
+                options: Options {
+                    faults: faults.clone(),
+                    years: arguments.years,
+                    seed: arguments.seed,
+                    nodes: Some(5),
+                    zones: 0,
+                    replacement,
+                },
+            });
+        let reports = subjects.each_ref().map(|subject| {
+            let mut report = simulate_with(&subject.declaration, &subject.options, &mut |_| {}).unwrap();
+            // As in a hundred years.
+            report.reduced_redundancy.count = 7_126;
+            report.reduced_redundancy.total_ms = 24_000_000_000;
+            report
+        });
+        assert_fits(&render(&arguments, &faults, &subjects, &reports, false));
     }
 }

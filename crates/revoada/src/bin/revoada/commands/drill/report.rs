@@ -131,6 +131,7 @@ impl DrillReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::assert_fits;
 
     #[test]
     fn a_spread_is_taken_by_nearest_rank() {
@@ -166,5 +167,12 @@ mod tests {
                 "rounds": [{"victim": "node-1", "promoted": "node-4", "write_gap_ms": 312.5, "redundancy_ms": 900.0}],
             })
         );
+    }
+
+    #[test]
+    fn a_report_fits_a_terminal() {
+        let long = Duration::from_secs(30);
+        let rounds = (0..100).map(|_| DrillRound::new("node-1".to_owned(), None, long, long));
+        assert_fits(&DrillReport::new("kill-leader", 1_000_000, &[], 100, rounds.collect()).render());
     }
 }

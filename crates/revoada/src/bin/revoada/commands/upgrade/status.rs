@@ -112,7 +112,7 @@ impl<'a> UpgradeProgress<'a> {
             None if self.unfinished.is_none() => format!("every node runs {}\n", self.newest),
             None => String::new(),
             Some(next) => format!(
-                "install {} on {next}, and restart its node; then wait until `revoada health` succeeds\n",
+                "install {} on {next}, and restart its node;\nthen wait until `revoada health` succeeds\n",
                 self.newest
             ),
         };
@@ -124,6 +124,7 @@ impl<'a> UpgradeProgress<'a> {
 mod tests {
     use super::*;
     use crate::commands::status::tests::example;
+    use crate::output::assert_fits;
 
     #[test]
     fn nodes_that_do_not_vote_are_upgraded_first_and_the_leader_last_of_those_that_live() {
@@ -142,5 +143,13 @@ mod tests {
     #[test]
     fn versions_are_ordered_by_number() {
         assert!(order("0.10.0") > order("0.9.1") && order("") < order("0.1.0"));
+    }
+
+    #[test]
+    fn the_table_and_the_next_step_fit_a_terminal() {
+        let seen = example();
+        let progress = UpgradeProgress::of(&seen);
+        assert!(progress.next.is_some());
+        assert_fits(&progress.render(false));
     }
 }
