@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
-use revoada_core::keyspace::{KeyspaceView as View, ObservedKey};
+use revoada_core::keyspace::{KeyspaceView, ObservedKey};
 use revoada_core::resource::{KindSelector, Resource, ResourceRef, key, parse_key, stored};
 use revoada_core::snapshot::SnapshotContent;
 use revoada_store::limits::APPLY_RESOURCES_MAX;
@@ -351,7 +351,7 @@ impl<P: BridgePeer> StoreBackend for Bridge<P> {
             key: key(&applied.reference),
             value: Some(stored::encode(&applied)),
         };
-        let mut view = View::new();
+        let mut view = KeyspaceView::new();
         let observed = view.observe(revision, ours.into_values().map(entry).collect());
         observed.map_err(|refused| {
             StoreError::invalid_because("cannot write the applied resources to a snapshot", refused)

@@ -247,21 +247,32 @@ impl Client {
     }
 
     /// Requests a change of a node's role. Returns when it is committed; with `wait`, when it is done.
-    pub async fn role_wish(
+    pub async fn request_role(
         &self,
         node: &str,
-        wish: RoleRequest,
+        change: RoleRequest,
         wait: bool,
     ) -> Result<GrantedRoleRequest, ClientError> {
         let path = PathBuilder::new("/v1/nodes")
             .segment(node)
-            .segment(wish.name())
+            .segment(change.name())
             .flag("wait", wait);
         let mut request = self.change(Method::POST, path.build());
         if wait {
             request.timeout = self.options().long_answer_timeout;
         }
         self.json(request).await
+    }
+
+    /// The former name of [`Self::request_role`].
+    #[deprecated(since = "0.2.0", note = "use `request_role`")]
+    pub async fn role_wish(
+        &self,
+        node: &str,
+        wish: RoleRequest,
+        wait: bool,
+    ) -> Result<GrantedRoleRequest, ClientError> {
+        self.request_role(node, wish, wait).await
     }
 
     /// Records that an operator ended the node's current failure.

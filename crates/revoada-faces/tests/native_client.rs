@@ -160,7 +160,7 @@ async fn every_call_is_answered_over_http() {
     let missing = client.get(&get("a")).await.unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::NotFound);
 
-    let granted = client.role_wish("node-1", RoleRequest::Drain, true).await.unwrap();
+    let granted = client.request_role("node-1", RoleRequest::Drain, true).await.unwrap();
     assert!(granted.done);
     client.excuse("node-1").await.unwrap();
     assert!(client.finish_upgrade().await.unwrap().changed);

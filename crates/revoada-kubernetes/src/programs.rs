@@ -181,7 +181,7 @@ impl KubernetesBinaries {
         let said = self.said_by(&file);
         let version = version_in(&said);
         if let Some(why) = against(version) {
-            let found = format!("{} says {said:?}, and {why}", file.display());
+            let found = format!("{} reports {said:?}, and {why}", file.display());
             let remedy = "provide the other version, or for a new cluster declare this one as face.version";
             return Err(DeclarationFinding::new(
                 FindingCode::ProgramVersion,

@@ -15,7 +15,7 @@ use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{
-    KeyspaceOperation, KeyspaceOutcome, KeyspaceRestore, KeyspaceView as View, LeaseId, RestoredLease, Revision,
+    KeyspaceOperation, KeyspaceOutcome, KeyspaceRestore, KeyspaceView, LeaseId, RestoredLease, Revision,
 };
 use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandResult};
@@ -231,7 +231,7 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
         }
     }
 
-    async fn view(&self, consistency: Consistency) -> Result<View, KeyspaceError> {
+    async fn view(&self, consistency: Consistency) -> Result<KeyspaceView, KeyspaceError> {
         if consistency == Consistency::Linearizable && !is_planted(Bug::ReadsStale) {
             self.consensus.newest().await.map_err(Unavailable::new)?;
             let view = self.view_at_hand();
@@ -245,11 +245,11 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
         self.consensus.settle_renewals(lease).await;
     }
 
-    fn view_at_hand(&self) -> View {
+    fn view_at_hand(&self) -> KeyspaceView {
         self.consensus.read(|state| state.keyspace().clone())
     }
 
-    fn look(&self, look: &mut dyn FnMut(&View)) {
+    fn look(&self, look: &mut dyn FnMut(&KeyspaceView)) {
         self.consensus.read(|state| look(state.keyspace()));
     }
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::Stream;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{
-    KeyRange, KeyspaceEvent, KeyspaceOperation, KeyspaceOutcome, KeyspaceView as View, LeaseId, OperationAnswer,
+    KeyRange, KeyspaceEvent, KeyspaceOperation, KeyspaceOutcome, KeyspaceView, LeaseId, OperationAnswer,
     OperationRefused, Revision, Txn, TxnAnswer,
 };
 use revoada_core::planted::{Bug, is_planted};
@@ -146,12 +146,12 @@ impl Default for SnapshotExtras {
 
 impl SnapshotExtras {
     /// The extras of a keyspace that holds more than resources: all contents, with the leases of their keys.
-    pub fn of(view: &View) -> Self {
+    pub fn of(view: &KeyspaceView) -> Self {
         Self::holding(view, SnapshotContent::ALL.into())
     }
 
     /// These contents of a view, with its leases.
-    pub fn holding(view: &View, contents: Vec<SnapshotContent>) -> Self {
+    pub fn holding(view: &KeyspaceView, contents: Vec<SnapshotContent>) -> Self {
         Self {
             contents,
             sections: vec![SnapshotSection {
@@ -163,7 +163,7 @@ impl SnapshotExtras {
     }
 
     /// Encodes the leases of a view as a section.
-    pub(crate) fn leases_of(view: &View) -> Bytes {
+    pub(crate) fn leases_of(view: &KeyspaceView) -> Bytes {
         let leases: Vec<_> = view.leases().map(|lease| (lease.id, lease.ttl_ms)).collect();
         cbor4ii::serde::to_vec(Vec::new(), &leases)
             .unwrap_or_else(|_| unreachable!("a vector takes every write, and numbers have no keys that CBOR lacks"))
@@ -200,18 +200,18 @@ pub trait Keyspace: Send + Sync {
     async fn execute(&self, operation: KeyspaceOperation) -> Result<KeyspaceOutcome, KeyspaceError>;
 
     /// Returns the state as a view. Fails only with `Unavailable`, and never for [`Consistency::Stale`].
-    async fn view(&self, consistency: Consistency) -> Result<View, KeyspaceError>;
+    async fn view(&self, consistency: Consistency) -> Result<KeyspaceView, KeyspaceError>;
 
     /// Waits until the next linearizable view includes the expiry time of every renewal of a lease that was answered
     /// before the call. A keyspace may answer renewals before its views do.
     async fn settle_renewals(&self, _lease: LeaseId) {}
 
     /// Returns the state at hand, like `view` for [`Consistency::Stale`].
-    fn view_at_hand(&self) -> View;
+    fn view_at_hand(&self) -> KeyspaceView;
 
     /// Passes the state at hand to `look` without copying it, which costs less than a view. Writers wait meanwhile, so
     /// `look` has to be short: a few keys.
-    fn look(&self, look: &mut dyn FnMut(&View)) {
+    fn look(&self, look: &mut dyn FnMut(&KeyspaceView)) {
         look(&self.view_at_hand());
     }
 

@@ -5,7 +5,7 @@
 //! changing the state in place and undoing the change when the disk refuses.
 
 use parking_lot::{Mutex, RwLock};
-use revoada_core::keyspace::{KeyspaceOperation, KeyspaceOutcome, KeyspaceView as View, Revision};
+use revoada_core::keyspace::{KeyspaceOperation, KeyspaceOutcome, KeyspaceView, Revision};
 use tokio::sync::watch;
 
 use crate::keyspace::KeyspaceError;
@@ -15,7 +15,12 @@ use crate::limits::{HISTORY_BYTES_MAX, HISTORY_EVENTS_MAX};
 pub(crate) trait Durability: Send {
     /// Makes the difference between `before` and `after` durable, or fails with nothing changed, or with
     /// `OutcomeUnknown`.
-    fn commit(&mut self, before: &View, after: &View, operation: &KeyspaceOperation) -> Result<(), KeyspaceError>;
+    fn commit(
+        &mut self,
+        before: &KeyspaceView,
+        after: &KeyspaceView,
+        operation: &KeyspaceOperation,
+    ) -> Result<(), KeyspaceError>;
 }
 
 /// No durability: the state is lost with the process.
@@ -23,21 +28,21 @@ pub(crate) trait Durability: Send {
 pub(crate) struct Volatile;
 
 impl Durability for Volatile {
-    fn commit(&mut self, _: &View, _: &View, _: &KeyspaceOperation) -> Result<(), KeyspaceError> {
+    fn commit(&mut self, _: &KeyspaceView, _: &KeyspaceView, _: &KeyspaceOperation) -> Result<(), KeyspaceError> {
         Ok(())
     }
 }
 
 /// The state, and the lock that orders its changes.
 pub(crate) struct LocalKeyspace<D> {
-    state: RwLock<View>,
+    state: RwLock<KeyspaceView>,
     /// Held from reading the state to replacing it: the order of operations.
     order: Mutex<D>,
     newest: watch::Sender<Revision>,
 }
 
 impl<D: Durability> LocalKeyspace<D> {
-    pub(crate) fn new(state: View, durability: D) -> Self {
+    pub(crate) fn new(state: KeyspaceView, durability: D) -> Self {
         let newest = watch::Sender::new(state.revision());
         Self {
             state: RwLock::new(state),
@@ -62,7 +67,7 @@ impl<D: Durability> LocalKeyspace<D> {
         Ok(outcome)
     }
 
-    pub(crate) fn view(&self) -> View {
+    pub(crate) fn view(&self) -> KeyspaceView {
         self.state.read().clone()
     }
 
@@ -88,7 +93,7 @@ impl LocalKeyspace<Volatile> {
     /// `change` returns.
     pub(crate) fn change(
         &self,
-        change: impl FnOnce(&mut View) -> Result<Revision, KeyspaceError>,
+        change: impl FnOnce(&mut KeyspaceView) -> Result<Revision, KeyspaceError>,
     ) -> Result<Revision, KeyspaceError> {
         let _order = self.order.lock();
         let mut after = self.view();
@@ -101,7 +106,7 @@ impl LocalKeyspace<Volatile> {
 }
 
 /// Compacts the older half of the history until it fits its limits.
-fn bound_history(view: &mut View) {
+fn bound_history(view: &mut KeyspaceView) {
     while view.history_events() > HISTORY_EVENTS_MAX || view.history_bytes() > HISTORY_BYTES_MAX {
         let oldest = view.oldest_readable();
         let middle = oldest + (view.revision() - oldest).div_ceil(2);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use revoada_core::keyspace::{KeyspaceOperation, KeyspaceOutcome, KeyspaceView as View, Revision};
+use revoada_core::keyspace::{KeyspaceOperation, KeyspaceOutcome, KeyspaceView, Revision};
 
 use crate::audit::MillisClock;
 use crate::capability::{Capabilities, Capability};
@@ -56,7 +56,7 @@ impl MemoryKeyspace {
     /// used, or when [`Self::expire_leases`] is called.
     pub fn with_clock(clock: MillisClock) -> Self {
         Self {
-            local: LocalKeyspace::new(View::new(), Volatile),
+            local: LocalKeyspace::new(KeyspaceView::new(), Volatile),
             clock,
         }
     }
@@ -98,11 +98,11 @@ impl Keyspace for MemoryKeyspace {
         self.local.execute(operation)
     }
 
-    async fn view(&self, _: Consistency) -> Result<View, KeyspaceError> {
+    async fn view(&self, _: Consistency) -> Result<KeyspaceView, KeyspaceError> {
         Ok(self.view_at_hand())
     }
 
-    fn view_at_hand(&self) -> View {
+    fn view_at_hand(&self) -> KeyspaceView {
         self.expire_leases();
         self.local.view()
     }

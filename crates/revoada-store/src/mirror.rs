@@ -14,8 +14,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use revoada_core::keyspace::{
-    EntryNumbers, KeyRange, KeyspaceOperation, KeyspaceOutcome, KeyspaceRestore, KeyspaceView as View, ObservedKey,
-    RangeQuery, Revision,
+    EntryNumbers, KeyRange, KeyspaceOperation, KeyspaceOutcome, KeyspaceRestore, KeyspaceView, ObservedKey, RangeQuery,
+    Revision,
 };
 use revoada_core::resource::{RESOURCE_PREFIX, Resource, ResourceRef, key, parse_key, stored};
 
@@ -76,7 +76,7 @@ impl MirrorKeyspace {
     pub fn new(system: impl Into<String>, clock: MillisClock) -> Self {
         Self {
             system: system.into(),
-            local: LocalKeyspace::new(View::new(), Volatile),
+            local: LocalKeyspace::new(KeyspaceView::new(), Volatile),
             link: Mutex::new(MirrorLink::Starting(None)),
             fresh_at_ms: AtomicU64::new(clock()),
             clock,
@@ -177,7 +177,7 @@ impl MirrorKeyspace {
             ..KeyspaceRestore::default()
         };
         self.local.change(|view| {
-            let mut new = View::new();
+            let mut new = KeyspaceView::new();
             if revision > new.revision() || !restore.entries.is_empty() {
                 new.apply(KeyspaceOperation::Restore(restore))?;
             }
@@ -242,7 +242,7 @@ impl MirrorKeyspace {
     }
 
     /// Waits until `look` returns something. It is called after every change, so it has to be cheap.
-    pub async fn until<T>(&self, mut look: impl FnMut(&View) -> Option<T>) -> T {
+    pub async fn until<T>(&self, mut look: impl FnMut(&KeyspaceView) -> Option<T>) -> T {
         loop {
             let view = self.local.view();
             if let Some(found) = look(&view) {
@@ -267,7 +267,7 @@ impl Keyspace for MirrorKeyspace {
         })
     }
 
-    async fn view(&self, consistency: Consistency) -> Result<View, KeyspaceError> {
+    async fn view(&self, consistency: Consistency) -> Result<KeyspaceView, KeyspaceError> {
         match (&*self.link.lock(), consistency) {
             (MirrorLink::Starting(why), _) => return Err(self.unavailable("has not been read yet", why.as_deref())),
             (MirrorLink::Lost(why), Consistency::Linearizable) => {
@@ -278,7 +278,7 @@ impl Keyspace for MirrorKeyspace {
         Ok(self.local.view())
     }
 
-    fn view_at_hand(&self) -> View {
+    fn view_at_hand(&self) -> KeyspaceView {
         self.local.view()
     }
 

@@ -1,7 +1,7 @@
 //! Snapshots of keys other than resources: leases, revisions, and verification.
 
 use bytes::Bytes;
-use revoada_core::keyspace::{KeyEntry, KeyVersion, KeyspaceOperation, KeyspaceView as View, Txn, TxnOp, space};
+use revoada_core::keyspace::{KeyEntry, KeyVersion, KeyspaceOperation, KeyspaceView, Txn, TxnOp, space};
 use revoada_core::limits::SNAPSHOT_PART_BYTES;
 use revoada_core::snapshot::{SnapshotItem, SnapshotReader};
 use revoada_store::{
@@ -11,8 +11,8 @@ use revoada_store::{
 
 const LEASE: u64 = 7;
 
-fn leased() -> View {
-    let mut view = View::new();
+fn leased() -> KeyspaceView {
+    let mut view = KeyspaceView::new();
     let grant = KeyspaceOperation::LeaseGrant {
         id: LEASE,
         ttl_ms: 60_000,
@@ -32,7 +32,7 @@ fn leased() -> View {
     view
 }
 
-async fn written(view: &View, extras: SnapshotExtras) -> Vec<u8> {
+async fn written(view: &KeyspaceView, extras: SnapshotExtras) -> Vec<u8> {
     let mut file = Vec::new();
     write_snapshot(view, "a test", extras, None, &mut file).await.unwrap();
     file
@@ -58,7 +58,7 @@ async fn a_lease_that_ends_while_a_snapshot_is_made_still_holds_its_keys_in_it()
 #[tokio::test]
 async fn large_values_fill_several_sections() {
     const VALUE_BYTES: usize = 1 << 20;
-    let mut view = View::new();
+    let mut view = KeyspaceView::new();
     for number in 0..9 {
         let put = TxnOp::Put {
             key: Bytes::from(format!("ekey{number}")),
@@ -175,7 +175,7 @@ async fn a_first_snapshot_without_entries_is_refused_by_a_cluster_that_exists() 
         let mut existing = leased();
         existing.apply(KeyspaceOperation::Restore(restore.clone())).unwrap_err();
         assert!(existing.get(b"ekey").is_some());
-        let mut new = View::new();
+        let mut new = KeyspaceView::new();
         new.apply(KeyspaceOperation::Restore(restore)).unwrap();
         assert_eq!(new.revision(), starts_at);
     }

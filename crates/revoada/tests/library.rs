@@ -303,7 +303,10 @@ async fn a_read_finds_a_node_that_holds_the_state_after_another_was_drained() {
     // The node that is asked where nobody knows better.
     let nodes = cluster.status().await.unwrap().nodes;
     let first = nodes.iter().min_by_key(|node| node.id).unwrap();
-    cluster.role_wish(&first.name, RoleRequest::Drain, true).await.unwrap();
+    cluster
+        .request_role(&first.name, RoleRequest::Drain, true)
+        .await
+        .unwrap();
     for _ in 0..2 {
         let got = cluster.get(&applied[0].reference).await.unwrap();
         assert_eq!(got.revision, applied[0].revision);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hyper::Method;
-use revoada_core::keyspace::{EventKind, KeyRange, KeyspaceView as View};
+use revoada_core::keyspace::{EventKind, KeyRange, KeyspaceView};
 use revoada_core::resource::{KindSelector, Resource, ResourceRef, key, stored};
 use revoada_store::{
     AlreadyExists, ApplyAction, ApplyResult, Capabilities, Capability, HealthCheck, Keyspace as _, KindFilter,
@@ -166,7 +166,7 @@ impl KubePeer {
 }
 
 /// Returns the revision at which the mirror first had this version of the server, or the next one that it received.
-fn revision_with(view: &View, reference: &ResourceRef, version: u64) -> Option<u64> {
+fn revision_with(view: &KeyspaceView, reference: &ResourceRef, version: u64) -> Option<u64> {
     let key = key(reference);
     let mut found = None;
     let mut at = view.get(&key);
@@ -193,7 +193,7 @@ fn patience(answer: &Value) -> Duration {
 }
 
 /// Returns the revision at which the mirror recorded the deletion of a resource that it had at `revision`.
-fn gone_at(view: &View, reference: &ResourceRef, revision: u64) -> u64 {
+fn gone_at(view: &KeyspaceView, reference: &ResourceRef, revision: u64) -> u64 {
     // Objects that existed before the mirror may have revisions below its history.
     let after = revision.max(view.oldest_position());
     let events = view.events_in(&KeyRange::One(key(reference)), after, usize::MAX);

@@ -132,7 +132,7 @@ fn know_all(object: &mut ObjectReader<'_>, keys: &[&'static str]) {
 }
 
 fn face(reader: &mut DeclarationReader, cluster: &mut ObjectReader<'_>) -> FabricFace {
-    let Some(mut object) = reader.required_object(cluster, "face", "a face") else {
+    let Some(mut object) = reader.required_object(cluster, "face", "an API") else {
         return FabricFace::prescribed_native();
     };
     let name = reader.optional_text(&mut object, "name");
@@ -144,7 +144,7 @@ fn face(reader: &mut DeclarationReader, cluster: &mut ObjectReader<'_>) -> Fabri
         &FaceKind::ALL.map(|kind| (kind.name(), kind)),
     );
     if let Some(kind) = kind {
-        object.call(format!("a face of the kind {kind}"));
+        object.call(format!("an API of the kind {kind}"));
     } else {
         know_all(
             &mut object,

@@ -21,7 +21,7 @@ pub(super) struct DeclarationReader {
 #[derive(Debug)]
 pub(super) struct ObjectReader<'t> {
     path: String,
-    /// Its description in messages: `a face of the kind pure-raft`.
+    /// Its description in messages: `an API of the kind pure-raft`.
     what: String,
     /// None if the value was not an object: then none of its fields is missing either.
     fields: Option<&'t [(String, DocumentTree)]>,

@@ -98,7 +98,7 @@ pub enum OperatorRequestRefused {
         declared: usize,
     },
     /// A node that could replace it has been silent for a moment: it will be heard from again, or be declared dead.
-    #[error("{other}, which could take the place of {name}, has not been heard of for a moment")]
+    #[error("{other}, which could replace {name}, has been unreachable for a moment")]
     ReplacementUnheard {
         /// Its name.
         name: String,

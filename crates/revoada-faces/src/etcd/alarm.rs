@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use revoada_core::keyspace::{KeyspaceOperation, KeyspaceView as View, Revision};
+use revoada_core::keyspace::{KeyspaceOperation, KeyspaceView, Revision};
 use revoada_core::limits::{KEYSPACE_BYTES, KEYSPACE_ENTRY_BYTES, QUOTA_FREE_PERCENT, QUOTA_LOOK};
 use revoada_etcd_api::etcdserverpb::{AlarmMember, AlarmType};
 use revoada_store::KeyspaceRoom;
@@ -103,17 +103,17 @@ pub fn kind(alarm: AlarmType) -> Option<AlarmKind> {
 }
 
 /// Returns the size of a keyspace in bytes: keys, values, history, and the overhead of each.
-pub fn taken(view: &View) -> u64 {
+pub fn taken(view: &KeyspaceView) -> u64 {
     in_use(view) + view.history_bytes()
 }
 
 /// Returns the size of a keyspace's newest revision, without its history, in bytes.
-pub fn in_use(view: &View) -> u64 {
+pub fn in_use(view: &KeyspaceView) -> u64 {
     KEYSPACE_BYTES + view.data_bytes() + view.len() as u64 * KEYSPACE_ENTRY_BYTES
 }
 
 /// Returns the used and the allowed size of a keyspace with these options, and the alarms that are raised.
-pub fn room(view: &View, options: &EtcdOptions) -> KeyspaceRoom {
+pub fn room(view: &KeyspaceView, options: &EtcdOptions) -> KeyspaceRoom {
     let alarms = record().of(view).ok().flatten();
     let any = |kind| alarms.as_ref().is_some_and(|(_, alarms)| alarms.any(kind));
     KeyspaceRoom {
@@ -179,7 +179,7 @@ impl EtcdFace {
     }
 
     async fn forget(&self, revision: Revision) -> Result<(), Status> {
-        if revision > self.at_hand(View::compacted_revision) {
+        if revision > self.at_hand(KeyspaceView::compacted_revision) {
             self.execute(KeyspaceOperation::Compact { revision }).await?;
         }
         Ok(())

@@ -9,7 +9,7 @@ use std::{io, iter};
 
 use bytes::Bytes;
 use prost::Message as _;
-use revoada_core::keyspace::{KeyspaceView as View, RetainedWrite, Revision};
+use revoada_core::keyspace::{KeyspaceView, RetainedWrite, Revision};
 use revoada_etcd_api::bolt::BoltWriter;
 use revoada_etcd_api::database::{RevisionKey, bucket, field};
 use revoada_etcd_api::{leasepb, mvccpb};
@@ -23,7 +23,7 @@ use super::{keys, version_of};
 /// The sources from which a database is written.
 pub struct DatabaseContents {
     /// The keys and leases.
-    pub view: View,
+    pub view: KeyspaceView,
     /// The users and roles, if the file may have them.
     pub users: Option<Arc<AuthStore>>,
     /// The member that writes the file. A restore replaces its numbers.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use revoada_core::keyspace::{
-    Compare, CompareRelation, CompareTarget, KeyRange, KeyVersion, KeyspaceView as View, OpResult, RangeQuery,
-    Revision, Txn, TxnOp,
+    Compare, CompareRelation, CompareTarget, KeyRange, KeyVersion, KeyspaceView, OpResult, RangeQuery, Revision, Txn,
+    TxnOp,
 };
 use revoada_store::Consistency;
 use serde::Serialize;
@@ -40,7 +40,7 @@ impl<T: Serialize + DeserializeOwned + Clone + PartialEq> KeyspaceRecord<T> {
     }
 
     /// Reads the record from a view, with the revision that wrote it; none if it was never written.
-    pub fn of(&self, view: &View) -> Result<Option<(Revision, Arc<T>)>, Status> {
+    pub fn of(&self, view: &KeyspaceView) -> Result<Option<(Revision, Arc<T>)>, Status> {
         view.get(self.key).map(|version| self.decoded(version)).transpose()
     }
 

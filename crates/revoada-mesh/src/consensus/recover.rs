@@ -62,7 +62,7 @@ impl<R: Runtime> OpenedConsensus<R> {
             .map_err(io)?;
         flushed
             .await
-            .map_err(|_| failed("the log's writer is gone".to_owned()))?
+            .map_err(|_| failed("the log's writer has stopped".to_owned()))?
             .map_err(io)
     }
 }

@@ -15,8 +15,8 @@ use bytes::Bytes;
 use futures::StreamExt;
 use openraft_rt::{AsyncRuntime, Instant as _};
 use revoada_core::keyspace::{
-    Compare, CompareRelation, CompareTarget, KeyRange, KeyspaceOperation, KeyspaceRestore, KeyspaceView as View,
-    NO_LEASE, OpResult, OperationAnswer, RangeQuery, Txn, TxnOp,
+    Compare, CompareRelation, CompareTarget, KeyRange, KeyspaceOperation, KeyspaceRestore, KeyspaceView, NO_LEASE,
+    OpResult, OperationAnswer, RangeQuery, Txn, TxnOp,
 };
 use revoada_mesh::runtime::Runtime;
 use revoada_store::{Consistency, KeyEvents, Keyspace, KeyspaceError, watch_keys};
@@ -221,7 +221,7 @@ impl Clients {
         }
     }
 
-    async fn view(&self, kind: &str, running: &SimNode) -> Option<(View, CallSpan)> {
+    async fn view(&self, kind: &str, running: &SimNode) -> Option<(KeyspaceView, CallSpan)> {
         if !self.goes_on() {
             return None;
         }
@@ -660,7 +660,7 @@ impl Clients {
     }
 }
 
-fn look(view: &View, keys: impl IntoIterator<Item = Bytes>) -> BTreeMap<Bytes, Option<Bytes>> {
+fn look(view: &KeyspaceView, keys: impl IntoIterator<Item = Bytes>) -> BTreeMap<Bytes, Option<Bytes>> {
     keys.into_iter()
         .map(|key| {
             let value = view.get(&key).map(|version| version.value.clone());

@@ -3,7 +3,7 @@
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 
-use revoada_core::keyspace::{KeyEntry, KeyVersion, KeyspaceView as View, NO_LEASE};
+use revoada_core::keyspace::{KeyEntry, KeyVersion, KeyspaceView, NO_LEASE};
 use revoada_core::limits::DOCUMENT_BYTES_MAX;
 use revoada_core::resource::{Resource, key, stored};
 use rustix::fs::{FileType, FlockOperation};
@@ -23,7 +23,7 @@ const STATE_BYTES_MAX: usize = 4_096;
 
 impl FolderFiles {
     /// Opens or creates the folder at `path` and reads everything in it.
-    pub(super) fn open(path: &Path) -> Result<(Self, View), OpenFolderError> {
+    pub(super) fn open(path: &Path) -> Result<(Self, KeyspaceView), OpenFolderError> {
         let root = open_root(path)?;
         let names = root.names().map_err(failed(path, "read"))?;
         let is_new = !names.iter().any(|(name, _)| name == FILE);
@@ -70,7 +70,7 @@ impl FolderFiles {
             Ok(resources) => resources,
         };
         let entries = read_all(&resources, &folder)?;
-        let view = View::load(state.revision, entries).map_err(|refused| OpenFolderError::Damaged {
+        let view = KeyspaceView::load(state.revision, entries).map_err(|refused| OpenFolderError::Damaged {
             path: folder,
             what: "its files contradict each other".to_owned(),
             source: Some(refused.into()),

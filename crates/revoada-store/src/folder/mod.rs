@@ -35,8 +35,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use revoada_core::keyspace::{
-    EventKind, KeyRange, KeyVersion, KeyspaceEvent, KeyspaceOperation, KeyspaceOutcome, KeyspaceView as View,
-    RangeQuery, Revision,
+    EventKind, KeyRange, KeyVersion, KeyspaceEvent, KeyspaceOperation, KeyspaceOutcome, KeyspaceView, RangeQuery,
+    Revision,
 };
 use revoada_core::resource::{RESOURCE_PREFIX, ResourceRef, parse_key, stored};
 use serde::{Deserialize, Serialize};
@@ -123,11 +123,11 @@ impl Keyspace for FolderKeyspace {
             })
     }
 
-    async fn view(&self, _: Consistency) -> Result<View, KeyspaceError> {
+    async fn view(&self, _: Consistency) -> Result<KeyspaceView, KeyspaceError> {
         Ok(self.local.view())
     }
 
-    fn view_at_hand(&self) -> View {
+    fn view_at_hand(&self) -> KeyspaceView {
         self.local.view()
     }
 
@@ -174,7 +174,12 @@ struct FolderFiles {
 }
 
 impl Durability for FolderFiles {
-    fn commit(&mut self, before: &View, after: &View, operation: &KeyspaceOperation) -> Result<(), KeyspaceError> {
+    fn commit(
+        &mut self,
+        before: &KeyspaceView,
+        after: &KeyspaceView,
+        operation: &KeyspaceOperation,
+    ) -> Result<(), KeyspaceError> {
         if let Some(why) = &self.broken {
             let what = format_args!("the folder accepts no writes until revoada is restarted: {why}");
             return Err(Unavailable::new(what).into());
@@ -240,7 +245,7 @@ impl FolderFiles {
     }
 
     /// Writes all resources of `after` as a new generation, and switches to it.
-    fn replace_all(&mut self, after: &View) -> Result<(), ChangeFailed> {
+    fn replace_all(&mut self, after: &KeyspaceView) -> Result<(), ChangeFailed> {
         let state = FolderState {
             generation: self.state.generation + 1,
             revision: after.revision(),
@@ -271,7 +276,7 @@ impl FolderFiles {
         }
     }
 
-    fn write_generation(&self, name: &str, after: &View) -> Result<FolderHandle, ChangeFailed> {
+    fn write_generation(&self, name: &str, after: &KeyspaceView) -> Result<FolderHandle, ChangeFailed> {
         self.root.remove_folder(name).map_err(not_done)?;
         let resources = self.root.folder_or_new(name).map_err(not_done)?;
         let query = RangeQuery::of(KeyRange::Prefix(Bytes::from_static(RESOURCE_PREFIX)));

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use bytes::Bytes;
-use revoada_core::keyspace::{KeyEntry, KeyRange, KeyspaceView as View, RangeQuery, Revision};
+use revoada_core::keyspace::{KeyEntry, KeyRange, KeyspaceView, RangeQuery, Revision};
 use revoada_core::resource::{KindSelector, RESOURCE_PREFIX, ResourceRef, key, key_prefix, parse_key};
 
 use super::{give_way, got, unreadable};
@@ -18,7 +18,7 @@ use crate::limits::{CONTINUE_TOKEN_CHARS_MAX, LIST_PAGE_ITEMS_MAX, SCAN_ENTRIES_
 
 /// Reads one page; `unstated` as for [`ResourceScope::of`].
 pub(super) async fn page(
-    view: &View,
+    view: &KeyspaceView,
     request: &ListRequest,
     unstated: Option<&str>,
 ) -> Result<ResourcePage, StoreError> {
@@ -97,7 +97,10 @@ pub(super) async fn page(
 
 /// Finds the kinds of all resources. Of each kind only the first key is read: the next read begins behind the last one
 /// that the kind can have.
-pub(super) async fn kinds(view: &View, revision: Option<Revision>) -> Result<BTreeSet<KindSelector>, StoreError> {
+pub(super) async fn kinds(
+    view: &KeyspaceView,
+    revision: Option<Revision>,
+) -> Result<BTreeSet<KindSelector>, StoreError> {
     let mut kinds = BTreeSet::new();
     let mut after = None;
     loop {

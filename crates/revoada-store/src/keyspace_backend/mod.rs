@@ -20,8 +20,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use revoada_core::keyspace::{
-    Compare, CompareRelation, CompareTarget, KeyRange, KeyVersion, KeyspaceView as View, NO_LEASE, OpResult,
-    RangeQuery, Revision, RevisionReadError, Txn, TxnAnswer, TxnOp,
+    Compare, CompareRelation, CompareTarget, KeyRange, KeyVersion, KeyspaceView, NO_LEASE, OpResult, RangeQuery,
+    Revision, RevisionReadError, Txn, TxnAnswer, TxnOp,
 };
 use revoada_core::resource::{KindSelector, RESOURCE_PREFIX, Resource, ResourceRef, key, stored};
 
@@ -91,7 +91,7 @@ impl<K: Keyspace + ?Sized> KeyspaceBackend<K> {
         Ok(open)
     }
 
-    async fn view(&self, options: ReadOptions) -> Result<View, StoreError> {
+    async fn view(&self, options: ReadOptions) -> Result<KeyspaceView, StoreError> {
         let consistency = if options.stale {
             Consistency::Stale
         } else {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use revoada_core::keyspace::{
-    KeyEntry, KeyVersion, KeyspaceOperation, KeyspaceView as View, NO_LEASE, RestoredLease, Txn, TxnOp, space,
+    KeyEntry, KeyVersion, KeyspaceOperation, KeyspaceView, NO_LEASE, RestoredLease, Txn, TxnOp, space,
 };
 use revoada_core::resource::{Resource, ResourceFormat, key, stored};
 use revoada_core::snapshot::section;
@@ -86,8 +86,8 @@ fn resource(format: ResourceFormat) -> Resource {
 }
 
 /// Resources of each format, a key of an etcd client with a lease, and users.
-fn view() -> View {
-    let mut view = View::new();
+fn view() -> KeyspaceView {
+    let mut view = KeyspaceView::new();
     let resources = ResourceFormat::ALL.map(resource);
     let mut puts: Vec<TxnOp> = resources
         .iter()

@@ -9,8 +9,8 @@ use std::io;
 use bytes::Bytes;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{
-    EntryNumbers, FIRST_REVISION, KeyEntry, KeyRange, KeyspaceOperation, KeyspaceRestore, KeyspaceView as View,
-    LeaseId, OperationAnswer, RangeQuery, Revision, space,
+    EntryNumbers, FIRST_REVISION, KeyEntry, KeyRange, KeyspaceOperation, KeyspaceRestore, KeyspaceView, LeaseId,
+    OperationAnswer, RangeQuery, Revision, space,
 };
 use revoada_core::limits::{RESTORE_ENTRIES_MAX, SNAPSHOT_PART_BYTES};
 use revoada_core::resource::{RESOURCE_PREFIX, Resource, key, parse_key, stored};
@@ -40,7 +40,7 @@ pub struct SnapshotSection {
 /// # Errors
 /// `Unavailable` when the sink fails; `Invalid` when a section is too large or appears twice.
 pub async fn write_snapshot(
-    view: &View,
+    view: &KeyspaceView,
     backend: &str,
     extras: SnapshotExtras,
     multiple: Option<usize>,
@@ -87,7 +87,7 @@ pub async fn write_snapshot(
 }
 
 /// Writes the resources of a view, page by page.
-async fn write_resources<W: io::Write>(writer: &mut SnapshotWriter<W>, view: &View) -> Result<(), StoreError> {
+async fn write_resources<W: io::Write>(writer: &mut SnapshotWriter<W>, view: &KeyspaceView) -> Result<(), StoreError> {
     let mut after = None;
     loop {
         let query = RangeQuery {

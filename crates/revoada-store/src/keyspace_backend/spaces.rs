@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes};
 use revoada_core::keyspace::{
-    EntryNumbers, FIRST_REVISION, KeyEntry, KeyRange, KeyspaceView as View, LeaseId, NO_LEASE, RangeQuery,
-    RestoredLease, Revision, space,
+    EntryNumbers, FIRST_REVISION, KeyEntry, KeyRange, KeyspaceView, LeaseId, NO_LEASE, RangeQuery, RestoredLease,
+    Revision, space,
 };
 use revoada_core::limits::{KEY_BYTES_MAX, LEASE_TTL_MS_MAX, LEASES_MAX, SNAPSHOT_PART_BYTES, VALUE_BYTES_MAX};
 
@@ -54,7 +54,7 @@ pub(super) fn decode_leases(section: &[u8]) -> Result<Vec<(LeaseId, u64)>, Store
 
 /// Reads the keys of a view under some prefixes, part by part.
 pub(super) struct SnapshotKeyParts<'a> {
-    view: &'a View,
+    view: &'a KeyspaceView,
     spaces: Vec<Bytes>,
     /// Replacement for the secret that signs logins; none leaves the secret out.
     login_secret: Option<LoginSecret>,
@@ -62,7 +62,7 @@ pub(super) struct SnapshotKeyParts<'a> {
 }
 
 impl<'a> SnapshotKeyParts<'a> {
-    pub(super) fn of(view: &'a View, mut spaces: Vec<Bytes>, login_secret: Option<LoginSecret>) -> Self {
+    pub(super) fn of(view: &'a KeyspaceView, mut spaces: Vec<Bytes>, login_secret: Option<LoginSecret>) -> Self {
         spaces.sort_by(|a, b| b.cmp(a));
         Self {
             view,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use revoada_core::keyspace::{
-    EventKind, KeyVersion, KeyspaceEvent, KeyspaceView as View, RangeQuery, Revision, RevisionReadError,
+    EventKind, KeyVersion, KeyspaceEvent, KeyspaceView, RangeQuery, Revision, RevisionReadError,
 };
 use revoada_core::resource::ResourceRef;
 
@@ -24,7 +24,7 @@ use crate::watch::{WatchEvent, WatchRequest, WatchStream};
 /// Opens a watch. `view` has to be linearizable; `unstated` as for [`ResourceScope::of`].
 pub(super) fn open<K: Keyspace + ?Sized + 'static>(
     keyspace: Arc<K>,
-    view: &View,
+    view: &KeyspaceView,
     request: WatchRequest,
     unstated: Option<&str>,
     open: WatchOpen,

@@ -109,7 +109,7 @@ pub enum ClusterRuntimeError {
         source: BootError,
     },
     /// The nodes run, and elected no leader in time.
-    #[error("the cluster could not be formed within {seconds} s: {why}")]
+    #[error("the cluster could not be bootstrapped within {seconds} s: {why}")]
     NotFormed {
         /// The time limit.
         seconds: u64,

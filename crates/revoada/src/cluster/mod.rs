@@ -242,15 +242,21 @@ impl Cluster {
     }
 
     /// Requests a change of a node's role, as an operator. Returns when it is committed; with `wait`, when it is done.
-    pub async fn role_wish(&self, node: &str, wish: RoleRequest, wait: bool) -> Result<GrantedRoleRequest> {
+    pub async fn request_role(&self, node: &str, change: RoleRequest, wait: bool) -> Result<GrantedRoleRequest> {
         let nodes = self.nodes()?;
         let name = node.to_owned();
         let granted = nodes
-            .call(move |node| async move { Ok(node.admin.role_wish(&name, wish, wait).await?) })
+            .call(move |node| async move { Ok(node.admin.role_wish(&name, change, wait).await?) })
             .await;
         // A drained node no longer stores the state.
         nodes.forget_holder();
         granted
+    }
+
+    /// The former name of [`Self::request_role`].
+    #[deprecated(since = "0.2.0", note = "use `request_role`")]
+    pub async fn role_wish(&self, node: &str, wish: RoleRequest, wait: bool) -> Result<GrantedRoleRequest> {
+        self.request_role(node, wish, wait).await
     }
 }
 

@@ -124,7 +124,7 @@ async fn nothing_is_lost(cluster: &TestCluster, leader: usize, status: &ClusterS
         .clone();
     cluster.nodes[leader]
         .client()
-        .role_wish(&follower, RoleRequest::Quarantine, false)
+        .request_role(&follower, RoleRequest::Quarantine, false)
         .await
         .unwrap();
     cluster

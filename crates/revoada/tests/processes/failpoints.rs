@@ -185,7 +185,7 @@ async fn a_leader_that_dies_in_the_middle_of_a_change_of_roles_leaves_nothing_ha
         .await;
         // An operator's request, and not a failure: two voters that are down at once would leave no quorum of three.
         let name = cluster.nodes[followers[0]].name().to_owned();
-        let wish = tokio::spawn(async move { client.role_wish(&name, RoleRequest::Quarantine, false).await });
+        let wish = tokio::spawn(async move { client.request_role(&name, RoleRequest::Quarantine, false).await });
         dies_at(&mut cluster, leader, point).await;
         // The answer does not matter: the leader died before or after it committed the request.
         drop(wish.await.unwrap());
@@ -201,7 +201,7 @@ async fn a_leader_that_dies_in_the_middle_of_a_change_of_roles_leaves_nothing_ha
                 let node = status.nodes.iter().find(|node| node.name == name).unwrap();
                 if node.state != NodeState::Active {
                     let client = cluster.nodes[leader].client();
-                    let restored = client.role_wish(&name, RoleRequest::Restore, false).await;
+                    let restored = client.request_role(&name, RoleRequest::Restore, false).await;
                     return Err(format!("{:?}, {restored:?}", node.state));
                 }
                 let redundancy = &status.cluster.redundancy;

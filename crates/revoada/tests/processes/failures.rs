@@ -28,7 +28,7 @@ async fn health_reports_each_node_that_is_down_or_quarantined_with_its_time_and_
     let [down, quarantined] = [workers[0], workers[1]].map(|node| cluster.nodes[node].name().to_owned());
     cluster.nodes[workers[0]].kill();
     client
-        .role_wish(&quarantined, RoleRequest::Quarantine, true)
+        .request_role(&quarantined, RoleRequest::Quarantine, true)
         .await
         .unwrap();
     let report = until("both are reported", PATIENCE, async || {

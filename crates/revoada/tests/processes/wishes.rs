@@ -17,7 +17,7 @@ async fn a_change_that_is_waited_for_is_over_when_it_is_answered() {
     ] {
         let name = cluster.nodes[victim].name();
         let client = cluster.nodes[asked].client();
-        let granted = client.role_wish(name, wish, true).await.unwrap();
+        let granted = client.request_role(name, wish, true).await.unwrap();
         let status = client.status().await.unwrap();
         assert!(granted.done && granted.why.is_empty(), "{granted:?}");
         let redundancy = &status.cluster.redundancy;
@@ -48,7 +48,7 @@ async fn a_change_whose_shape_cannot_be_had_says_what_is_in_the_way() {
         .await;
     let client = cluster.nodes[leader].client();
     let granted = client
-        .role_wish(cluster.nodes[followers[1]].name(), RoleRequest::Restore, true)
+        .request_role(cluster.nodes[followers[1]].name(), RoleRequest::Restore, true)
         .await
         .unwrap();
     assert!(granted.done && granted.already.is_some(), "{granted:?}");

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use revoada_core::keyspace::{KeyspaceView as View, LeaseId, OpResult, Revision, Txn, TxnAnswer, TxnOp};
+use revoada_core::keyspace::{KeyspaceView, LeaseId, OpResult, Revision, Txn, TxnAnswer, TxnOp};
 use revoada_core::limits::{ETCD_CATCH_UP_MS_MAX, ETCD_CURRENT_STATE_LOOK_MS};
 use revoada_store::{Consistency, KeyspaceError, LOGIN_SECRET_BYTES, LoginSecret};
 use tokio::time::MissedTickBehavior;
@@ -166,7 +166,7 @@ impl EtcdCaller {
 
 impl EtcdFace {
     /// Reads the users and roles from a view, with the revision that wrote them; none if they were never written.
-    pub(in crate::etcd) fn users_in(&self, view: &View) -> Result<Option<(Revision, Arc<AuthStore>)>, Status> {
+    pub(in crate::etcd) fn users_in(&self, view: &KeyspaceView) -> Result<Option<(Revision, Arc<AuthStore>)>, Status> {
         self.user_record.of(view)
     }
 
@@ -252,7 +252,11 @@ impl EtcdFace {
     }
 
     /// Identifies a caller by the users in a view.
-    pub(in crate::etcd) fn caller_in(&self, view: &View, credentials: &EtcdCredentials) -> Result<EtcdCaller, Status> {
+    pub(in crate::etcd) fn caller_in(
+        &self,
+        view: &KeyspaceView,
+        credentials: &EtcdCredentials,
+    ) -> Result<EtcdCaller, Status> {
         let alarms = self.alarm_record.of(view)?.map(|(_, alarms)| alarms);
         let mut caller = EtcdCaller {
             users: None,

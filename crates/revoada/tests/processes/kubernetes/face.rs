@@ -250,7 +250,7 @@ async fn the_control_plane_of_a_kubernetes_moves_to_a_worker_by_itself() {
     let leader = cluster.leader().await;
     let drained = after.iter().find(|name| *name != cluster.nodes[leader].name()).unwrap();
     let client = cluster.nodes[leader].client();
-    let granted = client.role_wish(drained, RoleRequest::Drain, true).await.unwrap();
+    let granted = client.request_role(drained, RoleRequest::Drain, true).await.unwrap();
     assert!(granted.done && granted.why.is_empty(), "{granted:?}");
     let status = client.status().await.unwrap();
     let node = status.nodes.iter().find(|node| node.name == *drained).unwrap();

@@ -139,7 +139,7 @@ async fn whole_again(world: &World, name: &str) {
             .ok_or("it is missing")?;
         if node.state != NodeState::Active {
             let client = world.cluster.nodes[leader].client();
-            let restored = client.role_wish(name, RoleRequest::Restore, false).await;
+            let restored = client.request_role(name, RoleRequest::Restore, false).await;
             return Err(format!("{:?}, {restored:?}", node.state));
         }
         Ok(())

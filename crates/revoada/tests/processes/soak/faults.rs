@@ -249,7 +249,7 @@ impl Place {
             // Where there is nothing to excuse or to take back this is refused, and the shape is asked for below.
             drop(client.excuse(&node.name).await);
             if matches!(node.state, revoada::core::roles::NodeState::Quarantined) {
-                drop(client.role_wish(&node.name, RoleRequest::Restore, false).await);
+                drop(client.request_role(&node.name, RoleRequest::Restore, false).await);
             }
         }
     }

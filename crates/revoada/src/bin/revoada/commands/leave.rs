@@ -57,7 +57,7 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
     .await?;
     if !arguments.force && !folders.was_removed() {
         let client = Client::new(Endpoint::socket(folders.control()), connect::options())?;
-        let asked = client.role_wish(name, RoleRequest::Remove, false).await;
+        let asked = client.request_role(name, RoleRequest::Remove, false).await;
         asked.map_err(|error| match error.kind() {
             ErrorKind::Unavailable => CliError::from(error).hint(format!(
                 "if this stays so, run `revoada remove {name}` on another node, and then `revoada leave --force` here"

@@ -206,7 +206,7 @@ impl ReshapedCluster<'_> {
             .map_err(|error| CliError::file(format!("cannot write {}", marker.display()), &error))?;
         // All requests come first, so that one change of the membership is enough.
         for name in names {
-            let asked = async |client: &Client| client.role_wish(name, RoleRequest::Remove, false).await;
+            let asked = async |client: &Client| client.request_role(name, RoleRequest::Remove, false).await;
             self.context.call(asked).await?;
         }
         self.until("the removed nodes are not replaced yet", |status| {

@@ -75,7 +75,7 @@ pub struct DrainArguments {
 pub async fn drain(context: &CommandContext, DrainArguments { of, keep_pods }: &DrainArguments) -> CommandOutcome {
     if !keep_pods {
         // A request that will be refused is refused before anything changes.
-        let asked = async |client: &Client| client.role_wish(&of.node, RoleRequest::MayDrain, false).await;
+        let asked = async |client: &Client| client.request_role(&of.node, RoleRequest::MayDrain, false).await;
         context.call(asked).await?;
         empty(context, &of.node).await?;
     }
@@ -137,7 +137,7 @@ pub async fn restore(context: &CommandContext, of: &OfNode) -> CommandOutcome {
 
 /// Removes a node, and returns when the cluster no longer has it. Another node replaces it first, if it votes.
 pub async fn remove(context: &CommandContext, RemovedNode { node }: &RemovedNode) -> CommandOutcome {
-    let asked = async |client: &Client| client.role_wish(node, RoleRequest::Remove, false).await;
+    let asked = async |client: &Client| client.request_role(node, RoleRequest::Remove, false).await;
     let mut granted = context.call(asked).await?;
     let deadline = Instant::now() + REMOVED_WITHIN;
     while !granted.done && Instant::now() < deadline {
@@ -158,7 +158,7 @@ pub async fn remove(context: &CommandContext, RemovedNode { node }: &RemovedNode
 
 pub async fn run(context: &CommandContext, wish: RoleRequest, of: &OfNode) -> CommandOutcome {
     let granted = context
-        .call(async |client| client.role_wish(&of.node, wish, of.wait).await)
+        .call(async |client| client.request_role(&of.node, wish, of.wait).await)
         .await?;
     for why in &granted.why {
         note(format!("the cluster does not have its declared topology: {why}"));
