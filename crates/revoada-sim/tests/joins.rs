@@ -29,7 +29,7 @@ fn thirty_machines_join_at_once() {
 }
 
 #[test]
-#[ignore = "long: needs cargo"]
+#[ignore = "long: cargo xtask test --long"]
 fn a_thousand_machines_join_within_thirty_seconds() {
     check_crowd(1_000);
 }

@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+/// The prefix of the reason of a test that only `--long` runs.
+pub const LONG: &str = "long:";
+
 /// The results of one or more runs of `cargo test`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct TestOutcomes {
@@ -54,15 +57,15 @@ impl TestOutcomes {
     }
 
     /// Takes out the ignored tests that need (`needs A, B`) only what `is_met`, and returns their names. With `long` also
-    /// those that take too long for every run (`long: needs A, B`).
+    /// those that take too long for every run: `long: needs A, B`, or `long:` and any other text if they need nothing.
     pub fn take_ignored_with_met_needs(&mut self, long: bool, is_met: impl Fn(&str) -> bool) -> Vec<String> {
-        let met = |reason: &str| {
-            reason
-                .strip_prefix("long: ")
-                .filter(|_| long)
-                .unwrap_or(reason)
-                .strip_prefix("needs ")
-                .is_some_and(|needs| needs.split([',', ' ']).filter(|n| !n.is_empty()).all(&is_met))
+        let needs_are_met = |reason: &str| {
+            let needs = reason.trim_start().strip_prefix("needs ")?;
+            Some(needs.split([',', ' ']).filter(|need| !need.is_empty()).all(&is_met))
+        };
+        let met = |reason: &str| match reason.strip_prefix(LONG) {
+            Some(rest) => long && needs_are_met(rest).unwrap_or(true),
+            None => needs_are_met(reason).unwrap_or(false),
         };
         let able: Vec<String> = self
             .ignored
@@ -200,7 +203,10 @@ test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
     fn what_takes_long_is_left_to_long_runs() {
         let mut outcomes = TestOutcomes::default();
         outcomes.read("test f ... ignored, long: needs strace");
+        outcomes.read("test g ... ignored, long: it takes minutes");
+        outcomes.read("test h ... ignored, on demand: cargo xtask soak");
         assert!(outcomes.take_ignored_with_met_needs(false, |_| true).is_empty());
+        assert_eq!(outcomes.take_ignored_with_met_needs(true, |_| false), ["g"]);
         assert_eq!(outcomes.take_ignored_with_met_needs(true, |_| true), ["f"]);
     }
 }

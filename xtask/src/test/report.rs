@@ -6,10 +6,10 @@ use std::{fs, io};
 
 use anyhow::{Context, Result};
 
-use super::output::TestOutcomes;
+use super::output::{LONG, TestOutcomes};
 
 /// Prefixes of the reasons of `#[ignore]` for tests that are left out on purpose, and run on demand.
-const ON_DEMAND: &[&str] = &["long:", "measures:", OUT_OF_TIME];
+const ON_DEMAND: &[&str] = &[LONG, "measures:", "on demand:", OUT_OF_TIME];
 
 /// The prefix of the reason for tests that a slow machine has no time for.
 pub const OUT_OF_TIME: &str = "out of time:";
@@ -71,6 +71,21 @@ pub struct TestRunReport {
 }
 
 impl TestRunReport {
+    /// Returns an empty report that wants the same steps, for steps that run beside those of this one.
+    pub fn for_lane(&self) -> Self {
+        Self {
+            only: self.only.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the results of steps that ran beside those of this report.
+    pub fn add_lane(&mut self, lane: Self) {
+        self.steps.extend(lane.steps);
+        self.not_run.extend(lane.not_run);
+        self.outcomes.extend(lane.outcomes);
+    }
+
     /// Returns true if a step has to run.
     pub fn wants(&self, step: &str) -> bool {
         self.only.is_empty() || step == ALWAYS || self.only.iter().any(|part| step.contains(part))

@@ -51,7 +51,7 @@ spec: { ingress: { enabled: no }, y: key }
 ";
 
 #[tokio::test]
-#[ignore = "long: needs REVOADA_ARCHIVE_TO"]
+#[ignore = "on demand: needs REVOADA_ARCHIVE_TO"]
 async fn the_program_under_test_is_archived() {
     let target = PathBuf::from(std::env::var_os(TARGET).expect("REVOADA_ARCHIVE_TO names a new folder"));
     fs::create_dir(&target).unwrap();

@@ -67,7 +67,7 @@ struct Account {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: cargo xtask soak"]
+#[ignore = "on demand: cargo xtask soak"]
 async fn real_processes_under_load_survive_random_faults() {
     let plan = Plan::from_environment().expect("REVOADA_SOAK_MINUTES says how long; cargo xtask soak sets it");
     // A panic is a violation, and reported at the end with all others.
