@@ -216,7 +216,8 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
             return Ok(renewed);
         }
         let done = match operation {
-            KeyspaceOperation::Restore(restore) => self.restore(restore).await?,
+            // Boxed, because it would enlarge the future of every write.
+            KeyspaceOperation::Restore(restore) => Box::pin(self.restore(restore)).await?,
             operation => self.run(ClusterCommand::Keyspace(operation)).await?,
         };
         match done {
@@ -239,6 +240,10 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
             return Ok(view);
         }
         Ok(self.view_at_hand())
+    }
+
+    fn renew_at_once(&self, lease: LeaseId) -> Option<KeyspaceOutcome> {
+        self.consensus.keep_alive_at_once(lease)
     }
 
     async fn settle_renewals(&self, lease: LeaseId) {

@@ -202,6 +202,12 @@ pub trait Keyspace: Send + Sync {
     /// Returns the state as a view. Fails only with `Unavailable`, and never for [`Consistency::Stale`].
     async fn view(&self, consistency: Consistency) -> Result<KeyspaceView, KeyspaceError>;
 
+    /// Renews a lease as [`KeyspaceOperation::LeaseKeepAlive`] does, if that is possible without waiting. Otherwise
+    /// returns `None` and has changed nothing; the caller then executes the operation.
+    fn renew_at_once(&self, _lease: LeaseId) -> Option<KeyspaceOutcome> {
+        None
+    }
+
     /// Waits until the next linearizable view includes the expiry time of every renewal of a lease that was answered
     /// before the call. A keyspace may answer renewals before its views do.
     async fn settle_renewals(&self, _lease: LeaseId) {}

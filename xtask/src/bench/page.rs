@@ -121,7 +121,7 @@ that it asks. `cargo xtask bench etcd --only CASE` measures one case.
 |---|---|---|---|---|---|
 ";
 const TAIL: &str = "
-The leader answers lease keep-alives from memory, after a majority has confirmed it as for a linearizable read.
+The leader answers lease keep-alives from memory, if a majority has confirmed it within the last 20 ms.
 ";
 
 /// The longest command that the page shows; for a longer one it names the part of the benchmark.

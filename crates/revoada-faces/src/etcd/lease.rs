@@ -83,11 +83,15 @@ impl EtcdFace {
         if caller.is_judged() {
             caller.may(&self.lease_needs(id as u64, true))?;
         }
-        let operation = KeyspaceOperation::LeaseKeepAlive {
-            id: id as u64,
-            now_ms: 0,
+        let renewed = match self.keyspace.renew_at_once(id as u64) {
+            Some(renewed) => Ok(renewed),
+            None => {
+                let (id, now_ms) = (id as u64, 0);
+                // Boxed, because it would enlarge the future of every keep-alive.
+                Box::pin(self.execute(KeyspaceOperation::LeaseKeepAlive { id, now_ms })).await
+            }
         };
-        match self.execute(operation).await {
+        match renewed {
             Ok(KeyspaceOutcome {
                 revision,
                 answer: OperationAnswer::Lease { ttl_ms, .. },
@@ -162,8 +166,7 @@ impl Lease for EtcdFace {
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let stream = Arc::new((self.clone(), EtcdCredentials::of(&request)));
-        // One stream renews all leases of a client. Several renewals run at once and share a confirmation of the leader;
-        // the responses stay in order.
+        // One stream renews all leases of a client. Several renewals run at once; the responses stay in order.
         let answers = request
             .into_inner()
             .map(move |asked| {

@@ -1,5 +1,7 @@
 //! Every call of the etcd API, without a socket.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::StreamExt;
 use revoada_etcd_api::etcdserverpb::auth_client::AuthClient;
@@ -468,6 +470,24 @@ async fn a_lease_is_granted_kept_alive_told_and_takes_its_keys_with_it() {
         keys: false,
     };
     assert_eq!(lease.lease_time_to_live(ask).await.unwrap().into_inner().ttl, -1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_headers_of_keep_alives_wait_for_the_first_response_but_not_for_a_silent_client() {
+    let mut lease = LeaseClient::new(face());
+    let limit = Duration::from_millis(revoada_core::limits::ETCD_KEEP_ALIVE_HEADERS_MS_MAX);
+    let began = tokio::time::Instant::now();
+    let late = futures::stream::once(async move {
+        tokio::time::sleep(limit / 2).await;
+        LeaseKeepAliveRequest { id: 4 }
+    });
+    lease
+        .lease_keep_alive(late.chain(futures::stream::pending()))
+        .await
+        .unwrap();
+    assert_eq!(began.elapsed(), limit / 2);
+    lease.lease_keep_alive(futures::stream::pending()).await.unwrap();
+    assert_eq!(began.elapsed(), limit / 2 + limit);
 }
 
 #[tokio::test]

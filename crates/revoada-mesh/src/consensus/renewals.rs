@@ -1,10 +1,13 @@
 //! Keep-alives of leases, answered by the leader from memory.
 //!
-//! The client has its answer once a quorum has confirmed the leader, which all waiting reads and keep-alives share. The
-//! renewals are committed shortly after, one for each lease however many keep-alives there were, and until then the
-//! leader does not expire these leases. If it fails in between, nothing is lost: its successor restarts every TTL, and
-//! was elected after the confirmation. Rejected: to commit each keep-alive first, which syncs the log for something
-//! that the next leader does not use; and to commit none, because other nodes could not tell how long a lease lives.
+//! The leader answers at once if a quorum has confirmed it within the last [`CONFIRMATION_MS`], and otherwise after a new
+//! confirmation. The renewals are committed shortly after, one for each lease however many keep-alives there were, and
+//! until then the leader does not expire these leases. If it fails in between, nothing is lost: its successor restarts
+//! every TTL, was elected after the confirmation began, and expires every lease that much after its TTL.
+//!
+//! Rejected: to commit each keep-alive first, which syncs the log for something that the next leader does not use; to
+//! commit none, because other nodes could not tell how long a lease lives; and a confirmation for each keep-alive, as
+//! for a read. Reads trust no clock, but a lease is nothing else than trust in clocks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +29,10 @@ use super::types::Raft;
 use super::{Consensus, forward};
 use crate::runtime::Runtime;
 
+/// The time for which a confirmation of the leader serves keep-alives, from its beginning, in milliseconds. Leases
+/// expire this much later. It has to be the same on all nodes.
+const CONFIRMATION_MS: u64 = 20;
+
 /// Renewed leases whose renewal is not committed yet.
 #[derive(Debug, Default)]
 pub(super) struct UncommittedRenewals {
@@ -45,6 +52,26 @@ pub(super) struct RenewedLeases {
     commits: u64,
     /// The last term at whose beginning this node, as its leader, restarted the TTLs of all leases.
     restarted_in: u64,
+    confirmation: RecentConfirmation,
+}
+
+/// The newest confirmation of this node as leader that a keep-alive has asked for. Times are those of this node's clock.
+#[derive(Debug, Default)]
+struct RecentConfirmation {
+    /// The term in which it was confirmed; 0 if it never was.
+    term: u64,
+    /// The time at which that confirmation was asked for.
+    began_ms: u64,
+    /// The time at which a confirmation was last asked for, whatever its outcome.
+    asked_ms: u64,
+}
+
+impl RecentConfirmation {
+    /// Returns true if a keep-alive needs no confirmation of its own. After half of the time one keep-alive has to ask
+    /// for the next confirmation, so that the others never wait while it is in progress.
+    fn serves(&self, term: u64, now_ms: u64) -> bool {
+        self.term == term && now_ms < self.began_ms + CONFIRMATION_MS && now_ms < self.asked_ms + CONFIRMATION_MS / 2
+    }
 }
 
 impl RenewedLeases {
@@ -80,22 +107,49 @@ impl<R: Runtime> Consensus<R> {
     /// leader.
     /// Cancel-safe.
     pub async fn keep_alive(&self, id: LeaseId) -> Result<Option<KeyspaceOutcome>, LinearizableReadError> {
+        if let Some(renewed) = self.keep_alive_at_once(id) {
+            return Ok(Some(renewed));
+        }
         let Some(term) = leads_in(&self.raft) else {
             return Ok(None);
         };
+        let began_ms = self.own_time_ms();
+        self.renewals.leases.lock().confirmation.asked_ms = began_ms;
         self.newest().await?;
         // A node leads in a term once, so it has led throughout, and no other was elected before the confirmation.
         if leads_in(&self.raft) != Some(term) {
             return Ok(None);
         }
+        Ok(self.renew(id, term, |confirmation, _| {
+            confirmation.term = term;
+            confirmation.began_ms = confirmation.began_ms.max(began_ms);
+            true
+        }))
+    }
+
+    /// Renews a lease as [`Self::keep_alive`] does, if that needs no confirmation. Otherwise returns `None`.
+    pub fn keep_alive_at_once(&self, id: LeaseId) -> Option<KeyspaceOutcome> {
+        let term = leads_in(&self.raft)?;
+        self.renew(id, term, |confirmation, now_ms| confirmation.serves(term, now_ms))
+    }
+
+    /// Renews a lease in memory, if it lives and `is_confirmed` returns true for the present time.
+    fn renew(
+        &self,
+        id: LeaseId,
+        term: u64,
+        is_confirmed: impl FnOnce(&mut RecentConfirmation, u64) -> bool,
+    ) -> Option<KeyspaceOutcome> {
         let renewed = self.read(|state| {
             let mut renewals = self.renewals.leases.lock();
             // Read under the lock, as in `expired_leases`: a lease that was found expired there is expired here.
             let now_ms = self.own_time_ms();
-            let lease = state.keyspace().lease(id)?;
             // Before the restart, the expiry times are from the clock of the former leader.
-            let lives = renewals.contains(id) || lease.expires_at_ms > now_ms;
-            if renewals.restarted_in != term || !lives {
+            if !is_confirmed(&mut renewals.confirmation, now_ms) || renewals.restarted_in != term {
+                return None;
+            }
+            let lease = state.keyspace().lease(id)?;
+            if lease.expires_at_ms <= now_ms && !renewals.contains(id) {
                 return None;
             }
             renewals.waiting.insert(id);
@@ -108,11 +162,9 @@ impl<R: Runtime> Consensus<R> {
                     expires_at_ms: now_ms.saturating_add(lease.ttl_ms),
                 },
             })
-        });
-        if renewed.is_some() {
-            self.renewals.renewed.notify_one();
-        }
-        Ok(renewed)
+        })?;
+        self.renewals.renewed.notify_one();
+        Some(renewed)
     }
 
     /// Waits until the renewals of a lease that were answered before the call are committed, so that the next
@@ -139,7 +191,9 @@ impl<R: Runtime> Consensus<R> {
         let renewals = self.renewals.leases.lock();
         let now_ms = self.own_time_ms();
         let renewed = renewals.waiting.len() + renewals.leaving.len();
-        let mut expired = keyspace.leases_over(now_ms, count_max.saturating_add(renewed));
+        // The former leader may have answered keep-alives for this long after this one restarted the TTLs.
+        let over_ms = now_ms.saturating_sub(CONFIRMATION_MS);
+        let mut expired = keyspace.leases_over(over_ms, count_max.saturating_add(renewed));
         expired.retain(|id| !renewals.contains(*id));
         expired.truncate(count_max);
         (expired, now_ms)
@@ -184,5 +238,25 @@ pub(super) async fn commit<R: Runtime>(renewals: Arc<UncommittedRenewals>, raft:
         }
         renewals.committed.notify_waiters();
         R::sleep(Duration::from_millis(limits::LEASE_RENEWALS_GATHER_MS)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_confirmation_serves_its_term_for_a_moment_and_the_next_is_asked_for_early() {
+        let mut confirmation = RecentConfirmation {
+            term: 3,
+            began_ms: 100,
+            asked_ms: 100,
+        };
+        let (half, end) = (100 + CONFIRMATION_MS / 2, 100 + CONFIRMATION_MS);
+        assert!(confirmation.serves(3, half - 1) && !confirmation.serves(4, 100));
+        assert!(!confirmation.serves(3, half), "nobody has asked for the next one");
+        confirmation.asked_ms = end - 1;
+        assert!(confirmation.serves(3, end - 1));
+        assert!(!confirmation.serves(3, end), "the next one has not succeeded");
     }
 }

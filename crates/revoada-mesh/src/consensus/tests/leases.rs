@@ -2,6 +2,8 @@ use super::single::alone;
 use super::*;
 
 const LEASE: u64 = 7;
+/// The time for which a confirmation serves keep-alives. Nodes of different versions rely on it.
+const CONFIRMATION_MS: u64 = 20;
 /// More than the log would take as entries of their own.
 const KEEP_ALIVES: usize = 500;
 
@@ -70,6 +72,45 @@ async fn a_lease_does_not_expire_between_its_renewal_and_the_commit() {
     node.renewals.leases.lock().waiting.insert(LEASE);
     assert!(expired(&node).is_empty());
     assert!(node.keep_alive(LEASE).await.unwrap().is_some());
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_leader_without_a_quorum_renews_leases_only_for_a_moment() {
+    let nodes = Nodes::new(3);
+    let mut running = nodes.form(1..=2).await;
+    let leader = running[0].sees(|view| view.leader.is_some()).await.leader;
+    let node = running.swap_remove(usize::from(leader == Some(id(2))));
+    node.restarted_leases(node.term());
+    grant(&node, 60_000).await;
+    assert_eq!(node.keep_alive_at_once(LEASE), None, "nobody has confirmed it yet");
+    let is_confirmed = async {
+        // On a busy machine a confirmation can be too old when it arrives.
+        while node.keep_alive_at_once(LEASE).is_none() {
+            node.keep_alive(LEASE).await.unwrap().unwrap();
+        }
+    };
+    timeout(SOON, is_confirmed).await.unwrap();
+    running.remove(0).stop().await;
+    let alone_since_ms = node.own_time_ms();
+    while node.own_time_ms() < alone_since_ms + CONFIRMATION_MS {
+        // A confirmation that is only asked for extends nothing.
+        drop(timeout(Duration::from_millis(1), node.keep_alive(LEASE)).await);
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(node.keep_alive_at_once(LEASE), None);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_lease_outlives_its_ttl_by_the_time_in_which_a_former_leader_may_have_renewed_it() {
+    let nodes = Nodes::new(3);
+    let node = alone(&nodes).await;
+    let expires_at_ms = grant(&node, 1).await;
+    while expired(&node).is_empty() {
+        tokio::task::yield_now().await;
+    }
+    assert!(node.own_time_ms() >= expires_at_ms + CONFIRMATION_MS);
     node.stop().await;
 }
 
