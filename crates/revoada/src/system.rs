@@ -1,4 +1,4 @@
-//! The machine's clock and entropy, which everything below takes as arguments.
+//! The machine's clock and entropy, which everything below takes as arguments, and the runtime of a node.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,6 +6,24 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use revoada_mesh::keyspace::WallClock;
+use tokio::runtime::{Builder, Runtime};
+
+/// The most ready sockets that a node's runtime takes at a time.
+const SOCKETS_PER_TURN: usize = 4;
+/// The most tasks that it runs before it takes more sockets: enough for the requests of one turn.
+const TASKS_PER_TURN: u32 = 255;
+
+/// Builds the runtime of a node, which has one thread.
+///
+/// It answers the requests of a few connections before it reads the next ones. With tokio's defaults it would read all
+/// connections first and write all responses last, so that a node and its clients would take turns to be idle.
+pub fn node_runtime() -> io::Result<Runtime> {
+    Builder::new_current_thread()
+        .enable_all()
+        .max_io_events_per_tick(SOCKETS_PER_TURN)
+        .event_interval(TASKS_PER_TURN)
+        .build()
+}
 
 /// The wall clock, in milliseconds since 1970; 0 for a clock that stands before it.
 pub fn clock() -> WallClock {

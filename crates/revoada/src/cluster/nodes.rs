@@ -19,7 +19,7 @@ use revoada_mesh::log::RaftLogOptions;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::StoreBackend;
 use revoada_store::admin::{NodeStatus, QuorumState};
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -271,7 +271,7 @@ fn spawn(options: NodeOptions, stop: CancellationToken) -> Result<EmbeddedNodeTh
         path: options.config.folder.clone(),
         source,
     };
-    let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let runtime = system::node_runtime().map_err(failed)?;
     let handle = runtime.handle().clone();
     let guard = handle.enter();
     let node = ClusterNode::prepare(options).map_err(|source| ClusterRuntimeError::Boot {

@@ -89,7 +89,10 @@ fn run(arguments: Arguments) -> CommandOutcome {
         ca: global.ca,
         out: FormattedOutput::new(global.output),
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = match command {
+        CliCommand::Node(_) => revoada::system::node_runtime(),
+        _ => tokio::runtime::Builder::new_current_thread().enable_all().build(),
+    };
     let runtime = runtime
         .map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot start the asynchronous runtime", &error))?;
     let outcome = runtime.block_on(commands::run(&context, command));

@@ -73,7 +73,7 @@ pub fn main(arguments: &[String]) -> ExitCode {
         tracing::warn!("{warning}");
     }
     system::install_crypto();
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    let runtime = match system::node_runtime() {
         Ok(runtime) => runtime,
         Err(error) => return fail(&MemberStartError::Other(error.to_string())),
     };
