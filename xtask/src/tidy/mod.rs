@@ -11,6 +11,7 @@ mod links;
 mod names;
 mod purity;
 mod text;
+mod words;
 
 use std::fmt;
 use std::fs;
@@ -90,7 +91,8 @@ pub fn check() -> Result<bool> {
     findings.extend(text::check(&files));
     findings.extend(links::check(&files, |path| root.join(path).exists()));
     let own: Vec<&SourceFile> = files.iter().filter(|file| is_own_code(file)).collect();
-    for measure in comments::measure(&own).into_iter().chain([names::measure(&own)]) {
+    let others = [names::measure(&own), words::measure(&files)];
+    for measure in comments::measure(&own).into_iter().chain(others) {
         println!("{}", measure.figure);
         findings.extend(measure.finding);
     }
