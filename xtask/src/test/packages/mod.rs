@@ -36,7 +36,8 @@ pub fn check(report: &mut TestRunReport, target: &Path) -> Result<()> {
         }
     }
     step(report, "cargo install --git", || judged(sources::install(target)))?;
-    step(report, "the library by git", || judged(sources::library(target)))
+    step(report, "the library by git", || judged(sources::library(target)))?;
+    step(report, "cargo package", || judged(sources::crates(target)))
 }
 
 /// Makes an error one of the step, so that the run continues.

@@ -1,6 +1,7 @@
-//! The repository as cargo reads it by URL: `cargo install --git`, and a program that uses the library.
+//! The repository as others build it: `cargo install --git`, a program that uses the library by URL, and the crates as a
+//! registry would have them.
 //!
-//! Both are built without optimizations into a folder that they share, so that a second run compiles only what has changed.
+//! All are built without optimizations into a folder that they share, so that a second run compiles only what has changed.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -10,6 +11,10 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use crate::cargo;
+use crate::test::passed;
+
+/// The folder of a clone with files.
+const CHECKOUT: &str = "checkout";
 
 /// The program of docs/library.md, and the line of its output that shows that the cluster has worked.
 const PROGRAM: &str = "crates/revoada/examples/embedded.rs";
@@ -64,6 +69,24 @@ pub fn library(target: &Path) -> Result<Result<String, String>> {
     })
 }
 
+/// Packages all crates of a clone, which makes cargo build each from its package.
+pub fn crates(target: &Path) -> Result<Result<String, String>> {
+    let folder = OutsideFolder::prepare(target)?;
+    let checkout = folder.path.join(CHECKOUT);
+    git_clone(&[], &folder.repository(), &checkout)?;
+    let mut command = folder.cargo(&["package", "--workspace", "--locked", "--manifest-path"]);
+    let status = command.arg(checkout.join("Cargo.toml")).status();
+    Ok(passed(status.context("cargo package does not start")?.success()))
+}
+
+fn git_clone(options: &[&str], from: &Path, to: &Path) -> Result<()> {
+    let mut command = Command::new("git");
+    command.args(["clone", "--quiet"]).args(options).args([from, to]);
+    let status = command.status().context("git does not start")?;
+    ensure!(status.success(), "git clone ended with {status}");
+    Ok(())
+}
+
 /// A folder with a clone, and with a home of cargo that keeps what it fetches from there.
 struct OutsideFolder {
     path: PathBuf,
@@ -76,7 +99,7 @@ impl OutsideFolder {
             path: target.join("outside"),
         };
         let (home, clone) = (folder.path.join("home"), folder.repository());
-        for old in [&clone, &home] {
+        for old in [&clone, &home, &folder.path.join(CHECKOUT)] {
             if old.is_dir() {
                 fs::remove_dir_all(old).with_context(|| format!("cannot delete {}", old.display()))?;
             }
@@ -89,12 +112,7 @@ impl OutsideFolder {
                 symlink(users.join(shared), home.join(shared)).context("cannot share cargo's registry")?;
             }
         }
-        let status = Command::new("git")
-            .args(["clone", "--quiet", "--bare"])
-            .args([&cargo::root(), &clone])
-            .status()
-            .context("git does not start")?;
-        ensure!(status.success(), "git clone ended with {status}");
+        git_clone(&["--bare"], &cargo::root(), &clone)?;
         Ok(folder)
     }
 

@@ -1,0 +1,1 @@
+../../../../crates/revoada/packaging/add-user.sh
