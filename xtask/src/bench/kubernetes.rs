@@ -85,7 +85,7 @@ const PROMISES: [(&[&str], &str, PromisedBound); 12] = [
 
 pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
     let program = faults::program()?;
-    let peers = peers::build_versions(&["kubernetes"], PeerVersions::Pinned)?;
+    let peers = peers::build_versions(&["kubernetes", "containerd"], PeerVersions::Pinned)?;
     test::install_tools();
     let output = faults::round(&program, Some(TEST))
         .arg("--nocapture")

@@ -74,11 +74,15 @@ const fn programs(
     }
 }
 
-/// Kubernetes' end-to-end tests, as a program, and what they are asked for by. Only long runs need them.
+/// Kubernetes' end-to-end tests, as a program, and the name by which they are requested.
 pub const KUBERNETES_SUITE: &str = "kubernetes-e2e.test";
 const KUBERNETES_SUITE_NAME: &str = "kubernetes-e2e";
-/// The name by which the clients of Kubernetes are requested; only long runs need them.
-pub const KUBERNETES_CLIENTS: &str = "kubernetes-clients";
+/// The name by which the clients of Kubernetes are requested.
+const KUBERNETES_CLIENTS: &str = "kubernetes-clients";
+/// The name by which etcd's load generator is requested. Only benchmarks need it.
+pub const ETCD_BENCHMARK: &str = "etcd-benchmark";
+/// The peers that only long tests need.
+const FOR_LONG_TESTS: [&str; 3] = [KUBERNETES_SUITE_NAME, KUBERNETES_CLIENTS, "containerd"];
 
 /// etcd's end-to-end tests, as a program.
 pub const ETCD_SUITE: &str = "etcd-e2e.test";
@@ -96,8 +100,8 @@ const PEERS: &[PeerRecipe] = &[
     ),
     // A module of its own: the root of etcd's repository pins older versions than its server does.
     programs(
-        "etcd-benchmark",
-        "etcd",
+        ETCD_BENCHMARK,
+        ETCD_BENCHMARK,
         &["benchmark"],
         &["go.etcd.io/etcd/v3/tools/benchmark"],
     ),
@@ -229,18 +233,23 @@ const PEERS: &[PeerRecipe] = &[
 
 /// The arguments, for `--help`.
 pub const USAGE: &str = "\
-usage: cargo xtask peers [etcd] [etcd-clients] [etcd-e2e] [checker] [kubernetes] [kubernetes-e2e] [kubernetes-clients]
-                         [coredns] [containerd] [etcd-client-rs] [etcdctl-3.4] [etcd-gateway-python] [nomad]
+usage: cargo xtask peers [etcd] [etcd-benchmark] [etcd-clients] [etcd-e2e] [etcd-client-rs] [etcdctl-3.4] [checker]
+                         [etcd-gateway-python] [kubernetes] [kubernetes-e2e] [kubernetes-clients] [coredns] [containerd]
+                         [nomad]
 
 Installs or builds the real peers that tests and benchmarks use into the cache folder, those that are named or all, and
 prints where they are. What is there already is not made again.
 ";
 
-/// Returns the names of the peers that the usual tests need.
+/// Returns the names of the peers that tests need, the long ones included.
 pub fn names() -> BTreeSet<&'static str> {
-    let is_for_long_runs = |name| [KUBERNETES_SUITE_NAME, KUBERNETES_CLIENTS].contains(&name);
     let names = PEERS.iter().map(|peer| peer.name);
-    names.filter(|name| !is_for_long_runs(*name)).collect()
+    names.filter(|name| *name != ETCD_BENCHMARK).collect()
+}
+
+/// Returns the names of the peers that the usual tests need.
+pub fn usual_names() -> BTreeSet<&'static str> {
+    &names() - &FOR_LONG_TESTS.into()
 }
 
 /// Builds what is not there yet, of these or of all where none is named, and prints where it is. None where a name is

@@ -57,8 +57,12 @@ impl NotRun {
     }
 }
 
-/// The step that finds the peers, which others need.
-const ALWAYS: &str = "peers";
+/// The step that finds the peers.
+pub const PEERS_STEP: &str = "peers";
+/// The step that builds the program for a long run.
+pub const RELEASE_BUILD: &str = "release build";
+/// Steps that run although they are not named, because others need their results.
+const ALWAYS: [&str; 2] = [PEERS_STEP, RELEASE_BUILD];
 
 /// All of a run.
 #[derive(Default)]
@@ -88,7 +92,11 @@ impl TestRunReport {
 
     /// Returns true if a step has to run.
     pub fn wants(&self, step: &str) -> bool {
-        self.only.is_empty() || step == ALWAYS || self.only.iter().any(|part| step.contains(part))
+        self.only.is_empty() || ALWAYS.contains(&step) || self.is_named(step)
+    }
+
+    fn is_named(&self, step: &str) -> bool {
+        self.only.iter().any(|part| step.contains(part))
     }
 
     /// Returns true if every step passed and at least one test ran, or one of the steps that alone are wanted. With `strict`,
@@ -96,7 +104,7 @@ impl TestRunReport {
     pub fn passed(&self, strict: bool) -> bool {
         let any = match self.only.is_empty() {
             true => self.outcomes.passed() > 0,
-            false => self.steps.iter().any(|step| step.name != ALWAYS),
+            false => self.steps.iter().any(|step| self.is_named(&step.name)),
         };
         let ran = self.steps.iter().all(|step| step.outcome.is_ok()) && any;
         ran && (!strict || self.left_out().iter().all(NotRun::is_excused))
@@ -108,13 +116,13 @@ impl TestRunReport {
         for (binary, result) in &self.outcomes.results {
             println!("  {binary}\n    {result}");
         }
-        println!("\nwhat ran                        took  result");
+        println!("\nwhat ran                            took  result");
         for step in &self.steps {
             let (Ok(said) | Err(said)) = &step.outcome;
             let mark = if step.outcome.is_ok() { "" } else { "FAILED: " };
-            println!("  {:<26} {:>6.1} s  {mark}{said}", step.name, step.took.as_secs_f64());
+            println!("  {:<30} {:>6.1} s  {mark}{said}", step.name, step.took.as_secs_f64());
         }
-        println!("  {:<26} {:>6.1} s", "all", took.as_secs_f64());
+        println!("  {:<30} {:>6.1} s", "all", took.as_secs_f64());
         println!("\nwhat did not run");
         for left_out in self.left_out() {
             let mark = if strict && !left_out.is_excused() {
@@ -131,8 +139,8 @@ impl TestRunReport {
         println!("\n{} passed, {} failed", self.outcomes.passed(), self.outcomes.failed());
     }
 
-    /// Returns the ten slowest parts, the slowest first. A step with tests counts as its test programs, and the rest of it,
-    /// which is mostly compiling, as a part of its own.
+    /// Returns the ten slowest parts, the slowest first. A step with tests counts as its test programs, and the rest of it
+    /// as a part of its own.
     fn slowest(&self) -> Vec<(String, Duration)> {
         let mut parts = Vec::new();
         for step in &self.steps {
@@ -140,7 +148,7 @@ impl TestRunReport {
             let rest = step.took.saturating_sub(tests);
             let name = match step.tests.is_empty() {
                 true => step.name.clone(),
-                false => format!("{}: compiling", step.name),
+                false => format!("{}: cargo", step.name),
             };
             parts.push((name, rest));
             parts.extend(step.tests.iter().cloned());
@@ -217,19 +225,19 @@ mod tests {
     fn a_run_of_some_steps_needs_one_of_them() {
         let mut some = report(Ok("passed".to_owned()), "long: all");
         some.only = vec!["x".to_owned()];
-        assert!(some.wants("max") && some.wants(ALWAYS) && !some.wants("clippy"));
+        assert!(some.wants("max") && some.wants(PEERS_STEP) && some.wants(RELEASE_BUILD) && !some.wants("clippy"));
         assert!(some.passed(false));
-        some.steps[0].name = ALWAYS.to_owned();
+        some.steps[0].name = PEERS_STEP.to_owned();
         assert!(!some.passed(false), "no name contains it");
     }
 
     #[test]
-    fn compiling_and_each_test_program_are_parts() {
+    fn cargo_and_each_test_program_are_parts() {
         let parts = report(Ok("passed".to_owned()), "").slowest();
         let seconds = |seconds| Duration::from_secs(seconds);
         assert_eq!(
             parts,
-            [("y".to_owned(), seconds(3)), ("x: compiling".to_owned(), seconds(2))]
+            [("y".to_owned(), seconds(3)), ("x: cargo".to_owned(), seconds(2))]
         );
     }
 

@@ -162,7 +162,7 @@ pub fn compare(
 ) -> Result<(Vec<MeasuredCase>, Vec<&'static str>)> {
     let tools = match env::var_os("REVOADA_PEERS") {
         Some(given) => given.into(),
-        None => peers::build(&["etcd", "etcd-clients"])?,
+        None => peers::build(&["etcd", peers::ETCD_BENCHMARK, "etcd-clients"])?,
     };
     let base = base.join(format!("beside-etcd-{}", std::process::id()));
     fs::create_dir_all(&base).with_context(|| format!("cannot make {}", base.display()))?;

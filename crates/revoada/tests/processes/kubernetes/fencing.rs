@@ -148,20 +148,13 @@ async fn whole_again(world: &World, name: &str) {
     world.cluster.settled().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_that_must_not_run_twice_starts_elsewhere_after_its_machine_is_lost() {
-    lose_machines(2).await;
-}
+/// Number of times that the machine with the Pod fails.
+const FAILURES: usize = 30;
 
-/// The figures of the documentation.
+/// Cuts the power or the network of the machine on which the Pod runs, and prints the figures of the documentation.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: needs REVOADA_PEERS"]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_never_runs_twice_while_thirty_machines_are_lost() {
-    lose_machines(30).await;
-}
-
-/// Cuts the power or the network of the machine on which the Pod runs, so many times.
-async fn lose_machines(failures: usize) {
     let peers = match Machines::peers() {
         Ok(peers) => peers,
         Err(missing) => return not_run("a Pod that must not run twice", &missing),
@@ -188,7 +181,7 @@ async fn lose_machines(failures: usize) {
     let fences = programs.filter(|seen| seen.name == "fence").count();
     assert_eq!(fences, 1, "a node is fenced that has no such Pod");
     let mut waits = Vec::new();
-    for failure in 0..failures {
+    for failure in 0..FAILURES {
         let name = world.cluster.nodes[victim].name().to_owned();
         let loses_power = failure % 2 == 0;
         let lost = Instant::now();

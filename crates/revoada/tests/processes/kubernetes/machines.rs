@@ -185,6 +185,7 @@ pub fn servers(status: &ClusterStatus) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: needs REVOADA_PEERS"]
 async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
     let peers = match Machines::peers() {
         Ok(peers) => peers,

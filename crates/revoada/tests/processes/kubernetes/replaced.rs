@@ -50,6 +50,7 @@ async fn programs(cluster: &TestCluster, what: &str, is: impl Fn(&ProgramSeen) -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: needs REVOADA_PEERS"]
 async fn programs_and_authorities_are_replaced_while_everything_runs() {
     let real = PROGRAMS.map(|name| peer(name, "kubernetes"));
     if let Some(missing) = real.iter().find_map(|found| found.as_ref().err()) {

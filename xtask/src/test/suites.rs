@@ -1,0 +1,187 @@
+//! The steps that run `cargo test`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+
+use super::output::{self, TestOutcomes};
+use super::report::{NotRun, OUT_OF_TIME, TestRunReport};
+use super::{BINARY, PEERS, TestRunLength, lanes, passed, step};
+use crate::cargo;
+
+/// Names a file to which a test that cannot run appends `NAME<TAB>REASON`, before it returns.
+const NOT_RUN: &str = "REVOADA_NOT_RUN";
+
+/// The target of the tests of real processes, and prefixes of those among them that need the machine for themselves: three
+/// control planes of Kubernetes need more than two processors, and times are measured.
+const PROCESS_TARGET: &str = "processes";
+const TESTS_ALONE: [&str; 2] = ["kubernetes::", "measured::"];
+
+/// The targets of the simulation. They run on virtual time, so a busy machine changes no result.
+const SIMULATION_TARGETS: [&str; 2] = ["joins", "seeds"];
+
+/// Number of tests of real processes that run at the same time. They mostly wait, but many clusters on two cores would
+/// measure each other.
+const TESTS_AT_A_TIME: &str = "3";
+
+/// The prefix of the test targets of bridges, and those that start a systemd or an engine of containers.
+const BRIDGE_TESTS: &str = "bridge_";
+const MACHINE_BRIDGES: [&str; 2] = ["bridge_containers", "bridge_systemd"];
+
+/// After this time a run of CI begins no more tests of bridges: it has to end within an hour and a half on any machine.
+const BUDGET: Duration = Duration::from_secs(65 * 60);
+
+/// The kind of system behind a bridge. The tests of one kind run one at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BridgedSystem {
+    /// The machine's systemd or engine of containers.
+    Machine,
+    /// A server that the test starts.
+    Server,
+}
+
+/// The settings that all runs of `cargo test` share.
+pub struct CargoSuites {
+    pub length: TestRunLength,
+    pub began: Instant,
+    /// The folder to build to.
+    pub target: PathBuf,
+    /// The file in which tests report that they did not run.
+    pub not_run: PathBuf,
+    /// The folder of the real peers.
+    pub peers: Option<PathBuf>,
+    /// The release binary. Without it, tests start the program that cargo built with them, so that each crate is compiled
+    /// once.
+    pub release: Option<PathBuf>,
+}
+
+/// Compiles all tests, so that no later step waits for cargo's lock while another one compiles.
+pub fn compile(report: &mut TestRunReport, target: &Path) -> Result<()> {
+    step(report, "compiling", || {
+        let arguments = ["test", "--locked", "--workspace", "--tests", "--no-run"];
+        let status = cargo::command(target, &arguments).status();
+        Ok(passed(status.context("cargo test does not start")?.success()))
+    })
+}
+
+impl CargoSuites {
+    /// Runs the tests in the crates' sources and in their documentation.
+    pub fn units(&self, report: &mut TestRunReport) -> Result<()> {
+        // The one example that has tests: what `cargo xtask sim` runs.
+        let units = ["--lib", "--bins", "--example", "simulate"];
+        suite(report, "unit tests", self.command(&units))?;
+        suite(report, "documentation tests", self.command(&["--doc"]))
+    }
+
+    /// Runs the tests that stand beside the crates, those of real processes among them, a few at a time.
+    pub fn integration(&self, report: &mut TestRunReport) -> Result<()> {
+        let mut targets = cargo::test_targets()?;
+        targets.retain(|name| !name.starts_with(BRIDGE_TESTS) && !SIMULATION_TARGETS.contains(&name.as_str()));
+        let targets: Vec<&str> = targets.iter().map(String::as_str).collect();
+        let filter = TESTS_ALONE.map(|prefix| ["--skip", prefix]).concat();
+        self.targets(report, "integration tests", &targets, &filter, |arguments| {
+            self.with_threads(arguments, TESTS_AT_A_TIME)
+        })
+    }
+
+    /// Runs the seeds of the simulation in the time that other steps leave.
+    pub fn simulation(&self, report: &mut TestRunReport) -> Result<()> {
+        self.targets(report, "simulation", &SIMULATION_TARGETS, &[], |arguments| {
+            lanes::in_spare_time(&self.command(arguments))
+        })
+    }
+
+    /// Runs the tests that need the machine for themselves.
+    pub fn alone(&self, report: &mut TestRunReport) -> Result<()> {
+        let test = |arguments: &[&str]| self.with_threads(arguments, "1");
+        self.targets(report, "tests one at a time", &[PROCESS_TARGET], &TESTS_ALONE, test)
+    }
+
+    /// Runs the tests of the bridges to one kind of system, for as long as there is time.
+    pub fn bridges(&self, report: &mut TestRunReport, system: BridgedSystem) -> Result<()> {
+        for bridge in cargo::test_targets()? {
+            let is_machine = MACHINE_BRIDGES.contains(&bridge.as_str());
+            if !bridge.starts_with(BRIDGE_TESTS) || is_machine != (system == BridgedSystem::Machine) {
+                continue;
+            }
+            if self.length == TestRunLength::Usual && cargo::in_ci() && self.began.elapsed() > BUDGET {
+                let reason = format!("{OUT_OF_TIME} this run is slow already; cargo test --workspace --test {bridge}");
+                report.not_run.push(NotRun::new(bridge, reason));
+                continue;
+            }
+            let test = |arguments: &[&str]| self.with_threads(arguments, "1");
+            self.targets(report, &bridge.replace('_', " "), &[&bridge], &[], test)?;
+        }
+        Ok(())
+    }
+
+    /// Runs the simulation with one bug after the other in it, for which every crate is built once more.
+    pub fn planted_bugs(&self, report: &mut TestRunReport) -> Result<()> {
+        let arguments = ["--features", "revoada-sim/planted", "--test", "planted"];
+        suite(report, "planted bugs", lanes::in_spare_time(&self.command(&arguments)))
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = cargo::command(&self.target, &["test", "--locked", "--no-fail-fast", "--workspace"]);
+        command.args(arguments).env(NOT_RUN, &self.not_run);
+        command.envs(self.peers.as_ref().map(|peers| (PEERS, peers)));
+        command.envs(self.release.as_ref().map(|binary| (BINARY, binary)));
+        command
+    }
+
+    fn with_threads(&self, arguments: &[&str], threads: &str) -> Command {
+        let mut command = self.command(arguments);
+        command.env("RUST_TEST_THREADS", threads);
+        command
+    }
+
+    /// Runs the tests of these targets that pass the filter, and then those that are ignored for a need that is met here.
+    fn targets(
+        &self,
+        report: &mut TestRunReport,
+        name: &str,
+        targets: &[&str],
+        filter: &[&str],
+        test: impl Fn(&[&str]) -> Command,
+    ) -> Result<()> {
+        let mut arguments: Vec<&str> = targets.iter().flat_map(|target| ["--test", target]).collect();
+        suite(report, name, test(&[&arguments[..], &["--"], filter].concat()))?;
+        let is_long = self.length == TestRunLength::Long;
+        let is_met = |need: &str| [BINARY, PEERS].contains(&need) || is_met(need);
+        let able = report.outcomes.take_ignored_with_met_needs(is_long, is_met);
+        if able.is_empty() {
+            return Ok(());
+        }
+        arguments.extend(["--", "--ignored", "--exact"]);
+        arguments.extend(able.iter().map(String::as_str));
+        suite(report, &format!("{name}, ignored"), test(&arguments))
+    }
+}
+
+/// A need is a variable that is set, or a program on the search path.
+fn is_met(need: &str) -> bool {
+    std::env::var_os(need).is_some_and(|value| !value.is_empty()) || cargo::on_path(need).is_some()
+}
+
+fn suite(report: &mut TestRunReport, name: &str, mut command: Command) -> Result<()> {
+    if !report.wants(name) {
+        return Ok(());
+    }
+    let mut outcomes = TestOutcomes::default();
+    step(report, name, || {
+        let succeeded = output::follow(&mut command, &mut outcomes)?;
+        let failed = outcomes.failed();
+        Ok(match (succeeded, failed) {
+            (true, _) => Ok(format!("{} passed", outcomes.passed())),
+            (false, 0) => Err("does not build, or a test process ended early".to_owned()),
+            (false, failed) => Err(format!("{} passed, {failed} failed", outcomes.passed())),
+        })
+    })?;
+    if let Some(step) = report.steps.last_mut() {
+        step.tests = outcomes.times();
+    }
+    report.outcomes.extend(outcomes);
+    Ok(())
+}
