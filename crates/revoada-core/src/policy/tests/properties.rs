@@ -110,7 +110,10 @@ impl Watched {
 
     fn lose(&mut self, node: NodeId) {
         if self.cluster.nodes.contains_key(&node) && self.cluster.is_up(&node) {
-            self.causes += usize::from(self.votes(&node));
+            // One voter becomes three, never two: a promotion is undone if its partner fails before its own.
+            let is_promoting = |record: &NodeRecord| record.moving == Some(PendingRoleChange::Promoting);
+            let may_be_partner = self.cluster.roles.members().any(is_promoting);
+            self.causes += usize::from(self.votes(&node) || may_be_partner);
             self.cluster.lose(node);
         } else if self.cluster.is_refused(&node) {
             self.cluster.lose(node);
@@ -358,6 +361,21 @@ impl Watched {
             );
         }
     }
+}
+
+#[test]
+fn a_promotion_is_repeated_after_its_partner_has_failed() {
+    let mut watched = Watched::formed(TestShape::Fixed(3), 1, 0);
+    watched.happen(&Event::Join);
+    watched.happen(&Event::Join);
+    watched.run(3);
+    watched.happen(&Event::Flap(3));
+    watched.run(2);
+    watched.happen(&Event::Pass(700_000));
+    watched.settle();
+    assert_eq!((watched.promotions, watched.demotions), (3, 1));
+    watched.check_reaction();
+    watched.check_shape();
 }
 
 proptest! {
