@@ -49,6 +49,12 @@ pub fn target() -> Result<PathBuf> {
 pub fn command(target: &Path, arguments: &[&str]) -> Command {
     let mut command = bare();
     command.args(arguments).env("CARGO_TARGET_DIR", target);
+    if in_ci() {
+        // Nobody edits or debugs a clone of CI. A panic still names its line.
+        command
+            .env("CARGO_INCREMENTAL", "0")
+            .env("CARGO_PROFILE_DEV_DEBUG", "false");
+    }
     command
 }
 

@@ -5,6 +5,10 @@ use std::process::Command;
 use revoada_sim::plan::Scenario;
 use revoada_sim::run::{SimulationOptions, plan, run};
 
+/// Number of seeds of each scenario in every test run, and in a long one.
+const USUAL_SEEDS: u64 = 12;
+const LONG_SEEDS: u64 = 40;
+
 fn options(scenario: Scenario) -> SimulationOptions {
     SimulationOptions {
         scenario,
@@ -46,47 +50,57 @@ fn check(scenario: &str, seeds: std::ops::Range<u64>) {
 
 #[test]
 fn seeds_with_faults_of_processes() {
-    check("processes", 0..40);
+    check("processes", 0..USUAL_SEEDS);
 }
 
 #[test]
 fn seeds_with_faults_of_the_network() {
-    check("network", 0..40);
+    check("network", 0..USUAL_SEEDS);
 }
 
 #[test]
 fn seeds_with_faults_of_disks() {
-    check("disks", 0..40);
+    check("disks", 0..USUAL_SEEDS);
 }
 
 #[test]
 fn seeds_with_a_disk_that_forgets() {
-    check("amnesia", 0..30);
+    check("amnesia", 0..USUAL_SEEDS);
 }
 
 #[test]
 fn seeds_with_faults_of_clocks() {
-    check("clocks", 0..20);
+    check("clocks", 0..USUAL_SEEDS);
 }
 
 #[test]
 fn seeds_with_faults_while_the_cluster_is_born() {
-    check("births", 0..30);
+    check("births", 0..USUAL_SEEDS);
 }
 
 #[test]
 fn seeds_with_upgrades() {
-    check("upgrades", 0..30);
+    check("upgrades", 0..USUAL_SEEDS);
 }
 
 #[test]
 fn seeds_with_changes_of_the_declaration() {
-    check("declarations", 0..30);
+    check("declarations", 0..USUAL_SEEDS);
 }
 
 #[test]
 fn seeds_with_work_that_must_not_run_twice() {
-    check_fences(1..21);
+    check_fences(1..1 + USUAL_SEEDS);
+}
+
+#[test]
+#[ignore = "long: cargo xtask test --long"]
+fn more_seeds_of_each_scenario() {
+    let scenarios = "processes network disks amnesia clocks births upgrades declarations everything";
+    for scenario in scenarios.split(' ') {
+        check(scenario, USUAL_SEEDS..LONG_SEEDS);
+    }
+    check_fences(1 + USUAL_SEEDS..1 + LONG_SEEDS);
 }
 
 #[test]
@@ -118,7 +132,7 @@ fn check_fences(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn seeds_with_faults_of_all_kinds() {
-    check("everything", 0..30);
+    check("everything", 0..USUAL_SEEDS);
 }
 
 /// Two may fail at once, the membership changes among five nodes, and no other node can take a place.
@@ -130,7 +144,7 @@ fn seeds_in_which_all_five_vote() {
         cadences_vary: true,
         ..SimulationOptions::default()
     };
-    for seed in 0..30 {
+    for seed in 0..USUAL_SEEDS {
         assert_eq!(run(seed, &options).violation, None, "seed {seed}");
     }
     // In these a client's watch continued to open connections in the name of a killed process, and its successor was

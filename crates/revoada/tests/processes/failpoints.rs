@@ -244,6 +244,7 @@ async fn write_large(cluster: &TestCluster, bytes: usize) {
 }
 
 #[tokio::test]
+#[ignore = "long: cargo xtask test --long"]
 async fn a_node_that_dies_while_it_writes_cuts_or_takes_over_a_checkpoint_has_everything() {
     let mut cluster = armable("cluster-3m-nw", 5);
     cluster.start_all();

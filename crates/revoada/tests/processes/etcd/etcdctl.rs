@@ -159,6 +159,7 @@ async fn etcdctl_asks_members_and_their_state() {
 }
 
 #[tokio::test]
+#[ignore = "long: cargo xtask test --long"]
 async fn etcdctl_checks_the_performance_of_a_cluster() {
     let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
     let ctl = match Etcdctl::of(&cluster) {
