@@ -185,6 +185,7 @@ fn as_a_user(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     let Some(program) = program(suites) else { return Ok(()) };
     released::check(report, &program)?;
     step(report, "commands of the manual", || {
+        suites.peers.as_deref().map_or(Ok(()), released::provide_old_program)?;
         docs::check(&program, suites.peers.as_deref())
     })
 }

@@ -5,10 +5,11 @@
 //! copies in the repository, 15 MB for each release.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::report::{NotRun, TestRunReport};
 use super::step;
@@ -16,6 +17,9 @@ use crate::{cargo, peers};
 
 /// The folder of all released versions, from the root of the workspace.
 pub const BESIDE_CHECKOUT: &str = "../shared/released";
+
+/// The name under which the manual runs a released program.
+const OLD_PROGRAM: &str = "revoada-old";
 
 /// Runs both scripts for each released version. What is missing for one of them is reported as not run.
 pub fn check(report: &mut TestRunReport, binary: &Path) -> Result<()> {
@@ -39,6 +43,25 @@ pub fn check(report: &mut TestRunReport, binary: &Path) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Puts the program of a released version among the peers, for the page about upgrades. Does nothing if there is none.
+pub fn provide_old_program(peers: &Path) -> Result<()> {
+    let released = cargo::root().join(BESIDE_CHECKOUT);
+    if missing(&released, &["zstd"]).is_some() {
+        return Ok(());
+    }
+    let Some(version) = versions(&released)?.pop() else {
+        return Ok(());
+    };
+    let (archive, program) = (version.join("revoada.zst"), peers.join(OLD_PROGRAM));
+    let mut command = Command::new("zstd");
+    command.args(["--decompress", "--force", "--quiet", "-o"]);
+    let status = command.args([&program, &archive]).status();
+    let status = status.context("zstd does not start")?;
+    ensure!(status.success(), "cannot unpack {}", archive.display());
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755))
+        .with_context(|| format!("cannot make {} executable", program.display()))
 }
 
 fn etcdctl() -> Result<PathBuf, String> {
