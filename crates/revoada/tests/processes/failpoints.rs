@@ -10,7 +10,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::time::{Duration, Instant};
 
 use revoada::core::error::ErrorKind;
-use revoada::core::roles::NodeState;
+use revoada::core::roles::{MemberLiveness, NodeState};
 use revoada::store::admin::RoleRequest;
 use revoada_mesh::failpoints::Point;
 
@@ -96,6 +96,22 @@ async fn come_back(cluster: &mut TestCluster, victims: &[usize]) {
         let (client, name) = (cluster.nodes[leader].client(), cluster.nodes[victim].name().to_owned());
         until(&format!("{name} is excused"), PATIENCE, async || {
             client.excuse(&name).await.map_err(|error| error.to_string())
+        })
+        .await;
+        // Only the last death is excused. On a slow machine the leader also notices the kill that arms a node.
+        until(&format!("{name} is active"), RESTORED_WITHIN, async || {
+            let (leader, status) = cluster.look_from_leader().await?;
+            let node = status.nodes.iter().find(|node| node.name == name).unwrap();
+            if node.state == NodeState::Quarantined {
+                let client = cluster.nodes[leader].client();
+                return Err(format!(
+                    "{:?}",
+                    client.request_role(&name, RoleRequest::Restore, false).await
+                ));
+            }
+            (node.membership == MemberLiveness::Alive)
+                .then_some(())
+                .ok_or("it is down".to_owned())
         })
         .await;
     }
