@@ -74,8 +74,10 @@ async fn kubelets_are_replaced_one_after_the_other_and_in_another_version_withou
     let api = world.api_at(workers[0]);
     let nodes = World::nodes(&api).await;
     api.create("/api/v1/namespaces", &namespace("load")).await;
-    api.create("/apis/apps/v1/namespaces/load/deployments", &deployment())
-        .await;
+    // A kubelet may report its node as not ready for a moment after it starts, which Pods tolerate by default.
+    let mut patient = deployment();
+    patient["spec"]["template"]["spec"]["tolerations"] = json!([]);
+    api.create("/apis/apps/v1/namespaces/load/deployments", &patient).await;
     until("the Deployment runs", PATIENCE, async || {
         let status = api.get("/apis/apps/v1/namespaces/load/deployments/web").await?["status"].take();
         (status["readyReplicas"] == PODS)
