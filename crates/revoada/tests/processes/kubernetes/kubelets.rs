@@ -46,15 +46,18 @@ async fn kubelets(
 /// Does what `kubectl drain` does.
 async fn empty(api: &Api, node: &str) {
     let closed = json!({"spec": {"unschedulable": true}});
-    api.change(&format!("/api/v1/nodes/{node}"), &closed).await.unwrap();
+    let path = format!("/api/v1/nodes/{node}");
+    until("the node is cordoned", PATIENCE, async || {
+        api.change(&path, &closed).await
+    })
+    .await;
     const ALL: &str = "/api/v1/namespaces/load/pods";
-    let pods = api
-        .get(&format!("{ALL}?fieldSelector=spec.nodeName={node}"))
-        .await
-        .unwrap();
+    let path = format!("{ALL}?fieldSelector=spec.nodeName={node}");
+    let pods = until("its Pods are listed", PATIENCE, async || api.get(&path).await).await;
     for pod in pods["items"].as_array().unwrap() {
         let name = pod["metadata"]["name"].as_str().unwrap();
-        api.delete(&format!("{ALL}/{name}")).await.unwrap();
+        let path = format!("{ALL}/{name}");
+        until("a Pod is deleted", PATIENCE, async || api.delete(&path).await).await;
     }
 }
 
@@ -131,7 +134,9 @@ async fn kubelets_are_replaced_one_after_the_other_and_in_another_version_withou
     let world = world.with_new_kubeconfig().await;
     let api = world.api_at(workers[0]);
     for (node, before) in nodes.keys().zip(&before) {
-        assert_eq!(containers(&api, node).await.as_ref(), Ok(before), "Pods of {node}");
+        // API servers show a certificate of the former CA until a moment after its removal.
+        let after = until("the Pods are listed", PATIENCE, async || containers(&api, node).await).await;
+        assert_eq!(&after, before, "Pods of {node}");
     }
 
     // Somebody empties one node, which is not the first of them.
