@@ -1,8 +1,9 @@
 //! Runs Kubernetes' own conformance tests of the API machinery that need no Pods, with revoada as control plane and
 //! store.
 //!
-//! They run twice. The second time, nodes of the control plane are killed meanwhile, one after the other. Tests that
-//! fail on any store without a kubelet are expected to fail, by name.
+//! They run on two clusters at the same time, because they mostly wait. In one of them, nodes of the control plane are
+//! killed meanwhile, one after the other. Rejected: to run the tests that cannot pass and expect them to fail. Each waits
+//! five minutes for that.
 
 use std::fs;
 use std::path::Path;
@@ -20,8 +21,8 @@ use crate::{cargo, peers};
 
 /// Matches tests that need Pods, or a cluster for themselves.
 const SKIPPED: &str = r"[Ww]ebhook|Aggregator|\[Serial\]|\[Disruptive\]";
-/// Tests that need Pods though their names do not show it, and fail without them on any store.
-const NEEDS_PODS: [&str; 2] = ["OrderedNamespaceDeletion", "CustomResourceFieldSelectors"];
+/// Matches tests that need Pods though their names do not show it, and fail without them on any store.
+const NEEDS_PODS: &str = "OrderedNamespaceDeletion|CustomResourceFieldSelectors";
 /// A test that waits for a compaction, which an API server requests five minutes after its start. While nodes are
 /// killed, none becomes that old.
 const NEEDS_AGE: &str = "if the original version has been compacted away, though the list is inconsistent";
@@ -37,21 +38,27 @@ pub fn alone(texts: &[&str]) -> Result<bool> {
     run(&cargo::measured_binary(&cargo::target()?)?, texts)
 }
 
-/// Runs the tests twice against `binary`, and tells whether all passed that can.
+/// Runs the tests against `binary`, with and without kills; returns true if all passed.
 pub fn run(binary: &Path, texts: &[&str]) -> Result<bool> {
     let peers = peers::build_versions(&["kubernetes", "kubernetes-e2e"], PeerVersions::Pinned)?;
     let base = cargo::target()?.join("xtask");
-    let mut passes = true;
-    for is_killed in [false, true] {
-        let folder = base.join(format!("kubernetes-suite-{}", std::process::id()));
-        fs::create_dir_all(&base).with_context(|| format!("cannot make {}", base.display()))?;
-        let declaration = base.join("kubernetes-suite.yaml");
-        fs::write(&declaration, declared(&peers)).context("cannot write the declaration")?;
-        let declaration = declaration.display().to_string();
-        let (cluster, _) = CommandLineCluster::up_in(binary, folder, &["--declaration", &declaration, "--nodes", "5"])?;
-        passes &= once(&cluster, &peers, &base, texts, is_killed)?;
-    }
-    Ok(passes)
+    fs::create_dir_all(&base).with_context(|| format!("cannot make {}", base.display()))?;
+    let declaration = base.join("kubernetes-suite.yaml");
+    fs::write(&declaration, declared(&peers)).context("cannot write the declaration")?;
+    let declaration = declaration.display().to_string();
+    let up = |name: &str| {
+        let folder = base.join(format!("{name}-{}", std::process::id()));
+        CommandLineCluster::up_in(binary, folder, &["--declaration", &declaration, "--nodes", "5"])
+    };
+    let ((calm, _), (killed, _)) = (up("k8s-calm")?, up("k8s-killed")?);
+    thread::scope(|scope| {
+        let with_kills = scope.spawn(|| once(&killed, &peers, &base, texts, true));
+        let without_kills = once(&calm, &peers, &base, texts, false);
+        let with_kills = with_kills
+            .join()
+            .unwrap_or_else(|_| bail!("the thread of a run panicked"));
+        Ok(without_kills? & with_kills?)
+    })
 }
 
 fn declared(programs: &Path) -> String {
@@ -63,26 +70,30 @@ fn declared(programs: &Path) -> String {
 }
 
 fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str], is_killed: bool) -> Result<bool> {
-    let kubeconfig = base.join("kubernetes-suite.kubeconfig");
+    let (name, title, skipped) = match is_killed {
+        false => (
+            "kubernetes-suite",
+            "Kubernetes' tests",
+            format!("{SKIPPED}|{NEEDS_PODS}"),
+        ),
+        true => (
+            "kubernetes-suite-killed",
+            "Kubernetes' tests, while nodes are killed",
+            format!("{SKIPPED}|{NEEDS_PODS}|{NEEDS_AGE}"),
+        ),
+    };
+    let [kubeconfig, report, log] = ["kubeconfig", "json", "log"].map(|kind| base.join(format!("{name}.{kind}")));
     fs::write(&kubeconfig, cluster.text(&["kubeconfig"])?).context("cannot write a kubeconfig")?;
-    let report = base.join("kubernetes-suite.json");
-    let log = base.join(format!(
-        "kubernetes-suite{}.log",
-        if is_killed { "-killed" } else { "" }
-    ));
     let written = fs::File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
     // Of this group, and part of what a cluster has to pass to be called conformant.
     let focus = format!(r"\[sig-api-machinery\].*({}).*\[Conformance\]", texts.join("|"));
-    println!(
-        "Kubernetes' tests{}",
-        if is_killed { ", while nodes are killed" } else { "" }
-    );
+    println!("{title}");
     let mut suite = Command::new(peers.join(peers::KUBERNETES_SUITE));
     suite
         .args(["--provider=skeleton", "--num-nodes=0", "--allowed-not-ready-nodes=-1"])
         .arg(format!("--kubeconfig={}", kubeconfig.display()))
         .arg(format!("--ginkgo.focus={focus}"))
-        .arg(format!("--ginkgo.skip={SKIPPED}"))
+        .arg(format!("--ginkgo.skip={skipped}"))
         .arg(format!("--ginkgo.json-report={}", report.display()))
         .arg(format!(
             "--ginkgo.flake-attempts={}",
@@ -111,14 +122,12 @@ fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str],
         println!("FAILED {name}");
     }
     println!(
-        "{passed} passed, {again} of them not at once, {} failed; {} kills; what they printed: {}",
+        "{title}: {passed} passed, {again} of them not at once, {} failed; {} kills; what they printed: {}",
         failed.len(),
         kills.load(Ordering::Relaxed),
         log.display()
     );
-    let is_expected =
-        |name: &String| NEEDS_PODS.iter().any(|known| name.contains(known)) || is_killed && name.contains(NEEDS_AGE);
-    Ok(passed > 0 && failed.iter().all(is_expected))
+    Ok(passed > 0 && failed.is_empty())
 }
 
 /// Counts the tests that passed, and of those the ones that needed several attempts; names the others.

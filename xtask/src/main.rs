@@ -48,8 +48,8 @@ usage: cargo xtask COMMAND; docs, sim, faults, soak, package and peers explain m
                        builds a program without shared libraries, and a .deb, an .rpm and a container image of it
   etcd-suite [TEST]…   runs etcd's own end-to-end tests against revoada, all or the named ones
   kubernetes-suite [TEXT]…
-                       runs Kubernetes' own conformance tests that need no Pods, twice, the second time while nodes are
-                       killed; all, or those whose names contain TEXT
+                       runs Kubernetes' own conformance tests that need no Pods, on two clusters, one of which loses
+                       nodes meanwhile; all, or those whose names contain TEXT
   peers [NAME]…        builds the real peers that tests and benchmarks use into the cache folder
 ";
 
