@@ -28,7 +28,7 @@ usage: cargo xtask COMMAND; docs, sim, faults, soak, package and peers explain m
 
   tidy                 checks the crate graph, purity, names, comments, texts, licences, formatting and lints
   test [--long] [--only STEP]…
-                       runs everything that CI runs; with --long also what takes more than an hour; STEP: a part of the
+                       runs everything that CI runs; with --long also what takes hours; STEP: a part of the
                        names that it prints behind ==>, to repeat those steps alone
   long                 runs drills in rows, and ten minutes of full load
   docs [--write] [PAGE]…

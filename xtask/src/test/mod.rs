@@ -32,7 +32,7 @@ pub fn install_tools() {
 pub enum TestRunLength {
     /// Everything that CI runs.
     Usual,
-    /// The long runs too, which take more than an hour.
+    /// The long runs too, which take hours.
     Long,
 }
 
