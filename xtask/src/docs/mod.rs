@@ -115,6 +115,8 @@ fn check_pages(binary: &Path, peers: Option<&Path>, names: &[String]) -> Result<
             run_page(page, &blocks, binary, peers, &mut report)?;
         }
     }
+    // Last, because the log of a CI run may keep only its end.
+    print!("{}", report.details);
     Ok(report.summary())
 }
 
@@ -127,14 +129,16 @@ struct DocsReport {
     not_run: usize,
     /// Places of failures, as `PAGE:LINE`.
     failures: Vec<String>,
+    /// Their descriptions, with the output of the commands.
+    details: String,
 }
 
 impl DocsReport {
-    /// Prints a failure at once, with the output of a command.
+    /// Records a failure, with the output of a command.
     fn fail(&mut self, page: &SourceFile, line: usize, what: &str, output: &str) {
         let place = format!("{}:{line}", page.path);
-        println!("{place}: {what}");
-        output.lines().for_each(|line| println!("    {line}"));
+        let output: String = output.lines().flat_map(|line| ["    ", line, "\n"]).collect();
+        self.details.push_str(&format!("{place}: {what}\n{output}"));
         self.failures.push(place);
     }
 
