@@ -332,12 +332,12 @@ impl Client {
         Ok(())
     }
 
-    async fn text(&self, path: &str) -> Result<String, ClientError> {
+    pub(crate) async fn text(&self, path: &str) -> Result<String, ClientError> {
         let (_, bytes) = self.bytes(self.read(path)).await?;
         String::from_utf8(bytes.into()).map_err(|_| self.bad_answer(false, "text that is not UTF-8".to_owned()))
     }
 
-    fn post_json(&self, path: String, body: &impl Serialize) -> Result<OutgoingRequest, ClientError> {
+    pub(crate) fn post_json(&self, path: String, body: &impl Serialize) -> Result<OutgoingRequest, ClientError> {
         let body = serde_json::to_vec(body).map_err(|error| ClientError::Request(error.into()))?;
         Ok(OutgoingRequest {
             body: whole(body.into()),

@@ -11,13 +11,16 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
+pub mod audit;
 mod calls;
+pub mod certs;
 mod endpoint;
 mod error;
 mod failure;
 mod framed;
 pub mod frames;
 mod http;
+pub mod login;
 pub mod message;
 mod path;
 #[cfg(test)]
@@ -28,6 +31,8 @@ pub mod pods;
 mod snapshot;
 mod transport;
 mod upgrade;
+pub mod users;
+pub mod versions;
 mod watch;
 
 pub use endpoint::{Endpoint, EndpointError};

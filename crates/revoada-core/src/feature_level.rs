@@ -11,6 +11,7 @@
 //! | 1 | 0.2.0 | the log entry that raises the level; checkpoints of format 2; snapshots without the secret that signs etcd logins; values up to 32 MiB, and more operations in a transaction |
 //! | 2 | 0.3.0 | machines join with a permit, and nodes are removed; cluster files of clusters that start with one node |
 //! | 3 | 0.4.0 | the declaration can be changed |
+//! | 4 | 0.5.0 | users, roles and tokens; the authors and last versions of resources; one CA for the HTTPS API |
 
 use std::fmt;
 
@@ -26,13 +27,16 @@ impl FeatureLevel {
     /// The level of a cluster that was bootstrapped before there were levels.
     pub const FIRST: Self = Self(0);
     /// The highest level that this version reads and writes.
-    pub const NEWEST: Self = Self(3);
+    pub const NEWEST: Self = Self(4);
     /// The level from which machines can join, and nodes can be removed.
     pub const JOINS: Self = Self(2);
     /// The level from which the declaration can be changed.
     pub const DECLARES: Self = Self(3);
     /// The level from which nodes can be fenced.
     pub const FENCES: Self = Self(3);
+    /// The level from which a cluster has users, and records who changed a resource. An older node would ignore a
+    /// revocation.
+    pub const USERS: Self = Self(4);
 
     /// Returns the level with this number.
     ///
@@ -211,10 +215,10 @@ mod tests {
     fn a_level_of_a_newer_program_is_refused_by_name() {
         let read = |text: &str| serde_json::from_str::<FeatureLevel>(text);
         assert_eq!(read("0").unwrap(), FeatureLevel::FIRST);
-        assert_eq!(read("3").unwrap(), FeatureLevel::NEWEST);
-        let refused = read("4").unwrap_err().to_string();
+        assert_eq!(read("4").unwrap(), FeatureLevel::NEWEST);
+        let refused = read("5").unwrap_err().to_string();
         assert!(
-            refused.contains("feature level 4, and this program supports up to 3"),
+            refused.contains("feature level 5, and this program supports up to 4"),
             "{refused}"
         );
     }

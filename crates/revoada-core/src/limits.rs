@@ -585,3 +585,26 @@ pub const GUARD_REPORT_MAX: Duration = Duration::from_secs(1);
 pub const GUARD_PROOF_MAX: Duration = Duration::from_secs(10);
 /// Number of times that one kill lists the processes of a group that keeps forking.
 pub const GUARD_KILL_ROUNDS_MAX: usize = 20;
+
+/// The most users, roles, bindings and tokens of a cluster together.
+pub const ACCESS_OBJECTS_MAX: usize = 10_000;
+/// The most bytes of their documents together. A node that does not replicate fetches them in one answer.
+pub const ACCESS_BYTES_MAX: usize = 4 << 20;
+/// The most objects that one change writes.
+pub const ACCESS_EDITS_MAX: usize = 1_000;
+/// The most SSH keys of a user.
+pub const ACCESS_KEYS_MAX: usize = 32;
+/// The most combinations of group, resource and name in the rules of one role.
+pub const ACCESS_ROLE_PERMISSIONS_MAX: usize = 10_000;
+/// The most such combinations in all bound roles; users with the same roles count once.
+pub const ACCESS_PERMISSIONS_MAX: usize = 200_000;
+/// Age at which a node confirms its users and roles with a majority again before it uses them.
+pub const ACCESS_CONFIRMED_FOR: Duration = Duration::from_millis(400);
+/// The longest time for that confirmation.
+pub const ACCESS_CONFIRMATION_MAX: Duration = Duration::from_millis(500);
+/// The shortest time between two confirmations, however many callers are refused.
+pub const ACCESS_CONFIRMATION_PAUSE: Duration = Duration::from_millis(10);
+/// Time without a majority after which a node serves resources on its control socket only.
+pub const ACCESS_UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
+/// Number of times that a change is tried again after another one came first.
+pub const ACCESS_CHANGE_ATTEMPTS_MAX: usize = 32;

@@ -350,9 +350,7 @@ async fn many_callers_share_one_framed_connection() {
 async fn a_reader_is_refused_in_frames_too() {
     let folder = tempfile::tempdir().unwrap();
     let (face, _) = support::face(folder.path());
-    let router = face
-        .router()
-        .layer(axum::Extension(revoada_faces::native::NativeCaller::reader("a reader")));
+    let router = face.router().layer(axum::Extension(support::viewer().await));
     let listener = UnixListener::bind(folder.path().join("socket")).unwrap();
     tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
     let client = FramedClient::connect(Endpoint::socket(folder.path().join("socket")), QUICK)
@@ -446,7 +444,7 @@ async fn admit_by_token(mut request: axum::extract::Request, next: axum::middlew
     {
         request
             .extensions_mut()
-            .insert(revoada_faces::native::NativeCaller::operator("the token"));
+            .insert(revoada_store::access::AuthenticatedCaller::local(0));
     }
     next.run(request).await
 }

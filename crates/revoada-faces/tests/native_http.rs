@@ -14,7 +14,8 @@ use http_body_util::BodyExt as _;
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{Resource, ResourceFormat, ResourceRef};
 use revoada_faces::native::message::{ApplyDocuments, DeleteResource, Document, GetResource, Target};
-use revoada_faces::native::{Failure, NativeCaller, NativeFace, ResourceOperations, boot_failed};
+use revoada_faces::native::{Failure, NativeFace, ResourceOperations, boot_failed};
+use revoada_store::access::{AuthenticatedCaller, testing};
 use revoada_store::{
     ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, ListRequest, MemoryBackend, ReadOptions,
     ResourcePage, RestoreResult, SnapshotResult, StoreBackend, StoreError, StoredResource, WatchRequest, WatchStream,
@@ -143,7 +144,11 @@ async fn every_route_that_shows_something_answers_with_the_contracts_shape() {
 async fn an_unhealthy_cluster_answers_503_with_its_report() {
     let spool = tempfile::tempdir().unwrap();
     let backend = Arc::new(revoada_store::MemoryBackend::new());
-    let face = NativeFace::new(backend, Arc::new(MadeUpCluster::default()), spool.path());
+    let face = NativeFace::new(
+        testing::backends(backend),
+        Arc::new(MadeUpCluster::default()),
+        spool.path(),
+    );
     let bench = Bench {
         router: for_operator(face),
         cluster: Arc::default(),
@@ -519,10 +524,10 @@ async fn an_operator_steers_the_cluster() {
 
 #[tokio::test]
 async fn a_reader_looks_and_changes_nothing() {
-    let bench = bench_with(|face| face.router().layer(Extension(NativeCaller::reader("uid 1001"))));
+    let viewer = support::viewer().await;
+    let bench = bench_with(|face| face.router().layer(Extension(viewer)));
     assert_eq!(bench.get("/v1/status").await.status, StatusCode::OK);
     let changes = [
-        (Method::POST, "/v1/resources"),
         (Method::DELETE, "/v1/resources/ConfigMap/one"),
         (Method::POST, "/v1/nodes/node-1/promote"),
         (Method::POST, "/v1/nodes/node-1/excuse"),
@@ -717,7 +722,7 @@ async fn a_kind_is_found_by_its_name_where_the_core_group_has_none_and_names_non
     let document = "apiVersion: one.example/v1\nkind: Thing\nmetadata: {name: x, namespace: default}\n";
     let thing = Resource::parse(document.into(), ResourceFormat::Yaml).unwrap();
     backend.apply(ApplyRequest::one(thing)).await.unwrap();
-    let resources = ResourceOperations::new(Arc::new(backend));
+    let resources = ResourceOperations::new(testing::backends(Arc::new(backend)).of(&AuthenticatedCaller::local(0)));
     let target = |name: &str| Target {
         kind: "Thing".to_owned(),
         name: name.to_owned(),
@@ -737,18 +742,15 @@ async fn a_kind_is_found_by_its_name_where_the_core_group_has_none_and_names_non
         target: target("x"),
         if_revision: None,
     };
-    resources
-        .delete(&NativeCaller::operator("a test"), request)
-        .await
-        .unwrap();
+    resources.delete(request).await.unwrap();
     assert!(get("x").await.is_err());
 }
 
 #[tokio::test]
 async fn a_change_is_done_whole_though_its_caller_hangs_up() {
     let backend = Arc::new(Foreign(MemoryBackend::new()));
-    let resources = ResourceOperations::new(Arc::clone(&backend) as _);
-    let caller = NativeCaller::operator("a test");
+    let resources =
+        ResourceOperations::new(testing::backends(Arc::clone(&backend) as _).of(&AuthenticatedCaller::local(0)));
     let document = Document {
         format: Some(ResourceFormat::Yaml),
         document: "kind: A\nmetadata: {name: a}\n".into(),
@@ -769,7 +771,7 @@ async fn a_change_is_done_whole_though_its_caller_hangs_up() {
         panic!("there are {} resources, not {wanted}", count().await);
     };
     // Asked once, and dropped before there is an answer, as a server does with a request whose connection has ended.
-    assert!(resources.apply(&caller, request).now_or_never().is_none());
+    assert!(resources.apply(request).now_or_never().is_none());
     becomes(1).await;
     let target = Target {
         group: Some(String::new()),
@@ -781,6 +783,6 @@ async fn a_change_is_done_whole_though_its_caller_hangs_up() {
         target,
         if_revision: None,
     };
-    assert!(resources.delete(&caller, request).now_or_never().is_none());
+    assert!(resources.delete(request).now_or_never().is_none());
     becomes(0).await;
 }

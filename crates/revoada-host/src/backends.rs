@@ -14,7 +14,7 @@ use revoada_core::declaration::{BackendConfig, ClusterDeclaration};
 use revoada_core::genesis::Genesis;
 use revoada_mesh::keyspace::{RAFT_CAPABILITIES, RaftKeyspace, WallClock};
 use revoada_node::backend_health::heard;
-use revoada_store::audit::{AuditLog, AuditedBackend};
+use revoada_store::audit::{AuditLog, AuditTrail, AuditedBackend};
 use revoada_store::{FolderBackend, FolderConfig, KeyspaceBackend, MemoryBackend, StoreBackend};
 
 use crate::boot::BootError;
@@ -79,12 +79,22 @@ pub trait Backends: Send + Sync + 'static {
     }
 }
 
+/// The backend of a running node, and its audit log.
+pub(crate) struct NodeBackend {
+    /// The resources, for the APIs, which record their callers themselves.
+    pub plain: Arc<dyn StoreBackend>,
+    /// The resources, for the node itself and the program that embeds it.
+    pub store: Arc<dyn StoreBackend>,
+    pub routes: Router,
+    pub audit: AuditTrail,
+}
+
 /// Opens the declared backend, or uses the one that several nodes share.
 pub(crate) async fn open(
     options: &NodeOptions,
     genesis: &Genesis,
     keyspace: Arc<RaftKeyspace>,
-) -> Result<OpenedBackend, BootError> {
+) -> Result<NodeBackend, BootError> {
     let declaration = genesis.declaration();
     let opened = match &options.store {
         Some(store) => OpenedBackend::plain(store.clone()),
@@ -101,7 +111,12 @@ pub(crate) async fn open(
         }
     }
     if !declaration.audit() {
-        return Ok(opened);
+        return Ok(NodeBackend {
+            plain: opened.store.clone(),
+            store: opened.store,
+            routes: opened.routes,
+            audit: AuditTrail::default(),
+        });
     }
     let clock = options.clock_ms.clone();
     let path = options.config.folder.join(AUDIT_LOG);
@@ -109,7 +124,9 @@ pub(crate) async fn open(
         .await
         .map_err(|error| BootError::Backend(error.into()))?
         .map_err(|error| BootError::Backend(error.into()))?;
-    Ok(OpenedBackend {
+    Ok(NodeBackend {
+        plain: opened.store.clone(),
+        audit: AuditTrail { log: Some(log.clone()) },
         // The backend's routes write their own audit records.
         routes: opened.routes.layer(Extension(log.clone())),
         store: Arc::new(AuditedBackend::new(opened.store, log, &options.config.name)),

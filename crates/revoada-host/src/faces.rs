@@ -6,7 +6,8 @@ use std::sync::Arc;
 use axum::Router;
 use revoada_core::keyspace::KeyspaceView;
 use revoada_mesh::keyspace::{EntropySource, WallClock};
-use revoada_store::{ClusterAdmin, Keyspace, KeyspaceRoom, RaftGroup, StoreBackend};
+use revoada_store::access::CallerBackends;
+use revoada_store::{ClusterAdmin, Keyspace, KeyspaceRoom, RaftGroup};
 use tokio::sync::watch;
 
 use crate::config::EtcdBounds;
@@ -14,8 +15,8 @@ use crate::listen::EtcdRequestHandler;
 
 /// Services of a node, for the implementation of its APIs.
 pub struct ApiContext {
-    /// The resources.
-    pub store: Arc<dyn StoreBackend>,
+    /// The resources, as each caller may use them.
+    pub backends: CallerBackends,
     /// The cluster.
     pub admin: Arc<dyn ClusterAdmin>,
     /// The text of `/metrics`.
@@ -24,7 +25,7 @@ pub struct ApiContext {
     pub stopping: watch::Receiver<bool>,
     /// A folder for temporary data that does not fit into memory.
     pub spool: PathBuf,
-    /// Additional routes of the backend.
+    /// Further routes: those of the backend, of Kubernetes and of the etcd API.
     pub routes: Router,
 }
 
@@ -48,7 +49,8 @@ pub struct EtcdApiContext {
 
 /// Builds the services that answer requests.
 pub trait NodeApis: Send + Sync + 'static {
-    /// Returns the service of a running node. Requests carry a [`crate::Caller`] in their extensions.
+    /// Returns the service of a running node. Requests carry an [`AuthenticatedCaller`](revoada_store::access::AuthenticatedCaller) in their extensions,
+    /// whose permissions the service has to check, for [`ApiContext::routes`] too.
     fn serve(&self, parts: ApiContext) -> Router;
 
     /// Returns the service of the etcd API, on a node that serves it.

@@ -18,6 +18,8 @@ use revoada_mesh::log::RaftLogOptions;
 use revoada_mesh::membership::GossipView;
 use revoada_node::fencing::{Fencing, FencingOptions};
 use revoada_node::member::{ClusterMember, RunsPrograms};
+use revoada_store::access::AccessControl;
+use revoada_store::audit::AuditTrail;
 use tokio::sync::watch;
 
 #[cfg(not(feature = "kubernetes"))]
@@ -69,4 +71,7 @@ pub(crate) struct KubernetesSurroundings<'a> {
     pub etcd: EtcdRequestHandler,
     /// Receives the routes for calls that other nodes forward to this one.
     pub passed_on: Arc<OnceLock<Router>>,
+    /// The users and their permissions.
+    pub access: AccessControl,
+    pub audit: AuditTrail,
 }

@@ -4,6 +4,7 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
+mod access;
 mod addresses;
 mod backends;
 pub mod backup;
@@ -22,14 +23,14 @@ mod pinned_file;
 mod process_metrics;
 mod roster;
 mod served;
+mod versions;
 
 pub use addresses::JOINED_AT;
 pub use backends::{BackendFailure, BackendPlace, Backends, OpenedBackend};
 pub use boot::BootError;
 pub use faces::{ApiContext, EtcdApiContext, NodeApis};
 pub use listen::{
-    AuthenticatedCaller, ETCD_PATH, EtcdListen, EtcdListenAddress, EtcdRequestHandler, EtcdServes, ListenError,
-    PeerCertificate,
+    ETCD_PATH, EtcdListen, EtcdListenAddress, EtcdRequestHandler, EtcdServes, ListenError, PeerCertificate,
 };
 pub use node::{ClusterNode, NodeOptions, NodeOutcome, REMOVED_FILE, RunningNode, START_LOG_TARGET, is_node_entry};
 #[cfg(feature = "kubernetes")]

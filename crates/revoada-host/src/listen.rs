@@ -1,7 +1,8 @@
 //! Listeners for clients: the control socket, which authenticates them by the kernel's peer credentials, and HTTPS,
-//! which requires the cluster's token.
+//! which requires a credential.
 
 mod authority;
+mod credentials;
 mod etcd;
 pub(crate) mod http_server;
 mod origin;
@@ -27,7 +28,8 @@ use revoada_net::handshake;
 use revoada_net::listener::Connections;
 use revoada_net::tls::{CertificateFiles, ServerTls, TlsRules};
 use revoada_net::unix_socket::ShortSocketPath;
-use revoada_node::api_token::ApiTokenInForce;
+use revoada_store::StoreError;
+use revoada_store::access::{AccessControl, AuthenticatedCaller};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +37,7 @@ use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
 use crate::boot::BootError;
+use credentials::ConnectionCredentials;
 pub(crate) use etcd::EtcdListener;
 #[cfg(feature = "kubernetes")]
 pub(crate) use etcd::serve_socket as serve_etcd_socket;
@@ -44,13 +47,6 @@ pub use origin::{AllowedOrigins, InvalidOrigin};
 
 /// The longest time for a TLS handshake.
 pub(crate) const HANDSHAKE_MAX: Duration = Duration::from_millis(limits::HANDSHAKE_MS_MAX);
-
-/// A client, as the listener authenticated it. The API that serves a request decides what the client may do.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AuthenticatedCaller {
-    /// For logs and refusals: `uid 1000`, `token`.
-    pub who: String,
-}
 
 /// The error of a listener that could not be opened.
 pub type ListenError = BootError;
@@ -143,7 +139,7 @@ async fn serve_control(
         let (slot, origins, stop) = (slot.clone(), origins.clone(), stop.clone());
         let open = tasks.token();
         tokio::spawn(async move {
-            let caller = move |_: &_| caller.clone().map_err(|why| (StatusCode::FORBIDDEN, why));
+            let caller = ListenerCaller::Local(caller);
             http_server::serve_local((stream, open), place, answer(slot, origins, caller), stop).await;
         });
     }
@@ -153,9 +149,7 @@ async fn serve_control(
 fn who_calls(stream: &UnixStream) -> Result<AuthenticatedCaller, String> {
     let me = rustix::process::geteuid().as_raw();
     match stream.peer_cred() {
-        Ok(peer) if peer.uid() == me || peer.uid() == 0 => Ok(AuthenticatedCaller {
-            who: format!("uid {}", peer.uid()),
-        }),
+        Ok(peer) if peer.uid() == me || peer.uid() == 0 => Ok(AuthenticatedCaller::local(peer.uid())),
         Ok(peer) => Err(format!(
             "the control socket serves the node's own user and root only, not uid {}",
             peer.uid()
@@ -193,15 +187,16 @@ impl HttpsListener {
         })
     }
 
-    /// Serves clients that have the token until `stop`.
-    pub async fn serve(self, slot: ServiceSlot, token: ApiTokenInForce, stop: CancellationToken) {
+    /// Serves the users of the cluster with this digest until `stop`.
+    pub async fn serve(self, slot: ServiceSlot, access: AccessControl, cluster: Digest, stop: CancellationToken) {
         let mut connections = Connections::new(self.listener, limits::CONNECTIONS_MAX, stop.clone());
         while let Some(((stream, client), place)) = connections.next().await {
-            let (acceptor, token) = (self.acceptor.clone(), token.clone());
+            let (acceptor, access) = (self.acceptor.clone(), access.clone());
             let (slot, origins, stop) = (slot.clone(), self.origins.clone(), stop.clone());
             tokio::spawn(async move {
                 if let Some(tls) = handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {
-                    let service = answer(slot, origins, move |request| bearer(request, token()));
+                    let credentials = ConnectionCredentials::of(access, cluster, client, tls.get_ref().1);
+                    let service = answer(slot, origins, ListenerCaller::Remote(Arc::new(credentials)));
                     http_server::serve(tls, place, service, stop).await;
                 }
             });
@@ -232,62 +227,50 @@ pub(crate) fn serve_webhook(
     })
 }
 
-fn bearer<B>(request: &Request<B>, token: Result<Digest, String>) -> Result<AuthenticatedCaller, (StatusCode, String)> {
-    let given = request
-        .headers()
-        .get(header::AUTHORIZATION)
-        .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "))
-        .map(|given| blake3::hash(given.trim().as_bytes()));
-    match (given, token) {
-        // blake3's comparison takes the same time whatever differs.
-        (Some(given), Ok(token)) if given == blake3::Hash::from_bytes(*token.as_bytes()) => Ok(AuthenticatedCaller {
-            who: "token".to_owned(),
-        }),
-        (None, _) => Err((
-            StatusCode::UNAUTHORIZED,
-            "a token is needed: Authorization: Bearer TOKEN".to_owned(),
-        )),
-        (Some(_), Ok(_)) => Err((StatusCode::UNAUTHORIZED, "this is not the cluster's token".to_owned())),
-        (Some(_), Err(why)) => Err((StatusCode::UNAUTHORIZED, why)),
-    }
+/// The source of the callers of a connection.
+#[derive(Clone)]
+enum ListenerCaller {
+    /// The peer of a Unix socket, or the reason for refusing it.
+    Local(Result<AuthenticatedCaller, String>),
+    /// Each request has its own.
+    Remote(Arc<ConnectionCredentials>),
 }
 
-/// Returns the service of a connection: the one in `slot`, for clients that `authorise` accepts.
-fn answer<A>(
+/// Returns the service of a connection: the one in `slot`, for callers that are authenticated.
+fn answer(
     slot: ServiceSlot,
     origins: ListenerOrigins,
-    authorise: A,
-) -> impl Fn(Request<hyper::body::Incoming>) -> BoxFuture<'static, Result<Response, Infallible>> + Send + 'static
-where
-    A: Fn(&Request<hyper::body::Incoming>) -> Result<AuthenticatedCaller, (StatusCode, String)> + Send + 'static,
-{
+    callers: ListenerCaller,
+) -> impl Fn(Request<hyper::body::Incoming>) -> BoxFuture<'static, Result<Response, Infallible>> + Send + 'static {
     move |request| {
         let checked = origins.check(&request);
-        let caller = authorise(&request);
-        let router = slot.read().clone();
+        let (callers, router) = (callers.clone(), slot.read().clone());
         Box::pin(async move {
             let cors = match checked {
                 Ok(cors) => cors.unwrap_or_default(),
                 Err(answer) => return Ok(answer),
             };
-            let caller = match caller {
-                Ok(caller) => caller,
-                Err((status, why)) => return Ok(cors.on(denied(status, &why))),
-            };
             let mut request = request.map(Body::new);
-            request.extensions_mut().insert(caller);
+            let caller = match callers {
+                ListenerCaller::Local(peer) => peer.map_err(|why| refused(&StoreError::denied(why))),
+                ListenerCaller::Remote(credentials) => {
+                    credentials.authenticate(request.headers()).await.map_err(|error| {
+                        ([(header::WWW_AUTHENTICATE, credentials.challenge())], refused(&error)).into_response()
+                    })
+                }
+            };
+            match caller {
+                Ok(caller) => drop(request.extensions_mut().insert(caller)),
+                Err(refusal) => return Ok(cors.on(refusal)),
+            }
             cors.later(router.oneshot(request)).await
         })
     }
 }
 
-fn denied(status: StatusCode, why: &str) -> Response {
-    let kind = if status == StatusCode::UNAUTHORIZED {
-        "unauthenticated"
-    } else {
-        "denied"
-    };
-    let body = serde_json::json!({"error": {"kind": kind, "message": why, "causes": []}});
+fn refused(error: &StoreError) -> Response {
+    let status = StatusCode::from_u16(error.kind().http_status()).unwrap_or(StatusCode::FORBIDDEN);
+    let body = serde_json::json!({"error": {"kind": error.kind().name(), "message": error.to_string(), "causes": []}});
     (status, axum::Json(body)).into_response()
 }
 
@@ -315,42 +298,6 @@ fn certificate(folder: &Path, name: &str, addresses: [IpAddr; 2]) -> Result<Arc<
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn asks(authorization: Option<&str>) -> Request<()> {
-        let mut request = Request::builder();
-        if let Some(value) = authorization {
-            request = request.header(header::AUTHORIZATION, value);
-        }
-        request.body(()).unwrap()
-    }
-
-    #[test]
-    fn only_the_clusters_token_opens_the_api() {
-        let token = || Ok(Digest::from_bytes(*blake3::hash(b"secret").as_bytes()));
-        let caller = bearer(&asks(Some("Bearer secret")), token()).unwrap();
-        assert_eq!(caller.who, "token");
-        let refused = [
-            None,
-            Some(""),
-            Some("Bearer"),
-            Some("Bearer "),
-            Some("bearer secret"),
-            Some("Basic secret"),
-            Some("Bearer secrets"),
-            Some("Bearer secre"),
-            Some("Bearer Secret"),
-        ];
-        for given in refused {
-            let (status, why) = bearer(&asks(given), token()).unwrap_err();
-            assert_eq!(status, StatusCode::UNAUTHORIZED, "{given:?}: {why}");
-            assert!(!why.contains("secret"), "{why}");
-        }
-        // A cluster without a token refuses all clients.
-        for given in ["Bearer secret", "Bearer "] {
-            let (_, why) = bearer(&asks(Some(given)), Err("renew it".to_owned())).unwrap_err();
-            assert_eq!(why, "renew it");
-        }
-    }
 
     #[test]
     fn the_certificate_is_made_once_and_used_again() {

@@ -285,6 +285,10 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
         }
     }
 
+    async fn is_left_out(&self) -> bool {
+        self.consensus.is_left_out().await
+    }
+
     fn time_ms(&self) -> u64 {
         self.consensus.leaders_time_ms()
     }

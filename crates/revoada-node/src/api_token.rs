@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use revoada_attest::{Digest, NodeId};
 use revoada_core::keyspace::{KeyspaceOperation, Txn, TxnOp, space};
-use revoada_core::machine::{ClusterCommand, ReplicatedState};
+use revoada_core::machine::ClusterCommand;
 use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::AdminError;
 use revoada_store::{OutcomeUnknown, Unavailable};
@@ -19,11 +19,15 @@ use serde::{Deserialize, Serialize};
 use crate::driver::Driver;
 use crate::joining::directory::StoredDirectory;
 
-/// Returns the digest of the token that opens the API now, or the reason why none does.
-pub type ApiTokenInForce = Arc<dyn Fn() -> Result<Digest, String> + Send + Sync>;
+/// Returns the digest of the token that opens the API, given the record of its last renewal; or the reason why none does.
+pub type ApiTokenInForce = Arc<dyn Fn(Option<&[u8]>) -> Result<Digest, String> + Send + Sync>;
 
 const WITHDRAWN: &str = "this token is no longer valid, because a node that may have it was removed from the cluster: \
                          `revoada api-token renew` creates a new one on a node";
+
+/// Any record without a digest revokes the token.
+const REVOKED: &str =
+    "the token of the user operator was revoked: `revoada api-token renew` creates a new one on a node";
 
 /// A renewed token.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -46,13 +50,16 @@ pub(crate) async fn renew<R: Runtime>(driver: &Driver<R>, digest: Digest) -> Res
 }
 
 pub(crate) fn in_force<R: Runtime>(driver: Driver<R>, directory: Arc<StoredDirectory>) -> ApiTokenInForce {
-    Arc::new(move || {
+    Arc::new(move |record| {
+        let renewed = record.map(serde_json::from_slice::<RenewedApiToken>);
         driver.consensus.read(|state| {
-            // A node that does not replicate knows the removed nodes by its directory.
-            let was_removed = |id: &NodeId| !state.is_member(id) || directory.was_removed(id);
-            match renewed(state) {
-                Some(token) if was_removed(&token.holder) => Err(WITHDRAWN.to_owned()),
-                Some(token) => Ok(token.digest),
+            // A node that does not replicate has the record from the leader, and knows the removed nodes by its directory.
+            let is_applied = state.keyspace().get(space::API_TOKEN).map(|version| &*version.value) == record;
+            let was_removed = |id: &NodeId| is_applied && !state.is_member(id) || directory.was_removed(id);
+            match renewed {
+                Some(Err(_)) => Err(REVOKED.to_owned()),
+                Some(Ok(token)) if was_removed(&token.holder) => Err(WITHDRAWN.to_owned()),
+                Some(Ok(token)) => Ok(token.digest),
                 None if driver.genesis.founders().keys().any(was_removed) => Err(WITHDRAWN.to_owned()),
                 None => {
                     let first = driver.genesis.token_digest();
@@ -61,9 +68,4 @@ pub(crate) fn in_force<R: Runtime>(driver: Driver<R>, directory: Arc<StoredDirec
             }
         })
     })
-}
-
-fn renewed(state: &ReplicatedState) -> Option<RenewedApiToken> {
-    let version = state.keyspace().get(space::API_TOKEN)?;
-    serde_json::from_slice(&version.value).ok()
 }

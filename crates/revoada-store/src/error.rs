@@ -320,6 +320,18 @@ impl StoreError {
         OutcomeUnknown::because(what, source).into()
     }
 
+    /// Creates an `Unauthenticated`.
+    pub fn unauthenticated(what: impl fmt::Display) -> Self {
+        let what = what.to_string();
+        Unauthenticated { what, source: None }.into()
+    }
+
+    /// Creates a `Denied`.
+    pub fn denied(what: impl fmt::Display) -> Self {
+        let what = what.to_string();
+        Denied { what, source: None }.into()
+    }
+
     /// Creates an `Exhausted`.
     pub fn exhausted(what: impl fmt::Display) -> Self {
         Exhausted::new(what).into()

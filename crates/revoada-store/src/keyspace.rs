@@ -242,6 +242,11 @@ pub trait Keyspace: Send + Sync {
         true
     }
 
+    /// Returns true if this node receives no changes: it has no views to read, and its transactions go to another node.
+    async fn is_left_out(&self) -> bool {
+        false
+    }
+
     /// Returns the time by which leases expire, in milliseconds, at least as new as the newest linearizable view; 0 if
     /// there are no leases.
     fn time_ms(&self) -> u64 {

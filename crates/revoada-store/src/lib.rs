@@ -11,6 +11,7 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
+pub mod access;
 pub mod admin;
 pub mod audit;
 mod backend;
@@ -32,6 +33,7 @@ mod pinned;
 #[cfg(test)]
 mod pinned_file;
 mod quota;
+pub mod versions;
 mod watch;
 
 pub use admin::ClusterAdmin;

@@ -3,18 +3,16 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::Request;
 use axum::http::Extensions;
 use futures::FutureExt as _;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::KeyspaceView;
 use revoada_faces::etcd::{AutoCompaction, CertificateName, EtcdFace, EtcdOptions, NodeOperator};
-use revoada_faces::native::{Failure, NativeCaller, NativeFace, boot_failed};
+use revoada_faces::native::{Failure, NativeFace, boot_failed};
 use revoada_host::config::{CompactionRule, EtcdBounds, Quota};
 use revoada_host::{ApiContext, EtcdApiContext, EtcdRequestHandler, NodeApis, PeerCertificate};
 use revoada_store::KeyspaceRoom;
 use tower::Service as _;
-use tower::util::MapRequestLayer;
 
 /// The native HTTP API, which every node serves whatever else its declaration asks for.
 #[derive(Debug, Clone, Default)]
@@ -26,12 +24,10 @@ pub struct NativeFaces {
 impl NodeApis for NativeFaces {
     fn serve(&self, parts: ApiContext) -> Router {
         let figures = parts.metrics;
-        NativeFace::new(parts.store, parts.admin, parts.spool)
+        NativeFace::new(parts.backends, parts.admin, parts.spool)
             .with_metrics(move || figures())
             .with_stopping(parts.stopping)
-            .router()
-            .merge(parts.routes)
-            .layer(MapRequestLayer::new(introduce))
+            .router_with(parts.routes)
     }
 
     fn serve_etcd(&self, parts: EtcdApiContext) -> EtcdRequestHandler {
@@ -83,18 +79,10 @@ fn within(mut options: EtcdOptions, bounds: &EtcdBounds) -> EtcdOptions {
     options
 }
 
-/// Translates the caller into the native API's type: every caller that the listeners admit is an operator.
-fn introduce(mut request: Request) -> Request {
-    if let Some(caller) = request.extensions().get::<revoada_host::AuthenticatedCaller>().cloned() {
-        request.extensions_mut().insert(NativeCaller::operator(caller.who));
-    }
-    request
-}
-
-/// Marks an operator's calls for the etcd API. Only the listeners of the native API identify callers, and they admit no
-/// others.
+/// Marks an operator's calls for the etcd API. Only the listeners of the native API identify callers, and its guard lets
+/// only administrators reach this API.
 fn operators(call: &mut Extensions) {
-    if call.get::<revoada_host::AuthenticatedCaller>().is_some() {
+    if call.get::<revoada_store::access::AuthenticatedCaller>().is_some() {
         call.insert(NodeOperator);
     }
 }

@@ -71,6 +71,10 @@ pub mod space {
     /// The digest of a renewed token for the native API over TLS. In no snapshot.
     pub const API_TOKEN: &[u8] = b"\0api-token";
 
+    /// Prefix of users, roles, bindings and tokens: each is stored under it and its key as a resource.
+    pub const ACCESS: &[u8] = b"\0access\0";
+    /// The record that every change of those writes, so that one revision stands for all of them.
+    pub const ACCESS_GENERATION: &[u8] = b"\0access\0generation";
     /// Prefix of a node's id: the feature level that the node has announced. In no snapshot.
     pub const ANNOUNCED_LEVELS: &[u8] = b"\0feature-level/";
 

@@ -1,71 +1,95 @@
-//! Callers of the native API, and their access levels.
+//! The permission that each route needs.
 //!
-//! The listener identifies the caller, by the socket's peer credentials or by a token, and puts a [`NativeCaller`] into the
-//! request's extensions. A request without one is refused, so a listener that forgets it grants no access. Rejected:
-//! checking tokens here, which would need access to the stored secrets.
+//! The listener puts an [`AuthenticatedCaller`] into the request's extensions, and one layer checks it for all routes, those
+//! of backends and of Kubernetes too. A request without a caller is refused, and a route that the table does not list needs
+//! the role `admin`, so that nothing is open because somebody forgot it. Rejected: a check in each handler.
 
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, Request, State};
+use axum::http::Method;
 use axum::http::request::Parts;
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
+use revoada_store::access::AuthenticatedCaller;
 
-use super::Failure;
+use super::{Failure, NativeFace, audit};
 
-/// The access level of a caller.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum AccessLevel {
-    /// May read.
-    Reader,
-    /// May read and change everything.
-    Operator,
-}
+/// Extracts the caller that the listener authenticated.
+#[derive(Debug, Clone)]
+pub struct NativeCaller(pub AuthenticatedCaller);
 
-/// The caller of a request, as the listener found it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NativeCaller {
-    /// Its name in logs and errors: `uid 1000`, `token operator`.
-    pub who: String,
-    /// Its access level.
-    pub may: AccessLevel,
-}
-
-impl NativeCaller {
-    /// Makes a caller with full access.
-    pub fn operator(who: impl Into<String>) -> Self {
-        Self {
-            who: who.into(),
-            may: AccessLevel::Operator,
-        }
-    }
-
-    /// Makes a caller that may only read.
-    pub fn reader(who: impl Into<String>) -> Self {
-        Self {
-            who: who.into(),
-            may: AccessLevel::Reader,
-        }
-    }
-
-    /// Returns an error unless this caller may change things. `what` completes "may not …".
-    pub fn must_operate(&self, what: &str) -> Result<(), Failure> {
-        match self.may {
-            AccessLevel::Operator => Ok(()),
-            AccessLevel::Reader => Err(Failure::new(
-                ErrorKind::Denied,
-                format!("{} has read-only access and may not {what}", self.who),
-            )),
-        }
-    }
-}
-
-/// Extracts the caller that the listener identified.
 impl<S: Sync> FromRequestParts<S> for NativeCaller {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Failure> {
-        parts
-            .extensions
-            .get::<Self>()
-            .cloned()
+        let caller = parts.extensions.get::<AuthenticatedCaller>().cloned();
+        caller
+            .map(Self)
             .ok_or_else(|| Failure::new(ErrorKind::Unauthenticated, "the caller is not authenticated"))
     }
+}
+
+/// The permission that a route needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RoutePermission {
+    /// None: every user may, also on a node without a majority.
+    AnyUser,
+    /// The handler checks it, because it depends on the resources in the request.
+    InHandler,
+    /// This one, which a node without a majority decides by the permissions that it had last.
+    LastKnown(AccessRequest<'static>),
+    /// This one.
+    Confirmed(AccessRequest<'static>),
+}
+
+impl RoutePermission {
+    fn of(method: &Method, path: &str) -> Self {
+        use AccessVerb::{Delete, Get, Update};
+        use cluster_resource::{AUDIT_LOGS, CERTIFICATES, CLUSTERS, METRICS, NODE_LOGS, NODES, SNAPSHOTS};
+        let last_known = |resource| Self::LastKnown(AccessRequest::of_cluster(Get, resource));
+        let confirmed = |verb, resource| Self::Confirmed(AccessRequest::of_cluster(verb, resource));
+        let mut segments = path.strip_prefix("/v1/").unwrap_or_default().split('/');
+        let [first, second, third, fourth] = std::array::from_fn(|_| segments.next().unwrap_or_default());
+        match (*method == Method::GET || *method == Method::HEAD, first, second, third) {
+            (_, "resources" | "kinds" | "watch" | "frames" | "versions" | "pods" | "users" | "tokens" | "can", ..) => {
+                Self::InHandler
+            }
+            (true, "kubernetes", "user-kubeconfig" | "credential", "") => Self::InHandler,
+            // Every command asks for the status to find a node.
+            (true, "status" | "health" | "members" | "login", "", _) => Self::AnyUser,
+            (true, ..) if path == "/metrics" => last_known(METRICS),
+            (true, "history" | "events" | "chain", ..) => last_known(NODES),
+            (true, "declaration", ..) => confirmed(Get, CLUSTERS),
+            (true, "snapshot", ..) => confirmed(Get, SNAPSHOTS),
+            (true, "audit", ..) => confirmed(Get, AUDIT_LOGS),
+            (true, "certs", ..) | (true, "kubernetes", "certs", _) => confirmed(Get, CERTIFICATES),
+            (true, "kubernetes", "nodes", _) if fourth == "logs" => confirmed(Get, NODE_LOGS),
+            (false, "nodes", _, "promote" | "demote" | "drain" | "may-drain" | "quarantine" | "restore" | "excuse")
+            | (false, "kubernetes", "nodes", _) => confirmed(Update, NODES),
+            (false, "nodes", _, "remove") | (false, "shutdown", ..) => confirmed(Delete, NODES),
+            // A join token, a restore, another declaration or a kubeconfig for any group each grant everything.
+            _ => Self::Confirmed(AccessRequest::EVERYTHING),
+        }
+    }
+}
+
+/// Refuses a request unless its caller has the permission for its route.
+pub(super) async fn guard(
+    State(face): State<NativeFace>,
+    caller: NativeCaller,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (NativeCaller(caller), permission) = (caller, RoutePermission::of(request.method(), request.uri().path()));
+    let allowed = match permission {
+        RoutePermission::AnyUser | RoutePermission::InHandler => return next.run(request).await,
+        RoutePermission::LastKnown(asked) => caller.require_last_known(&asked).await,
+        RoutePermission::Confirmed(asked) => caller.require(&asked).await,
+    };
+    let answer = async |request| match allowed {
+        Ok(()) => next.run(request).await,
+        Err(error) => Failure::from(error).into_response(),
+    };
+    audit::record(&face, &caller, request, answer).await
 }

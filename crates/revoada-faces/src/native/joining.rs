@@ -11,54 +11,48 @@ use super::extract::{PathSegments, json_body};
 use super::message::Done;
 use super::{Failure, NativeCaller, NativeFace};
 
-pub async fn list(State(face): State<NativeFace>, caller: NativeCaller) -> Result<Json<JoinPermitList>, Failure> {
-    caller.must_operate("list join tokens")?;
+pub async fn list(State(face): State<NativeFace>) -> Result<Json<JoinPermitList>, Failure> {
     Ok(Json(face.cluster.join_permits().await?))
 }
 
 pub async fn permit(
     State(face): State<NativeFace>,
-    caller: NativeCaller,
+    NativeCaller(caller): NativeCaller,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<PermittedJoin>, Failure> {
-    caller.must_operate("let a machine join")?;
     let request = json_body(&headers, body, "the body is not a valid permit to join").await?;
-    tracing::info!(caller = caller.who, "an operator lets a machine join");
+    tracing::info!(?caller, "an operator lets a machine join");
     Ok(Json(face.cluster.permit_join(request).await?))
 }
 
 pub async fn renew_api_token(
     State(face): State<NativeFace>,
-    caller: NativeCaller,
+    NativeCaller(caller): NativeCaller,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Done>, Failure> {
-    caller.must_operate("renew the API token")?;
     let ApiTokenRenewal { digest } = json_body(&headers, body, "the body has no valid digest").await?;
-    tracing::info!(caller = caller.who, "an operator renewed the API token");
+    tracing::info!(?caller, "an operator renewed the API token");
     face.cluster.renew_api_token(digest).await?;
     Ok(Json(Done {}))
 }
 
 pub async fn contact(
     State(face): State<NativeFace>,
-    caller: NativeCaller,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<ContactedNode>, Failure> {
-    caller.must_operate("connect two nodes")?;
     let ContactRequest { address } = json_body(&headers, body, "the body has no valid address").await?;
     Ok(Json(face.cluster.contact(address).await?))
 }
 
 pub async fn revoke(
     State(face): State<NativeFace>,
-    caller: NativeCaller,
+    NativeCaller(caller): NativeCaller,
     PathSegments(id): PathSegments<String>,
 ) -> Result<Json<Done>, Failure> {
-    caller.must_operate("revoke a join token")?;
-    tracing::info!(caller = caller.who, id, "an operator revoked a join token");
+    tracing::info!(?caller, id, "an operator revoked a join token");
     face.cluster.revoke_join_permit(&id).await?;
     Ok(Json(Done {}))
 }

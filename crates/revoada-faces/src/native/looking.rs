@@ -10,14 +10,14 @@ use revoada_store::HealthCheck;
 use revoada_store::admin::{ClusterEvents, ClusterStatus, HealthReport, TransitionHistory};
 
 use super::message::{ChainHeads, Members};
-use super::{Failure, NativeCaller, NativeFace};
+use super::{Failure, NativeFace};
 
-pub async fn status(State(face): State<NativeFace>, _: NativeCaller) -> Result<Json<ClusterStatus>, Failure> {
+pub async fn status(State(face): State<NativeFace>) -> Result<Json<ClusterStatus>, Failure> {
     Ok(Json(face.cluster.status().await?))
 }
 
 /// The status is 503 when the cluster is unhealthy, with the same body, for probes that read no bodies.
-pub async fn health(State(face): State<NativeFace>, _: NativeCaller) -> Result<Response, Failure> {
+pub async fn health(State(face): State<NativeFace>) -> Result<Response, Failure> {
     Ok(health_response(face.cluster.health().await?))
 }
 
@@ -30,40 +30,40 @@ fn health_response(report: HealthReport) -> Response {
     (status, Json(report)).into_response()
 }
 
-pub async fn history(State(face): State<NativeFace>, _: NativeCaller) -> Result<Json<TransitionHistory>, Failure> {
+pub async fn history(State(face): State<NativeFace>) -> Result<Json<TransitionHistory>, Failure> {
     Ok(Json(face.cluster.history().await?))
 }
 
-pub async fn events(State(face): State<NativeFace>, _: NativeCaller) -> Result<Json<ClusterEvents>, Failure> {
+pub async fn events(State(face): State<NativeFace>) -> Result<Json<ClusterEvents>, Failure> {
     Ok(Json(face.cluster.events().await?))
 }
 
-pub async fn members(State(face): State<NativeFace>, _: NativeCaller) -> Result<Json<Members>, Failure> {
+pub async fn members(State(face): State<NativeFace>) -> Result<Json<Members>, Failure> {
     let ClusterStatus { nodes, .. } = face.cluster.status().await?;
     Ok(Json(Members { nodes }))
 }
 
-pub async fn declaration(State(face): State<NativeFace>, _: NativeCaller) -> Result<Json<serde_json::Value>, Failure> {
+pub async fn declaration(State(face): State<NativeFace>) -> Result<Json<serde_json::Value>, Failure> {
     Ok(Json(face.cluster.declaration().await?))
 }
 
-pub async fn chain(State(face): State<NativeFace>, _: NativeCaller) -> Result<Response, Failure> {
+pub async fn chain(State(face): State<NativeFace>) -> Result<Response, Failure> {
     let export = face.cluster.chain_export().await?;
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], export).into_response())
 }
 
-pub async fn chain_heads(State(face): State<NativeFace>, _: NativeCaller) -> Result<Json<ChainHeads>, Failure> {
+pub async fn chain_heads(State(face): State<NativeFace>) -> Result<Json<ChainHeads>, Failure> {
     Ok(Json(ChainHeads {
         items: face.cluster.chain_heads().await?,
     }))
 }
 
-pub async fn chain_trust(State(face): State<NativeFace>, _: NativeCaller) -> Result<Response, Failure> {
+pub async fn chain_trust(State(face): State<NativeFace>) -> Result<Response, Failure> {
     let keys = face.cluster.trust().await?;
     Ok(([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], keys).into_response())
 }
 
-pub async fn metrics(State(face): State<NativeFace>, _: NativeCaller) -> Response {
+pub async fn metrics(State(face): State<NativeFace>) -> Response {
     (
         [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")],
         (face.metrics)(),

@@ -23,9 +23,10 @@
 //! | `GET /v1/frames` | the framed protocol, by upgrade |
 //! | `GET /metrics` | Prometheus' text format |
 //!
-//! The listener puts a [`NativeCaller`] into each request's extensions; requests without one are refused.
+//! The modules `users`, `versions` and `audit` list their own routes, and `access` has the permission that each needs.
 
 mod access;
+mod audit;
 mod extract;
 pub mod frames;
 mod joining;
@@ -34,6 +35,8 @@ mod operating;
 mod resources;
 mod snapshots;
 mod upgrade;
+mod users;
+mod versions;
 mod watching;
 
 use std::future::Future;
@@ -42,22 +45,28 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::http::{Method, StatusCode, Uri};
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::{FRAME_CONNECTIONS_MAX, SNAPSHOT_TRANSFERS_MAX};
-use revoada_store::{ClusterAdmin, StoreBackend};
+use revoada_store::ClusterAdmin;
+use revoada_store::access::CallerBackends;
 use tokio::sync::{Semaphore, watch};
 
-pub use access::{AccessLevel, NativeCaller};
+pub use access::NativeCaller;
 pub use looking::boot_failed;
 pub use resources::ResourceOperations;
 pub use revoada_client::{Failure, FailureBody, Members, message};
 
 /// The native API of a node. Cloning it is cheap, and all clones share their limits.
 #[derive(Clone)]
-pub struct NativeFace {
-    resources: ResourceOperations,
+pub struct NativeFace(Arc<NativeFaceParts>);
+
+/// The services and limits of a [`NativeFace`].
+#[derive(Clone)]
+pub struct NativeFaceParts {
+    backends: CallerBackends,
     cluster: Arc<dyn ClusterAdmin>,
     metrics: Arc<dyn Fn() -> String + Send + Sync>,
     spool: Arc<PathBuf>,
@@ -66,25 +75,38 @@ pub struct NativeFace {
     snapshot_transfers: Arc<Semaphore>,
 }
 
+impl std::ops::Deref for NativeFace {
+    type Target = NativeFaceParts;
+
+    fn deref(&self) -> &NativeFaceParts {
+        &self.0
+    }
+}
+
 impl NativeFace {
-    /// Makes the API of `backend` and `cluster`. Snapshots are spooled in unnamed files in the folder `spool`, which
+    /// Makes the API of `backends` and `cluster`. Snapshots are spooled in unnamed files in the folder `spool`, which
     /// needs space for one of them.
-    pub fn new(backend: Arc<dyn StoreBackend>, cluster: Arc<dyn ClusterAdmin>, spool: impl Into<PathBuf>) -> Self {
-        Self {
-            resources: ResourceOperations::new(backend),
+    pub fn new(backends: CallerBackends, cluster: Arc<dyn ClusterAdmin>, spool: impl Into<PathBuf>) -> Self {
+        Self(Arc::new(NativeFaceParts {
+            backends,
             cluster,
             metrics: Arc::new(String::new),
             spool: Arc::new(spool.into()),
             stopping: None,
             frame_connections: Arc::new(Semaphore::new(FRAME_CONNECTIONS_MAX)),
             snapshot_transfers: Arc::new(Semaphore::new(SNAPSHOT_TRANSFERS_MAX)),
-        }
+        }))
+    }
+
+    /// Returns the resources as `caller` may use them.
+    fn resources(&self, NativeCaller(caller): &NativeCaller) -> ResourceOperations {
+        ResourceOperations::new(self.backends.of(caller))
     }
 
     /// Serves the result of `text`, in Prometheus' text format, as `/metrics`.
     #[must_use]
     pub fn with_metrics(mut self, text: impl Fn() -> String + Send + Sync + 'static) -> Self {
-        self.metrics = Arc::new(text);
+        Arc::make_mut(&mut self.0).metrics = Arc::new(text);
         self
     }
 
@@ -92,12 +114,18 @@ impl NativeFace {
     /// end by themselves, so a listener can then wait for its connections.
     #[must_use]
     pub fn with_stopping(mut self, stopping: watch::Receiver<bool>) -> Self {
-        self.stopping = Some(stopping);
+        Arc::make_mut(&mut self.0).stopping = Some(stopping);
         self
     }
 
     /// Builds the service. The listener must support upgrades, for the framed protocol.
     pub fn router(self) -> Router {
+        self.router_with(Router::new())
+    }
+
+    /// Builds the service with `further` routes, which get the same check of permissions.
+    pub fn router_with(self, further: Router) -> Router {
+        let guard = from_fn_with_state(self.clone(), access::guard);
         Router::new()
             .route("/v1/status", get(looking::status))
             .route("/v1/health", get(looking::health))
@@ -130,9 +158,14 @@ impl NativeFace {
             .route("/v1/snapshot", get(snapshots::save).post(snapshots::restore))
             .route("/v1/frames", get(upgrade::frames))
             .route("/metrics", get(looking::metrics))
+            .merge(users::routes())
+            .merge(versions::routes())
+            .merge(audit::routes())
             .fallback(no_such_route)
             .method_not_allowed_fallback(no_such_method)
             .with_state(self)
+            .merge(further)
+            .route_layer(guard)
     }
 
     /// Resolves when this node stops.

@@ -23,7 +23,7 @@ pub struct WishParameters {
 
 pub async fn wish(
     State(face): State<NativeFace>,
-    caller: NativeCaller,
+    NativeCaller(caller): NativeCaller,
     PathSegments((node, action)): PathSegments<(String, String)>,
     QueryParameters(WishParameters { wait: QueryFlag(wait) }): QueryParameters<WishParameters>,
 ) -> Result<Response, Failure> {
@@ -36,7 +36,6 @@ pub async fn wish(
         "restore" => RoleRequest::Restore,
         "remove" => RoleRequest::Remove,
         "excuse" => {
-            caller.must_operate("excuse a failure")?;
             face.cluster.excuse(&node).await?;
             return Ok(Json(Done {}).into_response());
         }
@@ -49,59 +48,48 @@ pub async fn wish(
             ));
         }
     };
-    caller.must_operate(&format!("{} a node", wish.name()))?;
-    tracing::info!(
-        caller = caller.who,
-        node,
-        wish = wish.name(),
-        "an operator requested a role change"
-    );
+    tracing::info!(?caller, node, wish = wish.name(), "an operator requested a role change");
     Ok(Json(face.cluster.role_wish(&node, wish, wait).await?).into_response())
 }
 
-pub async fn shutdown(State(face): State<NativeFace>, caller: NativeCaller) -> Result<Json<Done>, Failure> {
-    caller.must_operate("stop a node")?;
-    tracing::info!(caller = caller.who, "an operator requested the shutdown of this node");
+pub async fn shutdown(
+    State(face): State<NativeFace>,
+    NativeCaller(caller): NativeCaller,
+) -> Result<Json<Done>, Failure> {
+    tracing::info!(?caller, "an operator requested the shutdown of this node");
     face.cluster.shutdown().await?;
     Ok(Json(Done {}))
 }
 
 pub async fn declare(
     State(face): State<NativeFace>,
-    caller: NativeCaller,
+    NativeCaller(caller): NativeCaller,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<PlannedDeclaration>, Failure> {
     let request: DeclarationRequest = json_body(&headers, body, "the body is no change of the declaration").await?;
     if !request.dry_run {
-        caller.must_operate("change the declaration")?;
-        tracing::info!(caller = caller.who, "an operator requested to change the declaration");
+        tracing::info!(?caller, "an operator requested to change the declaration");
     }
     Ok(Json(face.cluster.change_declaration(request).await?))
 }
 
 pub async fn finish_upgrade(
     State(face): State<NativeFace>,
-    caller: NativeCaller,
+    NativeCaller(caller): NativeCaller,
 ) -> Result<Json<UpgradeFinished>, Failure> {
-    caller.must_operate("finish an upgrade")?;
-    tracing::info!(caller = caller.who, "an operator requested to finish the upgrade");
+    tracing::info!(?caller, "an operator requested to finish the upgrade");
     Ok(Json(face.cluster.finish_upgrade().await?))
 }
 
 pub async fn recover(
     State(face): State<NativeFace>,
-    caller: NativeCaller,
+    NativeCaller(caller): NativeCaller,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Done>, Failure> {
-    caller.must_operate("recover a cluster")?;
     let RecoverRequest { reason } = json_body(&headers, body, "the body is not a valid recovery request").await?;
-    tracing::warn!(
-        caller = caller.who,
-        reason,
-        "an operator requested recovery without a quorum"
-    );
+    tracing::warn!(?caller, reason, "an operator requested recovery without a quorum");
     face.cluster.recover(&reason).await?;
     Ok(Json(Done {}))
 }

@@ -29,10 +29,10 @@ use super::{Failure, NativeCaller, NativeFace};
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Returns the snapshot file as the body, with its revision in a header.
-pub async fn save(State(face): State<NativeFace>, _: NativeCaller) -> Result<Response, Failure> {
+pub async fn save(State(face): State<NativeFace>, NativeCaller(caller): NativeCaller) -> Result<Response, Failure> {
     let place = place(&face)?;
     let mut spool = spool(&face).await?;
-    let backend = Arc::clone(face.resources.backend());
+    let backend = Arc::clone(face.backends.of(&caller).store());
     let runtime = Handle::current();
     let (file, bytes, snapshotted) = blocking(move || {
         let mut sink = BufWriter::with_capacity(CHUNK_BYTES, &mut spool);
@@ -76,14 +76,13 @@ async fn next_chunk((mut file, place): OutgoingSpool) -> io::Result<Option<(Byte
 /// Restores the snapshot that is the body.
 pub async fn restore(
     State(face): State<NativeFace>,
-    caller: NativeCaller,
+    NativeCaller(caller): NativeCaller,
     body: Body,
 ) -> Result<Json<RestoredSnapshot>, Failure> {
-    caller.must_operate("restore a snapshot")?;
     let place = place(&face)?;
     let mut spool = receive(spool(&face).await?, body).await?;
-    tracing::warn!(caller = caller.who, "an operator is restoring a snapshot");
-    let backend = Arc::clone(face.resources.backend());
+    tracing::warn!(?caller, "an operator is restoring a snapshot");
+    let backend = Arc::clone(face.backends.of(&caller).store());
     let runtime = Handle::current();
     let restored = blocking(move || {
         // Released when the work is done, even if the client has disconnected.

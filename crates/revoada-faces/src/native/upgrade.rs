@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::FRAME_CONNECTIONS_MAX;
+use revoada_store::access::CallerApi;
 
 use super::frames::{Answer, Call, FramedCallHandler, serve};
 use super::message::FRAMES_PROTOCOL;
@@ -18,7 +19,7 @@ use super::{Failure, NativeCaller, NativeFace, ResourceOperations};
 /// Answers with status 101; then the connection uses frames until it ends.
 pub async fn frames(
     State(face): State<NativeFace>,
-    caller: NativeCaller,
+    NativeCaller(caller): NativeCaller,
     mut request: Request,
 ) -> Result<Response, Failure> {
     let wanted = request
@@ -42,8 +43,7 @@ pub async fn frames(
     };
     let stopping = face.stopping();
     let calls = CallerCalls {
-        resources: face.resources.clone(),
-        caller: Arc::new(caller),
+        resources: face.resources(&NativeCaller(caller.through(CallerApi::Frames))),
     };
     tokio::spawn(async move {
         match upgrade.await {
@@ -59,22 +59,20 @@ pub async fn frames(
     Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
 }
 
-/// The calls of one caller.
+/// The calls of one caller. Each is checked by the permissions of its moment.
 struct CallerCalls {
     resources: ResourceOperations,
-    caller: Arc<NativeCaller>,
 }
 
 impl FramedCallHandler for CallerCalls {
     fn begin(&self, call: Call) -> BoxFuture<'static, Answer> {
         let resources = self.resources.clone();
-        let caller = Arc::clone(&self.caller);
         async move {
             let answer = match call {
                 Call::Ping => Ok(Answer::Pong),
-                Call::Apply(request) => resources.apply(&caller, request).await.map(Answer::Applied),
+                Call::Apply(request) => resources.apply(request).await.map(Answer::Applied),
                 Call::Get(request) => resources.get(request).await.map(Answer::Got),
-                Call::Delete(request) => resources.delete(&caller, request).await.map(Answer::Deleted),
+                Call::Delete(request) => resources.delete(request).await.map(Answer::Deleted),
                 Call::List(request) => resources.list(request).await.map(Answer::Listed),
             };
             answer.unwrap_or_else(Answer::Failed)

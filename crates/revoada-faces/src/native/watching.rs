@@ -34,7 +34,7 @@ pub struct WatchParameters {
 /// another node after its last revision.
 pub async fn watch(
     State(face): State<NativeFace>,
-    _: NativeCaller,
+    caller: NativeCaller,
     PathSegments(kind): PathSegments<String>,
     QueryParameters(parameters): QueryParameters<WatchParameters>,
 ) -> Result<Response, Failure> {
@@ -53,7 +53,7 @@ pub async fn watch(
         selector,
         from,
     };
-    let events = face.resources.watch(request).await?;
+    let events = face.resources(&caller).watch(request).await?;
     let lines = WatchLineStream {
         events: Some(events),
         stopping: Box::pin(face.stopping()),

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use axum::{Extension, Router};
 use revoada_core::roles::{MemberLiveness, NodeState};
-use revoada_faces::native::{NativeCaller, NativeFace};
+use revoada_faces::native::NativeFace;
+use revoada_store::access::{AuthenticatedCaller, testing};
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use revoada_store::admin::{
     AdminError, ChainHead, ClusterStatus, ClusterSummary, GrantedRoleRequest, HealthReport, NodeStatus, QuorumState,
@@ -172,12 +173,22 @@ pub fn face(spool: &std::path::Path) -> (NativeFace, Arc<MadeUpCluster>) {
         healthy: true,
         ..MadeUpCluster::default()
     });
-    let face = NativeFace::new(Arc::new(MemoryBackend::new()), Arc::clone(&cluster) as _, spool)
-        .with_metrics(|| "revoada_raft_term 2\n".to_owned());
+    let face = NativeFace::new(
+        testing::backends(Arc::new(MemoryBackend::new())),
+        Arc::clone(&cluster) as _,
+        spool,
+    )
+    .with_metrics(|| "revoada_raft_term 2\n".to_owned());
     (face, cluster)
 }
 
 /// The API's service for an operator, as a listener would provide it.
 pub fn for_operator(face: NativeFace) -> Router {
-    face.router().layer(Extension(NativeCaller::operator("a test")))
+    face.router().layer(Extension(AuthenticatedCaller::local(0)))
+}
+
+/// A user with the role `view`.
+pub async fn viewer() -> AuthenticatedCaller {
+    let access = testing::backends(Arc::new(MemoryBackend::new())).access;
+    testing::add_user(&access, "viewer", "view", "").await.unwrap()
 }

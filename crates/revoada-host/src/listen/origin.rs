@@ -22,8 +22,9 @@ use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
 use serde::{Deserialize, Serialize};
 
-use super::denied;
+use super::refused;
 use crate::node::NodeOptions;
+use revoada_store::StoreError;
 
 /// The origin of a web page: scheme, host and port (RFC 6454).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -202,7 +203,7 @@ impl ListenerOrigins {
             return Ok(cors);
         }
         let why = "requests of web pages from other origins are refused: name this origin in `cors` (etcd: `--cors`)";
-        Err(denied(StatusCode::FORBIDDEN, why))
+        Err(refused(&StoreError::denied(why)))
     }
 
     /// Refuses requests of all web pages, for an API that only other nodes use.

@@ -13,12 +13,14 @@ use revoada_core::topology::TopologyStrategy;
 use revoada_net::durable_file::{self, FileReaders};
 
 use super::REMOVED_FILE;
+use crate::access::ACCESS_FILE;
 use crate::boot::BootError;
 use crate::config::NodeConfig;
 use crate::kubernetes::FENCE_FILE;
 
 /// The entries of a node's folder that nodes write, without those of a backend and without backups.
-const ENTRIES: [&str; 22] = [
+const ENTRIES: &[&str] = &[
+    ACCESS_FILE,
     "addresses",
     "audit.log",
     "checkpoints",

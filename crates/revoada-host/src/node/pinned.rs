@@ -7,6 +7,13 @@ use revoada_core::roster::RosterMember;
 use revoada_mesh::files::SystemFiles;
 use std::os::unix::fs::PermissionsExt as _;
 
+use revoada_attest::NodeId;
+use revoada_core::genesis::Genesis;
+use revoada_mesh::identity;
+use revoada_node::generation;
+use std::path::Path;
+
+use super::folder::check_cluster;
 use super::*;
 use crate::introduction::MemberIdentity;
 use crate::pinned_file::compare_pinned;

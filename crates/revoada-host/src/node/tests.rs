@@ -16,9 +16,19 @@ use std::os::unix::fs::PermissionsExt as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
+use super::folder::{check_cluster, check_key};
 use super::*;
+use crate::backends::{self, OpenedBackend};
+use crate::config::EtcdBounds;
 use crate::config::SeedNodes;
+use crate::faces::{ApiContext, EtcdApiContext};
 use crate::listen::{AllowedOrigins, EtcdRequestHandler};
+use revoada_core::FeatureLevel;
+use revoada_core::genesis::Genesis;
+use revoada_mesh::consensus::Consensus;
+use revoada_mesh::transport::{NodeProtocol, NodeTransport};
+use std::path::Path;
+use std::time::Duration;
 
 /// Far longer than any step of these tests takes.
 const SOON: Duration = Duration::from_secs(10);

@@ -11,6 +11,7 @@ mod line;
 mod log;
 #[cfg(test)]
 mod pinned;
+mod trail;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,6 +22,7 @@ use revoada_core::resource::{KindSelector, ResourceRef};
 
 pub use line::{AuditLine, AuditProblem, AuditVerified, NOTHING_BEFORE, verify};
 pub use log::{AuditLog, AuditLogFailed, MillisClock, OpenAuditError};
+pub use trail::AuditTrail;
 
 use self::log::AuditRecord;
 use crate::backend::{

@@ -16,9 +16,12 @@ use futures::{SinkExt as _, StreamExt as _, stream};
 use hyper_util::rt::TokioIo;
 use revoada_bridges::containers::SupervisedSystemdBackend;
 use revoada_bridges::containers::attach::{AttachError, ExecOptions, LogOptions, StandardStreams};
+use revoada_core::access::{AccessRequest, AccessVerb};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::ResourceRef;
 use revoada_faces::native::{Failure, NativeCaller};
+use revoada_store::StoreError;
+use revoada_store::access::CallerStanding;
 use revoada_store::audit::AuditLog;
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -90,6 +93,27 @@ fn refused(error: &AttachError) -> Failure {
     Failure::of(kind, error)
 }
 
+/// Refuses a caller without the permission. The future resolves when the caller loses it.
+async fn allow(
+    NativeCaller(caller): &NativeCaller,
+    verb: AccessVerb,
+    resource: &'static str,
+    pod: &ResourceRef,
+) -> Result<impl Future<Output = StoreError> + Send + use<>, Failure> {
+    let (caller, pod) = (caller.clone(), pod.clone());
+    let decide = move |standing: &CallerStanding| {
+        standing.require(&AccessRequest {
+            verb,
+            group: "",
+            resource,
+            namespace: &pod.namespace,
+            name: &pod.name,
+        })
+    };
+    caller.check(&decide).await?;
+    Ok(async move { caller.lost(decide).await })
+}
+
 /// Records the request in the audit log; if that fails, the request is refused.
 async fn write_down(
     audited: OptionalAuditLog,
@@ -98,7 +122,7 @@ async fn write_down(
     pod: &ResourceRef,
 ) -> Result<(), Failure> {
     let Some(Extension(log)) = audited else { return Ok(()) };
-    let written = log.asked(&caller.who, verb, pod).await;
+    let written = log.asked(caller.0.user(), verb, pod).await;
     written.map_err(|failed| {
         let message = "the request is refused, because the audit log cannot record it";
         Failure::because(ErrorKind::Unavailable, message, &failed)
@@ -113,6 +137,7 @@ async fn logs(
     Query(wanted): Query<LogsParameters>,
 ) -> Result<Response, Failure> {
     let pod = pod(name, wanted.namespace);
+    let revoked = allow(&caller, AccessVerb::Get, "pods/log", &pod).await?;
     write_down(audited, &caller, "logs", &pod).await?;
     let containers = pods.here()?.containers();
     let options = LogOptions {
@@ -143,7 +168,7 @@ async fn logs(
         }
     });
     let kind = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
-    Ok((kind, Body::from_stream(text)).into_response())
+    Ok((kind, Body::from_stream(text.take_until(revoked))).into_response())
 }
 
 async fn exec(
@@ -154,8 +179,8 @@ async fn exec(
     Query(wanted): Query<ExecParameters>,
     mut request: Request,
 ) -> Result<Response, Failure> {
-    caller.must_operate("run a command")?;
     let pod = pod(name, wanted.namespace);
+    let revoked = allow(&caller, AccessVerb::Create, "pods/exec", &pod).await?;
     write_down(audited, &caller, "exec", &pod).await?;
     let command: Vec<String> = serde_json::from_str(&wanted.command)
         .map_err(|error| Failure::because(ErrorKind::Invalid, "the command is not a list of words", &error))?;
@@ -188,7 +213,10 @@ async fn exec(
         };
         let ended = async { session.ended().await.map_err(|error| error.to_string()) };
         match upgrade.await {
-            Ok(connection) => attend(streams, ended, TokioIo::new(connection)).await,
+            Ok(connection) => tokio::select! {
+                () = attend(streams, ended, TokioIo::new(connection)) => {}
+                error = revoked => tracing::info!(%error, "ended a command in a Pod"),
+            },
             Err(error) => tracing::debug!(%error, "a connection was not upgraded to a command's"),
         }
     });
@@ -365,7 +393,7 @@ mod tests {
         let path = folder.path().join("audit.log");
         let log = AuditLog::open(&path, Arc::new(|| 7)).unwrap();
         let pods: MachinePods = Arc::new(pods.await.unwrap());
-        let caller = || NativeCaller::operator("uid 7");
+        let caller = || NativeCaller(revoada_store::access::AuthenticatedCaller::local(7));
         let audited = || Some(Extension(log.clone()));
         let name = || Path("web".to_owned());
         let wanted = LogsParameters {

@@ -38,14 +38,13 @@ pub async fn apply(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<AppliedDocuments>, Failure> {
-    caller.must_operate("apply")?;
     let format = body_format(&headers)?;
     let body = whole_body(&headers, body).await?;
     let request = away_if(body.len() > INLINE_BYTES_MAX, move || {
         read_apply(format, body, parameters)
     })
     .await?;
-    Ok(Json(face.resources.apply(&caller, request).await?))
+    Ok(Json(face.resources(&caller).apply(request).await?))
 }
 
 fn read_apply(
@@ -130,23 +129,24 @@ pub struct ListParameters {
 
 pub async fn list(
     state: State<NativeFace>,
-    _: NativeCaller,
+    caller: NativeCaller,
     PathSegments(kind): PathSegments<String>,
     QueryParameters(parameters): QueryParameters<ListParameters>,
 ) -> Result<Response, Failure> {
-    list_kind(state, kind, parameters).await
+    list_kind(state, &caller, kind, parameters).await
 }
 
 pub async fn list_everything(
     state: State<NativeFace>,
-    _: NativeCaller,
+    caller: NativeCaller,
     QueryParameters(parameters): QueryParameters<ListParameters>,
 ) -> Result<Response, Failure> {
-    list_kind(state, String::new(), parameters).await
+    list_kind(state, &caller, String::new(), parameters).await
 }
 
 async fn list_kind(
     State(face): State<NativeFace>,
+    caller: &NativeCaller,
     kind: String,
     parameters: ListParameters,
 ) -> Result<Response, Failure> {
@@ -169,7 +169,7 @@ async fn list_kind(
         revision,
         stale,
     };
-    let page = face.resources.list(request).await?;
+    let page = face.resources(caller).list(request).await?;
     Ok(([(header::CONTENT_TYPE, "application/json")], page).into_response())
 }
 
@@ -183,14 +183,18 @@ pub struct KindsParameters {
 
 pub async fn kinds(
     State(face): State<NativeFace>,
-    _: NativeCaller,
+    caller: NativeCaller,
     QueryParameters(parameters): QueryParameters<KindsParameters>,
 ) -> Result<Json<ListedKinds>, Failure> {
     let KindsParameters {
         revision,
         stale: QueryFlag(stale),
     } = parameters;
-    let kinds = face.resources.backend().kinds(ReadOptions { revision, stale }).await?;
+    let kinds = face
+        .resources(&caller)
+        .backend()
+        .kinds(ReadOptions { revision, stale })
+        .await?;
     let listed = |KindSelector { kind, group }| ListedKind { group, kind };
     Ok(Json(ListedKinds {
         items: kinds.into_iter().map(listed).collect(),
@@ -212,7 +216,7 @@ pub struct GetParameters {
 /// Returns the document, with its revisions in headers.
 pub async fn get(
     State(face): State<NativeFace>,
-    _: NativeCaller,
+    caller: NativeCaller,
     PathSegments((kind, name)): PathSegments<(String, String)>,
     QueryParameters(parameters): QueryParameters<GetParameters>,
 ) -> Result<Response, Failure> {
@@ -231,7 +235,7 @@ pub async fn get(
     };
     let format = Some(format.unwrap_or(ResourceFormat::Json));
     let got = face
-        .resources
+        .resources(&caller)
         .get(GetResource {
             target,
             revision,
@@ -292,8 +296,8 @@ pub async fn delete(
         name,
     };
     Ok(Json(
-        face.resources
-            .delete(&caller, DeleteResource { target, if_revision })
+        face.resources(&caller)
+            .delete(DeleteResource { target, if_revision })
             .await?,
     ))
 }

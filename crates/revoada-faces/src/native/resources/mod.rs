@@ -7,49 +7,49 @@
 mod documents;
 pub mod http;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use revoada_core::access::{AccessSubject, AccessVerb};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::{APPLY_CONTENT_BYTES_MAX, APPLY_DOCUMENTS_MAX};
 use revoada_core::resource::{ContentBudget, Resource, ResourceFormat, ResourceRef};
+use revoada_store::access::CallerBackend;
 use revoada_store::{
     ApplyRequest, KindFilter, ListRequest, ReadOptions, ResourcePage, StoreBackend, StoreError, StoredResource,
     WatchRequest, WatchStream,
 };
 
 use self::documents::{parse, parse_selector, render};
+use super::Failure;
 use super::message::{
     AppliedDocuments, AppliedResource, ApplyDocuments, DeleteResource, DeletedResource, Document, GetResource,
     GotResource, ListResources, ListedResources, Target, WatchResources,
 };
-use super::{Failure, NativeCaller};
 
 /// Documents of more bytes than this together are parsed or converted on a thread for blocking work.
 const INLINE_BYTES_MAX: usize = 64 * 1024;
 /// Pages of more items than this are written on a thread for blocking work.
 const INLINE_ITEMS_MAX: usize = 64;
 
-/// Operations on the resources of one backend.
+/// Operations of one caller on resources.
 #[derive(Clone)]
 pub struct ResourceOperations {
-    backend: Arc<dyn StoreBackend>,
+    resources: CallerBackend,
 }
 
 impl ResourceOperations {
-    /// Makes the operations on the resources in `backend`.
-    pub fn new(backend: Arc<dyn StoreBackend>) -> Self {
-        Self { backend }
+    /// Makes the operations on `resources`.
+    pub fn new(resources: CallerBackend) -> Self {
+        Self { resources }
     }
 
     pub(super) fn backend(&self) -> &Arc<dyn StoreBackend> {
-        &self.backend
+        self.resources.store()
     }
 
     /// Applies every resource of every document, in order. All are parsed before the first is applied.
-    pub async fn apply(&self, caller: &NativeCaller, request: ApplyDocuments) -> Result<AppliedDocuments, Failure> {
-        caller.must_operate("apply")?;
+    pub async fn apply(&self, request: ApplyDocuments) -> Result<AppliedDocuments, Failure> {
         let ApplyDocuments {
             documents,
             if_revision,
@@ -61,7 +61,7 @@ impl ResourceOperations {
         }
         let bytes: usize = documents.iter().map(|document| document.document.len()).sum();
         let resources = away_if(bytes > INLINE_BYTES_MAX, move || parse_all(&documents)).await?;
-        let backend = Arc::clone(&self.backend);
+        let backend = Arc::clone(self.backend());
         let request = ApplyRequest {
             resources,
             if_revision,
@@ -102,14 +102,10 @@ impl ResourceOperations {
     }
 
     /// Deletes one resource.
-    pub async fn delete(&self, caller: &NativeCaller, request: DeleteResource) -> Result<DeletedResource, Failure> {
-        caller.must_operate("delete")?;
+    pub async fn delete(&self, request: DeleteResource) -> Result<DeletedResource, Failure> {
         let DeleteResource { target, if_revision } = request;
-        let reference = match target.group {
-            Some(_) => exact(target),
-            None => self.find(target, ReadOptions::LINEARIZABLE).await?.resource.reference,
-        };
-        let backend = Arc::clone(&self.backend);
+        let reference = self.address(target, AccessVerb::Delete).await?;
+        let backend = Arc::clone(self.backend());
         let deleted = to_its_end(async move { backend.delete(&reference, if_revision).await }).await?;
         Ok(DeletedResource {
             revision: deleted.revision,
@@ -135,7 +131,7 @@ impl ResourceOperations {
         };
         let read = ReadOptions { revision, stale };
         let listing = self
-            .backend
+            .backend()
             .list(ListRequest {
                 kind,
                 namespace,
@@ -165,7 +161,7 @@ impl ResourceOperations {
             kind: Some(kind),
         };
         Ok(self
-            .backend
+            .backend()
             .watch(WatchRequest {
                 kind,
                 namespace,
@@ -176,55 +172,28 @@ impl ResourceOperations {
             .await?)
     }
 
-    /// Finds the resource with the address `target`. Without a group it is the one in the core group, or else the only
-    /// one of that kind and name in any group.
+    /// Returns the address of `target`. Without a group it is the resource in the core group, or else the only one of
+    /// that kind and name, among those on which the caller may use `verb`.
+    pub(super) async fn address(&self, target: Target, verb: AccessVerb) -> Result<ResourceRef, Failure> {
+        match target.group {
+            Some(_) => Ok(exact(target)),
+            None => Ok(Box::pin(self.resources.resolve(exact(target), verb, ReadOptions::LINEARIZABLE)).await?),
+        }
+    }
+
+    /// Reads the resource at the address of `target`.
     async fn find(&self, target: Target, read: ReadOptions) -> Result<StoredResource, Failure> {
         let any_group = target.group.is_none();
         let reference = exact(target);
-        let error = match self.backend.get(&reference, read).await {
-            // Systems with a fixed set of kinds report that the core group has no such kind.
-            Err(error @ (StoreError::NotFound(_) | StoreError::Invalid(_))) if any_group => error,
-            got => return Ok(got?),
-        };
-        let mut found: Option<StoredResource> = None;
-        for group in self.groups_with(&reference, read).await? {
-            let reference = ResourceRef {
-                group,
-                ..reference.clone()
-            };
-            match (self.backend.get(&reference, read).await, &found) {
-                (Ok(one), None) => found = Some(one),
-                (Ok(one), Some(other)) => {
-                    return Err(Failure::invalid(format!(
-                        "both {} and {} match; specify the group",
-                        other.resource.reference, one.resource.reference
-                    )));
-                }
-                (Err(StoreError::NotFound(_)), _) => {}
-                (Err(error), _) => return Err(error.into()),
+        // A user may lack the core group, and would leave a refusal in the audit log.
+        if !any_group || !matches!(self.resources.caller().subject(), AccessSubject::User(_)) {
+            match self.backend().get(&reference, read).await {
+                Err(StoreError::NotFound(_) | StoreError::Invalid(_)) if any_group => {}
+                got => return Ok(got?),
             }
         }
-        found.ok_or_else(|| error.into())
-    }
-
-    /// Returns the groups that have a resource of this kind and name, in any namespace: only the backend knows, and
-    /// only with the group, how it treats a missing namespace, or one for a kind that has none.
-    async fn groups_with(&self, reference: &ResourceRef, read: ReadOptions) -> Result<BTreeSet<String>, StoreError> {
-        let mut request = ListRequest {
-            kind: KindFilter::named(&*reference.kind),
-            name: Some(reference.name.clone()),
-            read,
-            ..ListRequest::default()
-        };
-        let mut groups = BTreeSet::new();
-        loop {
-            let page = self.backend.list(request.clone()).await?;
-            groups.extend(page.items.into_iter().map(|got| got.resource.reference.group));
-            request.continue_token = page.continue_token;
-            if request.continue_token.is_none() {
-                return Ok(groups);
-            }
-        }
+        let reference = Box::pin(self.resources.resolve(reference, AccessVerb::Get, read)).await?;
+        Ok(self.backend().get(&reference, read).await?)
     }
 }
 

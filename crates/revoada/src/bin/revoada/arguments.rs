@@ -142,14 +142,8 @@ Examples:
   revoada health
   revoada health -o json        for monitoring")]
     Health,
-    /// Shows every change of a role, and the nodes that signed it
-    #[command(after_help = "\
-Examples:
-  revoada history
-  revoada history -o json
-
-`revoada chain --help` explains how somebody else can verify the history.")]
-    History,
+    /// Shows the changes of roles, or the last versions of a resource
+    History(commands::history::HistoryArguments),
     /// Shows what happened to the nodes: failures, leaders, full disks
     Events(commands::events::EventsArguments),
     /// Shows the nodes, their addresses, processes and versions
@@ -168,8 +162,23 @@ Examples:
     Top(commands::top::TopArguments),
     /// Creates a kubeconfig for the Kubernetes of this cluster
     Kubeconfig(commands::kubeconfig::KubeconfigArguments),
-    /// Shows and rotates the CAs of the cluster's Kubernetes
+    /// Shows and rotates the CAs of the HTTPS API and of Kubernetes
     Certs(commands::certs::CertsArguments),
+
+    /// Logs in to a cluster, and saves it as a context
+    Login(commands::login::LoginArguments),
+    /// Lists, selects and deletes the saved logins
+    Context(commands::context::ContextArguments),
+    /// Adds, lists and removes users
+    User(commands::user::UserArguments),
+    /// Creates, lists and revokes tokens for programs
+    Token(commands::token::TokenArguments),
+    /// Tells whether a user may do something, and by which rule
+    Can(commands::can::CanArguments),
+    /// Shows who did what, on all nodes
+    Audit(commands::audit::AuditArguments),
+    /// Returns a resource to its version before
+    Undo(commands::undo::UndoArguments),
 
     /// Makes a node a voter
     #[command(after_help = commands::wish::help("revoada promote node-4 --wait"))]

@@ -11,7 +11,7 @@ use crate::arguments::Arguments;
 use crate::output::OutputFormat;
 
 /// The groups of `revoada --help`, each with its commands in order.
-const GROUPS: [(&str, &[&str]); 5] = [
+const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Cluster",
         &[
@@ -33,14 +33,13 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ),
     (
         "Resources",
-        &["apply", "get", "list", "delete", "watch", "logs", "exec"],
+        &["apply", "get", "list", "delete", "watch", "undo", "logs", "exec"],
     ),
     (
         "Nodes",
         &[
             "join",
             "join-token",
-            "api-token",
             "admit",
             "leave",
             "remove",
@@ -59,6 +58,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "node",
             "etcd",
         ],
+    ),
+    (
+        "Access",
+        &["user", "token", "api-token", "login", "context", "can", "audit"],
     ),
     ("Backup", &["backup", "snapshot", "migrate"]),
     (

@@ -7,7 +7,17 @@ use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::TextTable;
 
-pub async fn run(context: &CommandContext) -> CommandOutcome {
+/// Shows the changes of roles, or the last versions of a resource
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  revoada history
+  revoada history -o json
+
+`revoada chain --help` explains how somebody else can verify the history.")]
+pub struct HistoryArguments {}
+
+pub async fn run(context: &CommandContext, _: HistoryArguments) -> CommandOutcome {
     let history = context.call(async |client| client.history().await).await?;
     let colour = context.out.colour();
     context.out.value(&history, || render(&history, colour))?;

@@ -2,14 +2,17 @@
 
 pub mod api_token;
 pub mod apply;
+pub mod audit;
 pub mod backup;
 pub mod bench;
+pub mod can;
 pub mod certs;
 pub mod chain;
 pub mod check;
 pub mod cluster_file;
 pub mod completions;
 pub mod confirm;
+pub mod context;
 mod declaration_file;
 pub mod declare;
 pub mod delete;
@@ -32,6 +35,7 @@ mod kinds;
 pub mod kubeconfig;
 pub mod leave;
 pub mod list;
+pub mod login;
 pub mod man;
 pub mod members;
 pub mod migrate;
@@ -48,9 +52,12 @@ pub mod simulate;
 pub mod snapshot;
 pub mod status;
 pub mod target;
+pub mod token;
 pub mod top;
+pub mod undo;
 pub mod up;
 pub mod upgrade;
+pub mod user;
 pub mod watch;
 pub mod wish;
 
@@ -91,8 +98,15 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Exec(arguments) => Box::pin(async move { pods::exec(context, &arguments).await }),
         CliCommand::Status => Box::pin(status::run(context)),
         CliCommand::Health => Box::pin(health::run(context)),
-        CliCommand::History => Box::pin(history::run(context)),
+        CliCommand::History(arguments) => Box::pin(history::run(context, arguments)),
         CliCommand::Events(arguments) => Box::pin(async move { events::run(context, &arguments).await }),
+        CliCommand::Login(arguments) => Box::pin(login::run(context, arguments)),
+        CliCommand::Context(arguments) => Box::pin(context::run(context, arguments)),
+        CliCommand::User(arguments) => Box::pin(user::run(context, arguments)),
+        CliCommand::Token(arguments) => Box::pin(token::run(context, arguments)),
+        CliCommand::Can(arguments) => Box::pin(can::run(context, arguments)),
+        CliCommand::Audit(arguments) => Box::pin(audit::run(context, arguments)),
+        CliCommand::Undo(arguments) => Box::pin(undo::run(context, arguments)),
         CliCommand::Members => Box::pin(members::members(context)),
         CliCommand::Roles => Box::pin(members::roles(context)),
         CliCommand::Top(arguments) => Box::pin(async move { top::run(context, &arguments).await }),

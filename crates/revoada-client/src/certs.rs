@@ -1,0 +1,1 @@
+//! The calls for the CA of the HTTPS API.

@@ -1,0 +1,1 @@
+//! The calls for users, tokens and permissions.

@@ -1,0 +1,1 @@
+//! The calls for the last versions of resources.

@@ -1,0 +1,72 @@
+//! The access control of a node.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use revoada_core::{Digest, FeatureLevel};
+use revoada_mesh::consensus::Consensus;
+use revoada_mesh::keyspace::{EntropySource, RaftKeyspace, WallClock};
+use revoada_net::durable_file::{self, FileReaders};
+use revoada_node::api_token::ApiTokenInForce;
+use revoada_store::access::{AccessControl, AccessSurroundings};
+
+use crate::node::NodeOptions;
+
+/// The file in a node's folder with the users and roles that it saw last.
+pub(crate) const ACCESS_FILE: &str = "access.cbor";
+
+struct NodeAccess {
+    consensus: Consensus,
+    operator_token: ApiTokenInForce,
+    clock_ms: WallClock,
+    entropy: EntropySource,
+    file: PathBuf,
+}
+
+/// Opens the access control of the cluster's own keyspace.
+pub(crate) fn open(
+    options: &NodeOptions,
+    consensus: &Consensus,
+    keyspace: Arc<RaftKeyspace>,
+    operator_token: ApiTokenInForce,
+) -> AccessControl {
+    let file = options.config.folder.join(ACCESS_FILE);
+    let remembered = std::fs::read(&file).ok();
+    let node = NodeAccess {
+        consensus: consensus.clone(),
+        operator_token,
+        clock_ms: options.clock_ms.clone(),
+        entropy: options.entropy.clone(),
+        file,
+    };
+    AccessControl::new(keyspace, Arc::new(node), remembered.as_deref())
+}
+
+#[async_trait]
+impl AccessSurroundings for NodeAccess {
+    fn now_ms(&self) -> u64 {
+        (self.clock_ms)()
+    }
+
+    fn draw(&self, random: &mut [u8]) -> io::Result<()> {
+        (self.entropy)(random)
+    }
+
+    fn operator_token(&self, renewed: Option<&[u8]>) -> Result<Digest, String> {
+        (self.operator_token)(renewed)
+    }
+
+    fn feature_level(&self) -> FeatureLevel {
+        self.consensus.read(|state| state.feature_level())
+    }
+
+    async fn remember(&self, records: Vec<u8>) {
+        let file = self.file.clone();
+        let written = tokio::task::spawn_blocking(move || durable_file::write(&file, &records, FileReaders::Owner));
+        if let Err(error) = written.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
+            tracing::warn!(path = %self.file.display(), %error, "cannot store the users and roles");
+        }
+    }
+}

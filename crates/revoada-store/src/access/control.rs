@@ -1,0 +1,240 @@
+//! Keeps a node's copy of the users and roles up to date.
+//!
+//! A node that replicates sees a change when it applies it. That does not show that it has missed none, so it also confirms
+//! its copy with a majority before it uses one that is older than [`ACCESS_CONFIRMED_FOR`]. A node that does not replicate
+//! fetches the objects in the same step. Rejected: a confirmation for each request, which doubles the cost of a read.
+
+use std::io;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use revoada_core::keyspace::{
+    Compare, CompareRelation, CompareTarget, KeyRange, OpResult, Revision, Txn, TxnOp, space,
+};
+use revoada_core::limits::{
+    ACCESS_CONFIRMATION_MAX, ACCESS_CONFIRMATION_PAUSE, ACCESS_CONFIRMED_FOR, ACCESS_UNCONFIRMED_MAX,
+};
+use revoada_core::{Digest, FeatureLevel};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::state::{AccessGeneration, AccessRecords, AccessState};
+use crate::keyspace::{Consistency, Keyspace, KeyspaceError};
+
+/// The parts of a node that its access control uses.
+#[async_trait]
+pub trait AccessSurroundings: Send + Sync {
+    /// Returns the time, in milliseconds since 1970.
+    fn now_ms(&self) -> u64;
+
+    /// Fills a buffer with random bytes.
+    fn draw(&self, random: &mut [u8]) -> io::Result<()>;
+
+    /// Returns the digest of the operator's token, given the record of its last renewal; or the reason why there is none.
+    fn operator_token(&self, renewed: Option<&[u8]>) -> Result<Digest, String>;
+
+    /// Returns the cluster's feature level, as far as this node has applied the log.
+    fn feature_level(&self) -> FeatureLevel;
+
+    /// Stores the objects durably. Without them, a node that restarts without a majority would accept a revoked token.
+    async fn remember(&self, records: Vec<u8>);
+}
+
+/// The times of confirmations, each taken when it began.
+#[derive(Debug, Clone, Copy, Default)]
+struct Confirmations {
+    succeeded: Option<Instant>,
+    /// The end of the last attempt, if that failed.
+    failed: Option<Instant>,
+}
+
+/// The access control of a node. Clones share their state.
+#[derive(Clone)]
+pub struct AccessControl(Arc<SharedAccessControl>);
+
+struct SharedAccessControl {
+    keyspace: Arc<dyn Keyspace>,
+    node: Arc<dyn AccessSurroundings>,
+    state: watch::Sender<Arc<AccessState>>,
+    confirmations: Mutex<Confirmations>,
+    /// Held during a confirmation, which concurrent callers share.
+    confirming: tokio::sync::Mutex<()>,
+}
+
+impl AccessControl {
+    /// Makes the access control of the cluster's own keyspace. `remembered` is what [`AccessSurroundings::remember`]
+    /// stored last.
+    pub fn new(keyspace: Arc<dyn Keyspace>, node: Arc<dyn AccessSurroundings>, remembered: Option<&[u8]>) -> Self {
+        let records = remembered.and_then(|bytes| {
+            let read = cbor4ii::serde::from_slice(bytes);
+            read.inspect_err(|error| tracing::warn!(%error, "cannot read the remembered users"))
+                .ok()
+        });
+        let state = AccessState::read(records.unwrap_or_default(), &AccessState::default());
+        Self(Arc::new(SharedAccessControl {
+            keyspace,
+            node,
+            state: watch::Sender::new(Arc::new(state)),
+            confirmations: Mutex::default(),
+            confirming: tokio::sync::Mutex::default(),
+        }))
+    }
+
+    /// Returns the node.
+    pub fn node(&self) -> &dyn AccessSurroundings {
+        &*self.0.node
+    }
+
+    pub(super) fn keyspace(&self) -> &dyn Keyspace {
+        &*self.0.keyspace
+    }
+
+    /// Returns the newest state that this node has, without asking another one.
+    pub fn at_hand(&self) -> Arc<AccessState> {
+        let known = Arc::clone(&self.0.state.borrow());
+        let mut newer = None;
+        self.0.keyspace.look(&mut |view| {
+            if view.revision() > known.revision() && AccessGeneration::of(view) != known.generation {
+                newer = Some(view.clone());
+            }
+        });
+        match newer {
+            Some(view) => self.adopt(AccessRecords::of(&view), None),
+            None => known,
+        }
+    }
+
+    /// Replaces the state by a newer one, or by any other if it is still `stale`: a recovery can take revisions back.
+    fn adopt(&self, records: AccessRecords, stale: Option<&Arc<AccessState>>) -> Arc<AccessState> {
+        let former = Arc::clone(&self.0.state.borrow());
+        let read = Arc::new(AccessState::read(records, &former));
+        self.0.state.send_if_modified(|state| {
+            let replaces = read.revision() > state.revision() || stale.is_some_and(|stale| Arc::ptr_eq(stale, state));
+            if replaces {
+                *state = read;
+            }
+            replaces
+        });
+        Arc::clone(&self.0.state.borrow())
+    }
+
+    /// Returns a state that holds every change that was acknowledged before the call.
+    pub async fn newest(&self) -> Result<Arc<AccessState>, KeyspaceError> {
+        let (began, known) = (Instant::now(), self.at_hand());
+        let records = match self.0.keyspace.view(Consistency::Linearizable).await {
+            Ok(view) => (AccessGeneration::of(&view) != known.generation).then(|| AccessRecords::of(&view)),
+            Err(_) if self.0.keyspace.is_left_out().await => self.fetch(known.generation).await?,
+            Err(error) => return Err(error),
+        };
+        let state = match records {
+            Some(records) => self.adopt(records, Some(&known)),
+            None => known,
+        };
+        let mut confirmations = self.0.confirmations.lock();
+        *confirmations = Confirmations {
+            succeeded: confirmations.succeeded.max(Some(began)),
+            failed: None,
+        };
+        Ok(state)
+    }
+
+    /// Reads the records through the leader's log, unless they are of this generation.
+    async fn fetch(&self, known: AccessGeneration) -> Result<Option<AccessRecords>, KeyspaceError> {
+        let txn = Txn {
+            compares: vec![
+                changed_at(space::ACCESS_GENERATION, known.objects),
+                changed_at(space::API_TOKEN, known.operator_token),
+            ],
+            then: Vec::new(),
+            otherwise: AccessRecords::queries().map(TxnOp::Range).into(),
+        };
+        let (revision, answer) = self.0.keyspace.txn(txn).await.map_err(|error| match error {
+            // It writes nothing, so its outcome does not matter.
+            KeyspaceError::OutcomeUnknown { what, source } => KeyspaceError::Unavailable { what, source },
+            other => other,
+        })?;
+        let entries = answer.results.into_iter().flat_map(|result| match result {
+            OpResult::Range(range) => range.entries,
+            _ => Vec::new(),
+        });
+        let entries = entries.collect();
+        Ok((!answer.succeeded).then_some(AccessRecords { revision, entries }))
+    }
+
+    /// Returns the state after a confirmation that began at `since` or later, or after one has failed.
+    pub async fn confirmed_since(&self, since: Instant) -> Arc<AccessState> {
+        let is_needed = || {
+            let Confirmations { succeeded, failed } = *self.0.confirmations.lock();
+            let has_failed = failed.is_some_and(|failed| failed.elapsed() < ACCESS_CONFIRMED_FOR);
+            (succeeded.is_none_or(|began| began < since) && !has_failed).then_some(succeeded)
+        };
+        if is_needed().is_some() {
+            let _alone = self.0.confirming.lock().await;
+            if let Some(last) = is_needed() {
+                if let Some(last) = last {
+                    tokio::time::sleep_until(last + ACCESS_CONFIRMATION_PAUSE).await;
+                }
+                let confirmed = tokio::time::timeout(ACCESS_CONFIRMATION_MAX, Box::pin(self.newest())).await;
+                if !matches!(confirmed, Ok(Ok(_))) {
+                    self.0.confirmations.lock().failed = Some(Instant::now());
+                }
+            }
+        }
+        self.at_hand()
+    }
+
+    /// Returns a state that is less than a second old, if this node reaches a majority.
+    pub async fn recent(&self) -> Arc<AccessState> {
+        let now = Instant::now();
+        self.confirmed_since(now.checked_sub(ACCESS_CONFIRMED_FOR).unwrap_or(now))
+            .await
+    }
+
+    /// Returns true if a majority has confirmed the state within [`ACCESS_UNCONFIRMED_MAX`].
+    pub fn has_majority(&self) -> bool {
+        let succeeded = self.0.confirmations.lock().succeeded;
+        succeeded.is_some_and(|began| began.elapsed() < ACCESS_UNCONFIRMED_MAX)
+    }
+
+    /// Returns the digest of the operator's token, or the reason why there is none.
+    pub fn operator_token(&self, state: &AccessState) -> Result<Digest, String> {
+        self.0.node.operator_token(state.operator_token.as_deref())
+    }
+
+    /// Returns a receiver that is notified of each new state. Only requests and [`Self::keep`] look for one.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<AccessState>> {
+        self.0.state.subscribe()
+    }
+
+    /// Remembers each state, and confirms it while the cluster has users, so that an idle node knows since when it has no
+    /// majority. It never returns.
+    pub async fn keep(self) {
+        let mut remembered = self.0.state.borrow().generation;
+        let mut states = self.subscribe();
+        loop {
+            let mut state = self.at_hand();
+            // Each confirmation of a node that does not replicate is a log entry, so it waits for a request.
+            if state.has_users() && !self.0.keyspace.is_left_out().await {
+                state = self.recent().await;
+            }
+            if state.generation != remembered
+                && let Ok(records) = cbor4ii::serde::to_vec(Vec::new(), &state.records)
+            {
+                self.0.node.remember(records).await;
+                remembered = state.generation;
+            }
+            drop(tokio::time::timeout(ACCESS_CONFIRMED_FOR, states.changed()).await);
+        }
+    }
+}
+
+/// Compares the revision of a key's last change; 0 means that it does not exist.
+pub(super) fn changed_at(key: &'static [u8], revision: Revision) -> Compare {
+    Compare {
+        range: KeyRange::One(Bytes::from_static(key)),
+        target: CompareTarget::Mod(revision),
+        relation: CompareRelation::Equal,
+    }
+}

@@ -1,0 +1,1 @@
+//! The operations behind `revoada user`, `revoada token` and `revoada can`.
