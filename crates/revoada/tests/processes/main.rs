@@ -5,6 +5,7 @@
 //! killed at failpoints it is always the former, which alone has them. Tests that need root, namespaces or a tool say so
 //! in their output where they cannot run, and fail there with `CI` set.
 
+mod access;
 mod backpressure;
 mod births;
 mod bridges;
