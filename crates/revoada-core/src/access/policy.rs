@@ -313,6 +313,14 @@ impl AccessPolicy {
         self.tokens.get(digest)
     }
 
+    /// Counts the tokens that have expired at this time, in milliseconds since 1970.
+    pub fn expired_tokens(&self, now_ms: u64) -> usize {
+        self.tokens
+            .values()
+            .filter(|token| token.expires_ms.is_some_and(|end| end <= now_ms))
+            .count()
+    }
+
     /// Returns the roles that bindings give a user, in the order of the bindings.
     pub fn grants_of(&self, user: &str) -> Vec<RoleGrant> {
         grants_of(&self.documents, user)

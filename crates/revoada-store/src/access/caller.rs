@@ -314,13 +314,13 @@ impl AuthenticatedCaller {
         let Some((_, access)) = &self.remote else {
             return std::future::pending().await;
         };
-        let mut states = access.subscribe();
+        let mut doubts = access.doubts();
         loop {
-            // A token expires, and a majority is lost, without a new state.
-            drop(tokio::time::timeout(ACCESS_CONFIRMED_FOR, states.changed()).await);
             if let Err(error) = self.check(&decide).await {
                 return error;
             }
+            // The sender lives as long as `access`.
+            drop(doubts.changed().await);
         }
     }
 

@@ -48,6 +48,8 @@ struct Confirmations {
     succeeded: Option<Instant>,
     /// The end of the last attempt, if that failed.
     failed: Option<Instant>,
+    /// The last one that succeeded took a log entry, because this node does not replicate.
+    was_fetched: bool,
 }
 
 /// The access control of a node. Clones share their state.
@@ -61,6 +63,8 @@ struct SharedAccessControl {
     confirmations: Mutex<Confirmations>,
     /// Held during a confirmation, which concurrent callers share.
     confirming: tokio::sync::Mutex<()>,
+    /// Wakes the open streams when a permission may have ended.
+    doubts: watch::Sender<()>,
 }
 
 impl AccessControl {
@@ -79,6 +83,7 @@ impl AccessControl {
             state: watch::Sender::new(Arc::new(state)),
             confirmations: Mutex::default(),
             confirming: tokio::sync::Mutex::default(),
+            doubts: watch::Sender::new(()),
         }))
     }
 
@@ -123,7 +128,9 @@ impl AccessControl {
     /// Returns a state that holds every change that was acknowledged before the call.
     pub async fn newest(&self) -> Result<Arc<AccessState>, KeyspaceError> {
         let (began, known) = (Instant::now(), self.at_hand());
-        let records = match self.0.keyspace.view(Consistency::Linearizable).await {
+        let view = self.0.keyspace.view(Consistency::Linearizable).await;
+        let was_fetched = view.is_err();
+        let records = match view {
             Ok(view) => (AccessGeneration::of(&view) != known.generation).then(|| AccessRecords::of(&view)),
             Err(_) if self.0.keyspace.is_left_out().await => self.fetch(known.generation).await?,
             Err(error) => return Err(error),
@@ -136,6 +143,7 @@ impl AccessControl {
         *confirmations = Confirmations {
             succeeded: confirmations.succeeded.max(Some(began)),
             failed: None,
+            was_fetched,
         };
         Ok(state)
     }
@@ -166,7 +174,7 @@ impl AccessControl {
     /// Returns the state after a confirmation that began at `since` or later, or after one has failed.
     pub async fn confirmed_since(&self, since: Instant) -> Arc<AccessState> {
         let is_needed = || {
-            let Confirmations { succeeded, failed } = *self.0.confirmations.lock();
+            let Confirmations { succeeded, failed, .. } = *self.0.confirmations.lock();
             let has_failed = failed.is_some_and(|failed| failed.elapsed() < ACCESS_CONFIRMED_FOR);
             (succeeded.is_none_or(|began| began < since) && !has_failed).then_some(succeeded)
         };
@@ -208,16 +216,34 @@ impl AccessControl {
         self.0.state.subscribe()
     }
 
-    /// Remembers each state, and confirms it while the cluster has users, so that an idle node knows since when it has no
-    /// majority. It never returns.
+    /// Returns a receiver that is notified whenever a permission may have ended: by a new state, an expired token, or the
+    /// loss of the majority. While one exists, [`Self::keep`] looks for those on every node.
+    pub(super) fn doubts(&self) -> watch::Receiver<()> {
+        self.0.doubts.subscribe()
+    }
+
+    /// Remembers each state, and wakes the open streams. It confirms the state while the cluster has users, so that an idle
+    /// node knows since when it has no majority. It never returns.
     pub async fn keep(self) {
         let mut remembered = self.0.state.borrow().generation;
-        let mut states = self.subscribe();
+        let (mut states, mut seen) = (self.subscribe(), None);
         loop {
             let mut state = self.at_hand();
-            // Each confirmation of a node that does not replicate is a log entry, so it waits for a request.
-            if state.has_users() && !self.0.keyspace.is_left_out().await {
+            let is_needed = match self.0.confirmations.lock().was_fetched {
+                true => self.0.doubts.receiver_count() > 0,
+                false => state.has_users(),
+            };
+            if is_needed {
                 state = self.recent().await;
+            }
+            let now = Some((
+                state.generation,
+                state.has_users() && self.has_majority(),
+                self.operator_token(&state).ok(),
+                state.policy().expired_tokens(self.0.node.now_ms()),
+            ));
+            if std::mem::replace(&mut seen, now) != now {
+                self.0.doubts.send_replace(());
             }
             if state.generation != remembered
                 && let Ok(records) = cbor4ii::serde::to_vec(Vec::new(), &state.records)
