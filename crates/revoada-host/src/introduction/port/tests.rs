@@ -36,7 +36,7 @@ fn callers_are_told_apart_by_their_first_bytes() {
     }
 }
 
-struct Founder {
+struct StartingMember {
     folder: tempfile::TempDir,
     key: NodeKey,
     url: Vec<String>,
@@ -44,7 +44,7 @@ struct Founder {
     _port: PeerPort,
 }
 
-impl Founder {
+impl StartingMember {
     async fn new(n: u8, tls: PeerTls) -> Self {
         let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = free.local_addr().unwrap();
@@ -69,26 +69,26 @@ impl Founder {
     }
 }
 
-async fn three(tls: impl Fn() -> PeerTls) -> (Vec<Founder>, InitialCluster) {
-    let mut founders = Vec::new();
+async fn three(tls: impl Fn() -> PeerTls) -> (Vec<StartingMember>, InitialCluster) {
+    let mut members = Vec::new();
     for n in 1..=3 {
-        founders.push(Founder::new(n, tls()).await);
+        members.push(StartingMember::new(n, tls()).await);
     }
-    let members = ["a", "b", "c"].into_iter().zip(&founders);
-    let members = members.map(|(name, founder)| (name.to_owned(), founder.url.clone()));
+    let urls = ["a", "b", "c"].into_iter().zip(&members);
+    let urls = urls.map(|(name, member)| (name.to_owned(), member.url.clone()));
     let group = InitialCluster {
         token: "t".to_owned(),
-        members: BTreeMap::from_iter(members),
+        members: BTreeMap::from_iter(urls),
     };
-    (founders, group)
+    (members, group)
 }
 
-fn genesis_of(founder: &Founder) -> Vec<u8> {
-    std::fs::read(MemberIdentity::genesis_path(founder.folder.path())).unwrap()
+fn genesis_of(member: &StartingMember) -> Vec<u8> {
+    std::fs::read(MemberIdentity::genesis_path(member.folder.path())).unwrap()
 }
 
 #[tokio::test]
-async fn founders_that_know_urls_alone_make_one_genesis() {
+async fn members_that_know_urls_alone_make_one_genesis() {
     let dir = tempfile::tempdir().unwrap();
     let shown = self_signed(dir.path(), vec!["localhost".to_owned()], 1).unwrap();
     let rules = TlsRules::default();
@@ -110,8 +110,8 @@ async fn founders_that_know_urls_alone_make_one_genesis() {
         }
     };
     for tls in [&PeerTls::default as &dyn Fn() -> PeerTls, &mutual] {
-        let (founders, group) = three(tls).await;
-        let all = founders.iter().map(|founder| founder.found(&group));
+        let (members, group) = three(tls).await;
+        let all = members.iter().map(|member| member.found(&group));
         let pins: Vec<MemberIdentity> = futures::future::join_all(all)
             .await
             .into_iter()
@@ -119,8 +119,8 @@ async fn founders_that_know_urls_alone_make_one_genesis() {
             .collect();
         assert_eq!(pins[0].members, pins[1].members);
         assert_eq!(pins[0].acquaintances().count(), 3);
-        assert_eq!(genesis_of(&founders[0]), genesis_of(&founders[1]));
-        assert_eq!(genesis_of(&founders[0]), genesis_of(&founders[2]));
+        assert_eq!(genesis_of(&members[0]), genesis_of(&members[1]));
+        assert_eq!(genesis_of(&members[0]), genesis_of(&members[2]));
     }
 }
 
@@ -143,10 +143,10 @@ async fn who_shows_no_certificate_of_a_peer_learns_nothing_and_tells_nothing() {
         server: Some(server.config(&[]).unwrap()),
         client: Some(stranger.config(&[]).unwrap()),
     };
-    let (founders, group) = three(|| tls.clone()).await;
-    let all = founders.iter().map(|founder| async {
-        let folder = founder.folder.path();
-        let found = meet::founders(folder, &group, &founder.url, &founder.key, &founder.introductions);
+    let (members, group) = three(|| tls.clone()).await;
+    let all = members.iter().map(|member| async {
+        let folder = member.folder.path();
+        let found = meet::founders(folder, &group, &member.url, &member.key, &member.introductions);
         tokio::time::timeout(Duration::from_millis(500), found).await.is_err()
     });
     assert_eq!(futures::future::join_all(all).await, [true; 3]);
@@ -177,8 +177,8 @@ async fn a_peer_whose_common_name_is_not_allowed_is_refused() {
             server: Some(server.config(&[]).unwrap()),
             client: None,
         };
-        let founder = Founder::new(1, tls).await;
-        let address = founder.url[0].replace("https://localhost", "127.0.0.1");
+        let member = StartingMember::new(1, tls).await;
+        let address = member.url[0].replace("https://localhost", "127.0.0.1");
         let tcp = TcpStream::connect(address).await.unwrap();
         // In TLS 1.3 the client completes its handshake before the server checks the certificate.
         let answer = async {
@@ -192,37 +192,37 @@ async fn a_peer_whose_common_name_is_not_allowed_is_refused() {
 }
 
 #[tokio::test]
-async fn a_founder_that_lost_its_key_is_told_so() {
-    let (mut founders, group) = three(PeerTls::default).await;
-    let all = founders.iter().map(|founder| founder.found(&group));
+async fn a_member_that_lost_its_key_is_told_so() {
+    let (mut members, group) = three(PeerTls::default).await;
+    let all = members.iter().map(|member| member.found(&group));
     futures::future::join_all(all)
         .await
         .into_iter()
         .for_each(|pins| drop(pins.unwrap()));
-    founders[2].key = NodeKey::from_seed([9; 32]);
-    let error = founders[2].found(&group).await.unwrap_err();
+    members[2].key = NodeKey::from_seed([9; 32]);
+    let error = members[2].found(&group).await.unwrap_err();
     assert!(matches!(error, meet::FoundError::Bootstrapped { .. }), "{error}");
     // One that was only late is admitted.
-    founders[2].key = NodeKey::from_seed([3; 32]);
-    founders[2].found(&group).await.unwrap();
+    members[2].key = NodeKey::from_seed([3; 32]);
+    members[2].found(&group).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_founder_of_another_group_is_waited_for() {
-    let (founders, group) = three(PeerTls::default).await;
+async fn a_member_of_another_group_is_waited_for() {
+    let (members, group) = three(PeerTls::default).await;
     let other = InitialCluster {
         token: "u".to_owned(),
         ..group.clone()
     };
-    let folder = founders[0].folder.path();
+    let folder = members[0].folder.path();
     let waits = meet::founders(
         folder,
         &group,
-        &founders[0].url,
-        &founders[0].key,
-        &founders[0].introductions,
+        &members[0].url,
+        &members[0].key,
+        &members[0].introductions,
     );
-    let others = futures::future::join(founders[1].found(&other), founders[2].found(&other));
+    let others = futures::future::join(members[1].found(&other), members[2].found(&other));
     tokio::select! {
         _ = waits => panic!("it made a genesis of members that were started for another group"),
         () = async { tokio::time::timeout(Duration::from_millis(500), others).await.unwrap_err(); } => {}
@@ -231,21 +231,21 @@ async fn a_founder_of_another_group_is_waited_for() {
 
 #[tokio::test]
 async fn callers_who_say_nothing_keep_nobody_out() {
-    let founder = Founder::new(1, PeerTls::default()).await;
-    let address = founder.url[0].trim_start_matches("http://").to_owned();
+    let member = StartingMember::new(1, PeerTls::default()).await;
+    let address = member.url[0].trim_start_matches("http://").to_owned();
     let mut silent = Vec::new();
     for _ in 0..limits::HANDSHAKES_MAX {
         silent.push(TcpStream::connect(&address).await.unwrap());
     }
-    let other = Founder::new(2, PeerTls::default()).await;
+    let other = StartingMember::new(2, PeerTls::default()).await;
     let group = InitialCluster {
         members: BTreeMap::from([
-            ("a".to_owned(), founder.url.clone()),
+            ("a".to_owned(), member.url.clone()),
             ("b".to_owned(), other.url.clone()),
         ]),
         token: "t".to_owned(),
     };
-    let (one, two) = futures::future::join(founder.found(&group), other.found(&group)).await;
+    let (one, two) = futures::future::join(member.found(&group), other.found(&group)).await;
     assert_eq!(one.unwrap().members, two.unwrap().members);
     assert_eq!(silent.len(), limits::HANDSHAKES_MAX);
 }
