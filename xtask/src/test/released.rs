@@ -55,12 +55,25 @@ pub fn provide_old_program(peers: &Path) -> Result<()> {
         return Ok(());
     };
     let (archive, program) = (version.join("revoada.zst"), peers.join(OLD_PROGRAM));
+    // Other runs share the folder, and may be running the program.
+    let unfinished = peers.join(format!("{OLD_PROGRAM}.{}", std::process::id()));
+    let unpacked = unpack(&archive, &unfinished).and_then(|()| {
+        fs::rename(&unfinished, &program).with_context(|| format!("cannot replace {}", program.display()))
+    });
+    if unpacked.is_err() {
+        // There may be no such file.
+        let _ = fs::remove_file(&unfinished);
+    }
+    unpacked
+}
+
+fn unpack(archive: &Path, program: &Path) -> Result<()> {
     let mut command = Command::new("zstd");
     command.args(["--decompress", "--force", "--quiet", "-o"]);
-    let status = command.args([&program, &archive]).status();
+    let status = command.args([program, archive]).status();
     let status = status.context("zstd does not start")?;
     ensure!(status.success(), "cannot unpack {}", archive.display());
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755))
+    fs::set_permissions(program, fs::Permissions::from_mode(0o755))
         .with_context(|| format!("cannot make {} executable", program.display()))
 }
 
