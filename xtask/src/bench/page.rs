@@ -91,9 +91,10 @@ impl fmt::Display for BenchmarkRow {
 const HEAD: &str = r#"# Benchmarks
 
 ```console needs="a clone of this repository"
-$ cargo xtask bench                     # measures everything, and writes this page
 $ cargo xtask bench --quick drills      # tries one part, and changes nothing
 ```
+
+Without arguments, the command measures everything and writes this page.
 
 All nodes and their clients share one machine. A figure in bold misses its goal. [benchmarks.json](benchmarks.json) has each
 figure's day and exact command, and many more figures that have no goal.

@@ -12,8 +12,10 @@ pub struct ConsoleBlock {
     pub commands: Vec<PageCommand>,
     /// The commands run until Ctrl-C, which they get at the end of the page.
     pub background: bool,
-    /// Programs that the commands use, separated by commas, or something that a test machine lacks.
+    /// Programs that the commands use, separated by commas, or a clone of the repository.
     pub needs: Option<String>,
+    /// The function that runs the commands instead of `cargo xtask docs`, on machines that it boots.
+    pub test: Option<String>,
 }
 
 /// One command, with the lines that belong to it.
@@ -31,6 +33,9 @@ const FAILS: &str = "# fails";
 /// Languages in which a page must not show commands: those blocks would not be run.
 const SHELLS: [&str; 5] = ["sh", "bash", "shell", "zsh", "shell-session"];
 
+/// The commands that a block of `sh` may show, for copying: the two that start the program and this check from a clone.
+const FIRST_COMMANDS: [&str; 2] = ["cargo run --release -- up", "cargo xtask test"];
+
 /// A block that cannot be run as it stands.
 #[derive(Debug, PartialEq, Eq)]
 pub struct BlockError {
@@ -45,8 +50,16 @@ pub fn blocks(page: &str) -> Vec<Result<ConsoleBlock, BlockError>> {
         let (language, attributes) = block.info.split_once(' ').unwrap_or((block.info, ""));
         let console = match language {
             "console" => console(&block, attributes),
-            // Commands in a clone, for copying; this program is one of them.
-            "sh" if block.lines.iter().all(|line| line.starts_with("cargo ")) => return None,
+            "sh" if block
+                .lines
+                .iter()
+                .all(|line| FIRST_COMMANDS.contains(&without_comment(line))) =>
+            {
+                return None;
+            }
+            "text" | "" if block.lines.iter().any(|line| has_prompt(line)) => {
+                Err("commands in a block of text are not run; write it as `console`".to_owned())
+            }
             shell if SHELLS.contains(&shell) => Err(format!(
                 "a block of `{shell}` is not run; write it as `console`, with `$ ` before each command"
             )),
@@ -55,6 +68,17 @@ pub fn blocks(page: &str) -> Vec<Result<ConsoleBlock, BlockError>> {
         Some(console.map_err(|what| BlockError { line: block.line, what }))
     };
     fenced(page).into_iter().filter_map(read).collect()
+}
+
+/// Returns a line of a command without the comment at its end.
+pub fn without_comment(line: &str) -> &str {
+    line.split(" #").next().unwrap_or(line).trim_end()
+}
+
+/// Returns true if a line begins as those of a shell do: `$ `, `# `, `server# `.
+fn has_prompt(line: &str) -> bool {
+    line.split_once(' ')
+        .is_some_and(|(first, _)| first.ends_with(['$', '#']))
 }
 
 /// A block between fences of three backquotes or more.
@@ -93,15 +117,21 @@ fn console(block: &FencedBlock<'_>, attributes: &str) -> Result<ConsoleBlock, St
         commands: Vec::new(),
         background: false,
         needs: None,
+        test: None,
     };
     let mut rest = attributes.trim();
     if let Some(other) = rest.strip_prefix("background") {
         (console.background, rest) = (true, other.trim_start());
     }
-    if !rest.is_empty() {
-        let needs = rest.strip_prefix("needs=\"").and_then(|rest| rest.strip_suffix('"'));
-        let unknown = || format!("`{rest}` is neither `background` nor `needs=\"…\"`");
-        console.needs = Some(needs.filter(|needs| !needs.is_empty()).ok_or_else(unknown)?.to_owned());
+    let value = |name: &str| {
+        let quoted = rest.strip_prefix(name)?.strip_prefix("=\"")?.strip_suffix('"')?;
+        (!quoted.is_empty() && !quoted.contains('"')).then(|| quoted.to_owned())
+    };
+    (console.needs, console.test) = (value("needs"), value("test"));
+    if !rest.is_empty() && console.needs.is_none() && console.test.is_none() {
+        return Err(format!(
+            "`{rest}` is not one of `background`, `needs=\"…\"` and `test=\"…\"`"
+        ));
     }
     let mut lines = block.lines.iter().copied().enumerate().peekable();
     while let Some((index, line)) = lines.next() {
@@ -158,7 +188,7 @@ mod tests {
 
     #[test]
     fn commands_are_read_with_their_here_documents_and_without_their_output() {
-        let page = "# A\n```console\n$ cat > f <<'END'\n$ no\nEND\n$ a \\\n  b\nb c\n$ for a in b; do\n>   c\n> done\nd\n```\ntext\n````text\n```console\n$ x\n```\n````\n\
+        let page = "# A\n```console\n$ cat > f <<'END'\n$ no\nEND\n$ a \\\n  b\nb c\n$ for a in b; do\n>   c\n> done\nd\n```\ntext\n````markdown\n```console\n$ x\n```\n````\n\
             ```console\n$ grep a <<< b\n```\n";
         assert_eq!(
             texts(page),
@@ -176,8 +206,8 @@ mod tests {
         let read = |page: &str| blocks(page).remove(0).unwrap();
         let both = read("```console background needs=\"etcd\"\n$ a\n```");
         assert!(both.background && both.needs.as_deref() == Some("etcd"));
-        let needs = read("```console needs=\"three machines\"\n$ a\n```").needs;
-        assert_eq!(needs.as_deref(), Some("three machines"));
+        let test = read("```console test=\"it_works\"\n$ a\n```").test;
+        assert_eq!(test.as_deref(), Some("it_works"));
         let failing = read("```console\n$ a # fails\n$ b\n```").commands;
         assert_eq!(
             failing.iter().map(|command| command.must_fail).collect::<Vec<_>>(),
@@ -186,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn cargo_in_a_clone_is_not_run() {
+    fn the_command_that_runs_this_check_is_not_run() {
         assert!(blocks("```sh\ncargo xtask test # all\n```").is_empty());
     }
 
@@ -194,6 +224,10 @@ mod tests {
     fn a_block_that_would_not_be_run_is_an_error() {
         for (page, line) in [
             ("```sh\nls\n```", 1),
+            ("```sh\ncargo xtask bench\n```", 1),
+            ("```text\nfirst# ls\n```", 1),
+            ("```\n$ ls\n```", 1),
+            ("```console needs=\"a\" test=\"b\"\n$ a\n```", 1),
             ("a\n```console\nls\n```", 2),
             ("```console foreground\n$ a\n```", 1),
             ("```console\n$ cat <<END\na\n```", 1),

@@ -3,6 +3,7 @@
 //! A failed step does not stop the next one unless that one needs what it made: one run tells all. Rejected: a test
 //! runner of its own (nextest), one more thing to install where `cargo test` does.
 
+mod failures;
 mod lanes;
 mod output;
 mod packages;
@@ -69,8 +70,17 @@ pub const BINARY: &str = "REVOADA_BIN";
 /// Names the folder of the real peers to tests that start them.
 pub const PEERS: &str = "REVOADA_PEERS";
 
+/// The step that runs the commands of the manual that need the repository.
+const MANUAL_IN_CLONE: &str = "the manual in a clone";
+
 /// The steps that only a long run has, besides its long tests.
-const LONG_STEPS: [&str; 4] = ["planted bugs", "packages", "long runs", "Kubernetes' own tests"];
+const LONG_STEPS: [&str; 5] = [
+    "planted bugs",
+    "packages",
+    MANUAL_IN_CLONE,
+    "long runs",
+    "Kubernetes' own tests",
+];
 
 /// Runs the steps of the plan and reports; returns true if all passed.
 pub fn run(plan: &TestRunPlan) -> Result<bool> {
@@ -158,6 +168,7 @@ fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     )?;
     packages::check(report, &suites.target)?;
     let Some(binary) = &suites.release else { return Ok(()) };
+    manual_step(report, MANUAL_IN_CLONE, || docs::check_in_clone(binary, &suites.target))?;
     step(report, "long runs", || Ok(passed(long::run(binary)?)))?;
     step(report, "Kubernetes' own tests", || {
         Ok(passed(kubernetes_suite::run(binary, &[])?))
@@ -184,10 +195,24 @@ fn program(suites: &CargoSuites) -> Option<PathBuf> {
 fn as_a_user(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     let Some(program) = program(suites) else { return Ok(()) };
     released::check(report, &program)?;
-    step(report, "commands of the manual", || {
+    manual_step(report, "commands of the manual", || {
         suites.peers.as_deref().map_or(Ok(()), released::provide_old_program)?;
         docs::check(&program, suites.peers.as_deref())
     })
+}
+
+/// Runs a step that checks pages, and keeps the output of the commands that failed.
+fn manual_step(report: &mut TestRunReport, name: &str, check: impl FnOnce() -> Result<docs::DocsReport>) -> Result<()> {
+    let mut details = Vec::new();
+    step(report, name, || {
+        let checked = check()?;
+        let summary = checked.summary();
+        details = checked.details;
+        details.iter().for_each(|details| print!("{details}"));
+        Ok(summary)
+    })?;
+    report.outcomes.failures.extend(details);
+    Ok(())
 }
 
 /// etcd's own end-to-end tests with revoada in its place: some of every kind, or all. Without the peers they are not run,

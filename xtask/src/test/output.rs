@@ -1,9 +1,10 @@
 //! What `cargo test` prints, passed on as it comes and read along.
 //!
 //! The text for people is read: libtest's JSON is not stable. Lines that are read: which binary runs, `test NAME ...
-//! ignored, REASON`, and `test result: …`. A changed text would show as zero tests, which fails the run.
+//! ignored, REASON`, the output of failed tests, and `test result: …`. A changed text would show as zero tests, which
+//! fails the run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, BufReader, Write};
 use std::process::Command;
 use std::time::Duration;
@@ -13,6 +14,9 @@ use anyhow::{Context, Result};
 /// The prefix of the reason of a test that only `--long` runs.
 pub const LONG: &str = "long:";
 
+/// Number of lines that are kept of a run that failed without a failed test.
+const LAST_LINES: usize = 30;
+
 /// The results of one or more runs of `cargo test`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct TestOutcomes {
@@ -20,6 +24,10 @@ pub struct TestOutcomes {
     pub results: Vec<(String, String)>,
     /// Ignored tests, by name, with the reason that they state.
     pub ignored: BTreeMap<String, String>,
+    /// The output of each failure, with a title as its first line.
+    pub failures: Vec<String>,
+    /// The lines that are read belong to the last of `failures`.
+    is_in_failure: bool,
     passed: u64,
     failed: u64,
     running: String,
@@ -52,6 +60,7 @@ impl TestOutcomes {
     pub fn extend(&mut self, later: Self) {
         self.results.extend(later.results);
         self.ignored.extend(later.ignored);
+        self.failures.extend(later.failures);
         self.passed += later.passed;
         self.failed += later.failed;
     }
@@ -77,7 +86,31 @@ impl TestOutcomes {
         able
     }
 
+    /// Collects the lines below `---- NAME stdout ----`, from the first panic on if there is one.
+    fn read_failure(&mut self, line: &str) {
+        const PANIC: &str = " panicked at ";
+        let name = line
+            .strip_prefix("---- ")
+            .and_then(|rest| rest.strip_suffix(" stdout ----"));
+        if let Some(name) = name {
+            self.failures.push(format!("test {name}\n"));
+            self.is_in_failure = true;
+        } else if line == "failures:" || line.starts_with("test result: ") {
+            self.is_in_failure = false;
+        } else if self.is_in_failure
+            && let Some(failure) = self.failures.last_mut()
+        {
+            if line.contains(PANIC) && !failure.contains(PANIC) {
+                failure.truncate(failure.find('\n').map_or(0, |end| end + 1));
+            }
+            failure.extend(["    ", line, "\n"]);
+        }
+    }
+
     fn read(&mut self, line: &str) {
+        if !line.trim().is_empty() {
+            self.read_failure(line.trim_end());
+        }
         let text = line.trim();
         if let Some(running) = text
             .strip_prefix("Running ")
@@ -111,7 +144,7 @@ pub fn follow(command: &mut Command, outcomes: &mut TestOutcomes) -> Result<bool
         .stdout(std::process::Stdio::null())
         .stderr(std::process::Stdio::null());
     let mut lines = BufReader::new(reader);
-    let mut line = Vec::new();
+    let (mut line, mut last) = (Vec::new(), VecDeque::new());
     while lines
         .read_until(b'\n', &mut line)
         .context("cannot read what cargo test says")?
@@ -120,10 +153,20 @@ pub fn follow(command: &mut Command, outcomes: &mut TestOutcomes) -> Result<bool
         io::stdout()
             .write_all(&line)
             .context("cannot pass on what cargo test says")?;
-        outcomes.read(&String::from_utf8_lossy(&line));
+        let text = String::from_utf8_lossy(&line);
+        outcomes.read(&text);
+        if last.len() == LAST_LINES {
+            last.pop_front();
+        }
+        last.push_back(format!("    {text}"));
         line.clear();
     }
-    Ok(child.wait().context("cargo test does not end")?.success())
+    let succeeded = child.wait().context("cargo test does not end")?.success();
+    if !succeeded && outcomes.failures.is_empty() {
+        let last: String = last.into_iter().collect();
+        outcomes.failures.push(format!("cargo test ended with\n{last}"));
+    }
+    Ok(succeeded)
 }
 
 fn count(result: &str, what: &str) -> u64 {
@@ -197,6 +240,21 @@ test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
             .map(|(name, why)| (name.as_str(), why.as_str()))
             .collect();
         assert_eq!(left, [("d", "needs podman"), ("e", "no reason is stated")]);
+    }
+
+    #[test]
+    fn the_output_of_a_failed_test_is_kept_from_its_panic_on() {
+        let printed = "failures:\n\n---- a stdout ----\nprogress\nthread 'a' panicked at a.rs:1:\nwrong\n\n\
+            ---- b stdout ----\nError: no\n\nfailures:\n    a\n    b\n";
+        let mut outcomes = TestOutcomes::default();
+        printed.lines().for_each(|line| outcomes.read(line));
+        assert_eq!(
+            outcomes.failures,
+            [
+                "test a\n    thread 'a' panicked at a.rs:1:\n    wrong\n",
+                "test b\n    Error: no\n"
+            ]
+        );
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use anyhow::{Context, Result};
 
+use super::failures;
 use super::output::{LONG, TestOutcomes};
 
 /// Prefixes of the reasons of `#[ignore]` for tests that are left out on purpose, and run on demand.
@@ -136,7 +137,18 @@ impl TestRunReport {
         for (name, took) in self.slowest() {
             println!("  {:>6.1} s  {name}", took.as_secs_f64());
         }
+        let failures = failures::excerpt(&self.failures());
+        if !failures.is_empty() {
+            println!("\nfailures\n  {}", failures.join("\n  "));
+        }
         println!("\n{} passed, {} failed", self.outcomes.passed(), self.outcomes.failed());
+    }
+
+    /// Returns the steps that failed, and then the output of each failed test and command.
+    fn failures(&self) -> Vec<String> {
+        let failed = |step: &TestRunStep| Some(format!("{}: {}", step.name, step.outcome.as_ref().err()?));
+        let steps = self.steps.iter().filter_map(failed);
+        steps.chain(self.outcomes.failures.iter().cloned()).collect()
     }
 
     /// Returns the ten slowest parts, the slowest first. A step with tests counts as its test programs, and the rest of it

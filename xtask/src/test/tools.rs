@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// A program, and the Debian package that brings it.
-const TOOLS: [(&str, &str); 16] = [
+const TOOLS: [(&str, &str); 17] = [
     ("strace", "strace"),
     ("nft", "nftables"),
     ("ip", "iproute2"),
@@ -23,6 +23,7 @@ const TOOLS: [(&str, &str); 16] = [
     ("iptables", "iptables"),
     ("host-local", "containernetworking-plugins"),
     ("zstd", "zstd"),
+    ("jq", "jq"),
     ("python3", "python3"),
 ];
 

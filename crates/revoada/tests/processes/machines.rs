@@ -20,6 +20,7 @@ use serde_json::Value;
 use crate::bridges::api_server::Kubernetes;
 use crate::bridges::{SETTINGS, bridge_to, goes_through, put_kubeconfig, resources};
 use crate::etcd::backup::RealEtcd;
+use crate::pages::{ShownCommand, shown_commands};
 use crate::support::{not_run, peer, program, until};
 
 #[path = "../../../revoada-bridges/tests/containers/support.rs"]
@@ -238,42 +239,9 @@ fn a_program_serves_the_pods_of_its_machine() {
     );
 }
 
-/// A command of a page, with the output that the page shows.
-struct ShownCommand {
-    command: String,
-    output: Vec<String>,
-}
-
-/// Reads the commands of the first block of a page that has some. A here-document belongs to its command.
-fn shown_commands(page: &str) -> Vec<ShownCommand> {
-    let block = page.split("```console").nth(1).unwrap().split("```").next().unwrap();
-    let mut lines = block.lines().skip(1);
-    let mut commands: Vec<ShownCommand> = Vec::new();
-    while let Some(line) = lines.next() {
-        let Some(first) = line.strip_prefix("$ ") else {
-            commands.last_mut().unwrap().output.push(line.to_owned());
-            continue;
-        };
-        let mut command = first.to_owned();
-        if first.ends_with("<<'END'") {
-            for line in lines.by_ref() {
-                command = format!("{command}\n{line}");
-                if line == "END" {
-                    break;
-                }
-            }
-        }
-        commands.push(ShownCommand {
-            command,
-            output: Vec::new(),
-        });
-    }
-    commands
-}
-
-/// Types the commands of a page, and repeats each one that shows output until it writes that.
-async fn goes_as_shown(shell: &Shell, page: &str) {
-    for ShownCommand { command, output: shown } in shown_commands(page) {
+/// Types the commands of a page that name `test`, and repeats each one that shows output until it writes that.
+async fn goes_as_shown(shell: &Shell, page: &str, test: &str) {
+    for ShownCommand { command, output: shown } in shown_commands(page, test) {
         if shown.is_empty()
             || ["revoada up", "revoada apply", "revoada delete"]
                 .iter()
@@ -300,7 +268,7 @@ fn the_first_five_minutes_with_units_go_as_the_page_says() {
         |world| async move {
             let page = include_str!("../../../../docs/bridges/systemd.md");
             let shell = Shell::new(&world.folder);
-            goes_as_shown(&shell, page).await;
+            goes_as_shown(&shell, page, "the_first_five_minutes_with_units_go_as_the_page_says").await;
         },
     );
 }
@@ -316,7 +284,7 @@ fn the_first_five_minutes_with_pods_go_as_the_page_says() {
             let shell = Shell::new(&world.folder);
             // The page takes the image from a registry.
             shell.run("podman tag localhost/bb:1 docker.io/library/busybox:1");
-            goes_as_shown(&shell, page).await;
+            goes_as_shown(&shell, page, "the_first_five_minutes_with_pods_go_as_the_page_says").await;
         },
     );
 }
@@ -365,5 +333,10 @@ async fn the_first_five_minutes_with_a_kubernetes_go_as_the_page_says() {
     // As somebody names it who has it at hand: the nodes run in other folders.
     put_kubeconfig(&server, folder.path());
     shell.variables.push(("KUBECONFIG", "kubeconfig".to_owned()));
-    goes_as_shown(&shell, page).await;
+    goes_as_shown(
+        &shell,
+        page,
+        "the_first_five_minutes_with_a_kubernetes_go_as_the_page_says",
+    )
+    .await;
 }

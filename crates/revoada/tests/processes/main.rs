@@ -23,6 +23,7 @@ mod kubernetes;
 mod listeners;
 mod machines;
 mod measured;
+mod pages;
 mod partitions;
 mod pauses;
 mod recovery;

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::machine::{BareMachine, Wire};
+use crate::docs;
 
 /// The goal from a package to a running node.
 const INSTALL_GOAL: Duration = Duration::from_secs(10);
@@ -19,19 +20,23 @@ pub fn check(deb: &Path, target: &Path) -> Result<Result<String, String>> {
     let wire = Wire::new()?;
     let first = BareMachine::boot(&wire, 0, target)?;
     let second = BareMachine::boot(&wire, 1, target)?;
-    Ok(check_on(&first, &second, deb).map_err(|error| format!("{error:#}")))
+    Ok(two_servers(&first, &second, deb).map_err(|error| format!("{error:#}")))
 }
 
-fn check_on(first: &BareMachine, second: &BareMachine, deb: &Path) -> Result<String> {
-    let package = first.receive(deb)?;
+/// Types the commands of the pages that name this function.
+fn two_servers(first: &BareMachine, second: &BareMachine, deb: &Path) -> Result<String> {
+    let [install, restart, change_user] = docs::commands_of("docs/install.md", "two_servers")?;
+    let [init, join] = docs::commands_of("docs/machines.md", "two_servers")?;
+    first.receive(deb)?;
     let began = Instant::now();
-    let told = first.does(&["dpkg", "-i", &package], "")?;
+    let told = typed(first, &install, "")?;
     ensure!(
         told.contains("`revoada init`"),
         "dpkg does not tell what comes next: {told}"
     );
     ensure!(!is_active(first)?, "the node runs before it has a configuration");
-    first.does(&["revoada", "init", "lab"], "")?;
+    let (invite, init) = init.split_last().context("the block has no commands")?;
+    typed(first, init, "")?;
     let took = began.elapsed();
     ensure!(
         took <= INSTALL_GOAL,
@@ -39,19 +44,32 @@ fn check_on(first: &BareMachine, second: &BareMachine, deb: &Path) -> Result<Str
     );
 
     let package = second.receive(deb)?;
-    second.does(&["dpkg", "-i", &package], "")?;
-    let token = first.does(&["revoada", "join-token", "create"], "")?;
-    second.does(&["revoada", "join"], &token)?;
+    typed(second, &install, "")?;
+    let token = typed(first, std::slice::from_ref(invite), "")?;
+    typed(second, &join, &token)?;
     for machine in [first, second] {
         wait_for_nodes(machine, 2)?;
     }
-    upgrade(second, &package)?;
+    upgrade(second, &package, &restart)?;
     remove(second, &package)?;
+    typed(second, &change_user, "")?;
+    wait_for_nodes(second, 2)?;
+    let user = second.does(&["systemctl", "show", "--value", "-p", "User", "revoada"], "")?;
+    ensure!(user.trim() == "revoada", "the node runs as {user:?}");
     Ok(format!("a node runs {:.1} s after `dpkg -i` began", took.as_secs_f64()))
 }
 
+/// Runs the commands of a block in the folder with the package, and returns their output.
+fn typed(machine: &BareMachine, commands: &[String], input: &str) -> Result<String> {
+    let (limit, script) = (
+        PATIENCE.as_secs().to_string(),
+        format!("cd /srv\n{}", commands.join("\n")),
+    );
+    machine.does(&["timeout", &limit, "sh", "-ec", &script], input)
+}
+
 /// An upgrade leaves the node running, and a restart continues with its data.
-fn upgrade(machine: &BareMachine, package: &str) -> Result<()> {
+fn upgrade(machine: &BareMachine, package: &str, restart: &[String]) -> Result<()> {
     let process = || machine.does(&["systemctl", "show", "--value", "-p", "MainPID", "revoada"], "");
     let before = process()?;
     let told = machine.does(&["dpkg", "-i", package], "")?;
@@ -60,7 +78,7 @@ fn upgrade(machine: &BareMachine, package: &str) -> Result<()> {
         "dpkg does not name the restart: {told}"
     );
     ensure!(before == process()?, "an upgrade of the package restarts the node");
-    machine.does(&["systemctl", "restart", "revoada"], "")?;
+    typed(machine, restart, "")?;
     wait_for_nodes(machine, 2)
 }
 

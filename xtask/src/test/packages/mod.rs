@@ -1,10 +1,11 @@
-//! What users install: the .deb on two bare machines, the program by `cargo install`, and the library from a program of their
-//! own.
+//! What users install: the .deb on two bare machines, the container image, the program by `cargo install`, and the library
+//! from a program of their own.
 //!
 //! Cargo reads a clone of the last commit, as it would read the published repository. Rejected: to use this checkout by its
 //! path. Cargo then applies its patches of other crates, which no user has.
 
 mod cluster;
+mod image;
 mod machine;
 mod sources;
 
@@ -32,6 +33,12 @@ pub fn check(report: &mut TestRunReport, target: &Path) -> Result<()> {
             Some(reason) => report.not_run.push(NotRun::new("the .deb on two machines", reason)),
             None => step(report, "the .deb on two machines", || {
                 judged(cluster::check(&built.deb, target))
+            })?,
+        }
+        match image::reason_not_to_run() {
+            Some(reason) => report.not_run.push(NotRun::new("the image in podman", reason)),
+            None => step(report, "the image in podman", || {
+                judged(image::one_container(&built.image, target))
             })?,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,7 +18,8 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::face::declared;
 use super::{MAPS, PATIENCE, config_map, map_name, names_in_pages, namespace, traffic};
-use crate::support::{Machines, TestCluster, not_run, program, until};
+use crate::pages::shown_commands;
+use crate::support::{Machines, TestCluster, not_run, peer, program, until};
 
 const MACHINES: usize = 5;
 pub const PODS: usize = 10;
@@ -433,6 +435,45 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
         }
     }
     told("it was drained and restored");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: needs REVOADA_PEERS"]
+async fn the_commands_for_servers_work() {
+    let found = Machines::peers().and_then(|peers| Ok((peers, peer("kubectl-1.36", "kubernetes-clients")?)));
+    let (peers, kubectl) = match found {
+        Ok(found) => found,
+        Err(missing) => return not_run("the manual's commands for servers", &missing),
+    };
+    let world = World::boot(&peers).await;
+    let api = world.api_at(0);
+    World::nodes(&api).await;
+    // The reader has this class, and a registry.
+    let class = json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner",
+        "metadata": {"name": "fast"},
+    });
+    api.create("/apis/storage.k8s.io/v1/storageclasses", &class).await;
+    for machine in 0..MACHINES {
+        let tag = "ctr -n k8s.io images tag localhost/bb:1 docker.io/library/nginx:1";
+        world.machines.run(machine, &["sh", "-c", tag]);
+    }
+    let folder = world.cluster.path().join("reader");
+    fs::create_dir(&folder).unwrap();
+    symlink(program(), folder.join("revoada")).unwrap();
+    symlink(kubectl, folder.join("kubectl")).unwrap();
+
+    let page = include_str!("../../../../../docs/kubernetes.md");
+    let shown = shown_commands(page, "the_commands_for_servers_work");
+    let commands: Vec<String> = shown.into_iter().map(|shown| shown.command).collect();
+    // The machines share /var/lib, so each node has another folder.
+    let (voters, _) = world.cluster.followers_and_workers().await;
+    let data = world.cluster.nodes[voters[0]].config.folder.to_str().unwrap();
+    let commands = commands.join("\n").replace("/var/lib/revoada", data);
+    let script = format!("cd '{}'\nPATH=$PWD:$PATH\n{commands}", folder.display());
+    world
+        .machines
+        .run(voters[0], &["timeout", "300", "sh", "-exc", &script]);
 }
 
 /// Waits until a node that is drained has given its vote and its programs away. There are three API servers all the time.
