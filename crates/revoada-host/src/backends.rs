@@ -9,20 +9,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use axum::{Extension, Router};
+use axum::Router;
 use revoada_core::declaration::{BackendConfig, ClusterDeclaration};
 use revoada_core::genesis::Genesis;
 use revoada_mesh::keyspace::{RAFT_CAPABILITIES, RaftKeyspace, WallClock};
+use revoada_node::AuditPages;
 use revoada_node::backend_health::heard;
-use revoada_store::audit::{AuditLog, AuditTrail, AuditedBackend};
+use revoada_node::features::{NodeFeature, NodeFeatures};
+use revoada_store::audit::{AuditLog, AuditedBackend, CHANGES_LOG_FOLDER, FULL_LOG_FILE, read_page};
 use revoada_store::{FolderBackend, FolderConfig, KeyspaceBackend, MemoryBackend, StoreBackend};
 
 use crate::boot::BootError;
 use crate::node::NodeOptions;
 use crate::served::unserved;
 
-/// The file in a node's folder that holds its audit log.
-pub(crate) const AUDIT_LOG: &str = "audit.log";
+/// The file in a node's folder that holds the audit log of `audit: true`.
+pub(crate) const AUDIT_LOG: &str = FULL_LOG_FILE;
 
 /// The error of a backend that could not be opened.
 pub type BackendFailure = Box<dyn std::error::Error + Send + Sync>;
@@ -43,8 +45,8 @@ pub struct BackendPlace {
 pub struct OpenedBackend {
     /// The resources.
     pub store: Arc<dyn StoreBackend>,
-    /// Routes of the backend besides the resource API, for example for the logs of a Pod. With an audit log, each
-    /// request carries it as an extension, and the backend records the request before it acts.
+    /// Routes of the backend besides the resource API, for example for the logs of a Pod. Each request below
+    /// `/v1/pods` carries the `AuditTrail` as an extension, and the backend records the request before it acts.
     pub routes: Router,
 }
 
@@ -86,7 +88,7 @@ pub(crate) struct NodeBackend {
     /// The resources, for the node itself and the program that embeds it.
     pub store: Arc<dyn StoreBackend>,
     pub routes: Router,
-    pub audit: AuditTrail,
+    pub audit: AuditLog,
 }
 
 /// Opens the declared backend, or uses the one that several nodes share.
@@ -110,15 +112,15 @@ pub(crate) async fn open(
             );
         }
     }
+    let clock = options.clock_ms.clone();
     if !declaration.audit() {
         return Ok(NodeBackend {
             plain: opened.store.clone(),
             store: opened.store,
             routes: opened.routes,
-            audit: AuditTrail::default(),
+            audit: AuditLog::of_changes(&options.config.folder.join(CHANGES_LOG_FOLDER), clock),
         });
     }
-    let clock = options.clock_ms.clone();
     let path = options.config.folder.join(AUDIT_LOG);
     let log = tokio::task::spawn_blocking(move || AuditLog::open(path, clock))
         .await
@@ -126,11 +128,21 @@ pub(crate) async fn open(
         .map_err(|error| BootError::Backend(error.into()))?;
     Ok(NodeBackend {
         plain: opened.store.clone(),
-        audit: AuditTrail { log: Some(log.clone()) },
-        // The backend's routes write their own audit records.
-        routes: opened.routes.layer(Extension(log.clone())),
+        audit: log.clone(),
+        routes: opened.routes,
         store: Arc::new(AuditedBackend::new(opened.store, log, &options.config.name)),
     })
+}
+
+/// Adds the feature that serves the audit logs in `folder` to all nodes.
+pub(crate) fn with_audit_pages(features: &NodeFeatures, folder: &Path) -> NodeFeatures {
+    let folder: Arc<Path> = folder.into();
+    let pages: Arc<dyn NodeFeature> = Arc::new(AuditPages(Box::new(move |query| {
+        let folder = Arc::clone(&folder);
+        let read = tokio::task::spawn_blocking(move || read_page(&folder, &query));
+        Box::pin(async move { read.await.unwrap_or_else(|error| Err(std::io::Error::other(error))) })
+    })));
+    features.iter().cloned().chain([pages]).collect()
 }
 
 async fn open_declared(

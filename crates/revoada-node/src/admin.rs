@@ -1,6 +1,7 @@
 //! The admin port of a node: status, health, history, and requests of operators. Reads never need a quorum; requests go
 //! to the leader.
 
+mod audit;
 mod declaring;
 mod events;
 mod finish_upgrade;
@@ -11,6 +12,7 @@ mod pinned;
 mod problems;
 mod progress;
 mod refusal;
+mod role_request;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +40,7 @@ use revoada_store::admin::{
     AdminError, ChainHead, ClusterEvents, ClusterStatus, ClusterSummary, ContactedNode, GrantedRoleRequest,
     HealthReport, HistoryItem, NodeStatus, QuorumState, Redundancy, RoleRequest, TransitionHistory, UpgradeFinished,
 };
+use revoada_store::audit::{AuditPage, AuditQuery};
 use revoada_store::{ClusterAdmin, GroupChangeError, HealthCheck, OutcomeUnknown, StoreBackend, Unavailable};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -68,7 +71,9 @@ pub(crate) const MEMBERS: u8 = EXTRA_VERBS + 9;
 const EVENTS: u8 = EXTRA_VERBS + 10;
 const DECLARE: u8 = EXTRA_VERBS + 11;
 pub(crate) const RESTART: u8 = EXTRA_VERBS + 12;
+const AUDIT: u8 = EXTRA_VERBS + 20;
 
+pub use audit::AuditPages;
 pub(crate) use problems::lacks_quorum;
 pub(crate) use refusal::LeaderRefusal;
 
@@ -127,6 +132,9 @@ pub(crate) struct NodeAdmin<R: Runtime = Tokio> {
 struct ForwardedRoleRequest {
     node: NodeId,
     wish: RoleRequest,
+    /// The user who requested it. An older leader ignores this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    user: Option<String>,
 }
 
 /// The leader's answer to a request, as sent between nodes.
@@ -209,7 +217,7 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
                 return serde_json::to_vec(&fate).expect("a fate has string keys only").into();
             }
             let fate = match serde_json::from_slice::<ForwardedRoleRequest>(&body) {
-                Ok(asked) if verb == WISH => grant(&driver, asked.node, asked.wish).await,
+                Ok(asked) if verb == WISH => grant(&driver, asked.node, asked.wish, asked.user).await,
                 _ => RoleRequestAnswer::Refused {
                     kind: FateKind::Refused,
                     why: "the leader does not support this request".into(),
@@ -220,7 +228,12 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
     })
 }
 
-async fn grant<R: Runtime>(driver: &Driver<R>, node: NodeId, wish: RoleRequest) -> RoleRequestAnswer {
+async fn grant<R: Runtime>(
+    driver: &Driver<R>,
+    node: NodeId,
+    wish: RoleRequest,
+    user: Option<String>,
+) -> RoleRequestAnswer {
     let kind = match wish {
         RoleRequest::Promote => OperatorRequestKind::Promote,
         RoleRequest::Demote => OperatorRequestKind::Demote,
@@ -251,7 +264,7 @@ async fn grant<R: Runtime>(driver: &Driver<R>, node: NodeId, wish: RoleRequest) 
         let asked = PolicyWish { node, kind };
         let granted = match wish {
             RoleRequest::MayDrain => driver.judge(&asked),
-            _ => driver.grant(asked).await,
+            _ => driver.grant(asked, user.clone()).await,
         };
         match granted {
             Err(WishError::Refused(error)) if error.is_passing() && InstantOf::<R>::now() < deadline => {
@@ -315,35 +328,35 @@ impl<R: Runtime> NodeAdmin<R> {
                 state.chain().len(),
             )
         });
-        let founders = self.driver.genesis.founders();
+        let initial_members = self.driver.genesis.founders();
         let by_directory = self.directory.find(node, blocks);
         by_directory
             .or(by_roles)
             .or_else(|| {
-                founders
+                initial_members
                     .iter()
-                    .find(|(id, founder)| founder.name == node || id.to_string() == node)
-                    .map(|(id, founder)| NamedMember {
+                    .find(|(id, initial)| initial.name == node || id.to_string() == node)
+                    .map(|(id, initial)| NamedMember {
                         id: *id,
-                        name: founder.name.clone(),
+                        name: initial.name.clone(),
                     })
             })
             .ok_or_else(|| AdminError::UnknownNode { node: node.to_owned() })
     }
 
     fn name_of(&self, state: &Machine, id: &NodeId) -> String {
-        let founder = || {
+        let initial = || {
             self.driver
                 .genesis
                 .founders()
                 .get(id)
-                .map(|founder| founder.name.clone())
+                .map(|initial| initial.name.clone())
         };
         state
             .roles()
             .get(id)
             .map(|record| record.name.clone())
-            .or_else(founder)
+            .or_else(initial)
             .unwrap_or_else(|| id.short())
     }
 
@@ -428,10 +441,10 @@ impl<R: Runtime> NodeAdmin<R> {
                 Some(matched) if raft.leads => raft.last_index.saturating_sub(*matched),
                 _ => newest.saturating_sub(applied),
             };
-            let founder = driver.genesis.founders().get(&id);
+            let initial = driver.genesis.founders().get(&id);
             let name = record
                 .map(|record| record.name.clone())
-                .or_else(|| founder.map(|founder| founder.name.clone()))
+                .or_else(|| initial.map(|initial| initial.name.clone()))
                 .unwrap_or_else(|| id.short());
             let lost_since_ms = record.and_then(|record| record.lost_since_ms).or_else(|| {
                 let since = peer.map(|peer| peer.since).or(unheard_since)?;
@@ -634,8 +647,8 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
 
     async fn trust(&self) -> Result<String, AdminError> {
         let mut trust = TrustedKeys::of_cluster(self.driver.genesis.digest());
-        for (id, founder) in self.driver.genesis.founders() {
-            trust.insert(*id, &founder.name);
+        for (id, initial) in self.driver.genesis.founders() {
+            trust.insert(*id, &initial.name);
         }
         self.driver.consensus.read(|state| {
             for (id, record) in &state.roles().nodes {
@@ -646,33 +659,21 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     }
 
     async fn role_wish(&self, node: &str, wish: RoleRequest, wait: bool) -> Result<GrantedRoleRequest, AdminError> {
-        let NamedMember { id, name } = self.find(node)?;
-        let fate = if self.driver.consensus.view().leads {
-            grant(&self.driver, id, wish).await
-        } else {
-            let asked = serde_json::to_vec(&ForwardedRoleRequest { node: id, wish })
-                .map_err(|error| Unavailable::because("cannot ask the leader", error))?;
-            self.ask_leader(WISH, asked).await?
-        };
-        let (index, already) = match fate {
-            RoleRequestAnswer::Granted(index) => (index, None),
-            RoleRequestAnswer::Already(said) => (None, Some(said)),
-            RoleRequestAnswer::Refused { kind, why } => {
-                return Err(refused(kind, (node, name), wish.participle(), why));
-            }
-        };
-        let (done, why) = if wait {
-            (true, self.wait_until_done(&id, &name, wish).await?)
-        } else {
-            (self.is_done(&id, wish), Vec::new())
-        };
-        Ok(GrantedRoleRequest {
-            node: name,
-            index,
-            done,
-            already,
-            why,
-        })
+        self.request_role(None, node, wish, wait).await
+    }
+
+    async fn role_wish_as(
+        &self,
+        user: &str,
+        node: &str,
+        wish: RoleRequest,
+        wait: bool,
+    ) -> Result<GrantedRoleRequest, AdminError> {
+        self.request_role(Some(user.to_owned()), node, wish, wait).await
+    }
+
+    async fn audit_page(&self, node: &str, query: AuditQuery) -> Result<AuditPage, AdminError> {
+        self.ask_for_audit_page(node, query).await
     }
 
     async fn excuse(&self, node: &str) -> Result<(), AdminError> {
@@ -714,8 +715,11 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     }
 
     async fn permit_join(&self, request: JoinPermitRequest) -> Result<PermittedJoin, AdminError> {
-        let permitted = self.ask_for_permit(joining::PermitQuery::Create(request)).await?;
-        permitted.ok_or_else(|| OutcomeUnknown::new("the leader did not return the permit").into())
+        self.create_permit(request, None).await
+    }
+
+    async fn permit_join_as(&self, user: &str, request: JoinPermitRequest) -> Result<PermittedJoin, AdminError> {
+        self.create_permit(request, Some(user)).await
     }
 
     async fn join_permits(&self) -> Result<JoinPermitList, AdminError> {

@@ -606,13 +606,24 @@ impl<R: Runtime> Driver<R> {
     }
 
     /// Executes an operator's request, or returns the reason for refusing it. Returns the index of the first block that
-    /// it committed, if any.
-    pub async fn grant(&self, wish: OperatorRequest) -> Result<Option<u64>, WishError> {
+    /// it committed, if any. The blocks name `user`; below feature level 4 only those that are committed at once.
+    pub async fn grant(&self, wish: OperatorRequest, user: Option<String>) -> Result<Option<u64>, WishError> {
         let _acting = self.acting.lock().await;
         let term = self.acts_in().map_err(WishError::Step)?;
-        let observed = self.observe();
+        let mut observed = self.observe();
+        let node = wish.node;
+        let is_other_user = observed
+            .roles
+            .get(&node)
+            .is_some_and(|record| record.requested_by != user);
+        let requester = RoleNote::Requester { node, user };
+        // The policy refuses a request for a node that is no member.
+        drop(observed.roles.apply_note(&requester));
         let steps = admissible(&wish, &observed, &self.intent(&self.declaration()), (self.clock_ms)())
             .map_err(WishError::Refused)?;
+        if is_other_user && self.consensus.read(|state| state.feature_level()) >= FeatureLevel::USERS {
+            self.note(requester).await.map_err(WishError::Step)?;
+        }
         let mut head = observed.chain_head;
         let mut block = None;
         for (number, step) in steps.into_iter().enumerate() {

@@ -24,6 +24,7 @@ use self::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 pub use events::{ClusterEvent, ClusterEventKind, ClusterEvents};
 pub use problems::{NodeOutage, NodeProblem, NodeQuarantine};
 
+use crate::audit::{AuditPage, AuditQuery};
 use crate::backend::HealthCheck;
 use crate::error::{BoxedCause, OutcomeUnknown, Unavailable, from_conditions};
 
@@ -487,6 +488,24 @@ pub trait ClusterAdmin: Send + Sync {
     /// nothing is committed for it. Dropping the future after the request was sent leaves the outcome unknown.
     async fn role_wish(&self, node: &str, wish: RoleRequest, wait: bool) -> Result<GrantedRoleRequest, AdminError>;
 
+    /// As [`Self::role_wish`], and names `user` in the blocks that the request causes.
+    async fn role_wish_as(
+        &self,
+        _user: &str,
+        node: &str,
+        wish: RoleRequest,
+        wait: bool,
+    ) -> Result<GrantedRoleRequest, AdminError> {
+        self.role_wish(node, wish, wait).await
+    }
+
+    /// Returns a page of a node's audit log.
+    async fn audit_page(&self, node: &str, _: AuditQuery) -> Result<AuditPage, AdminError> {
+        Err(AdminError::Unsupported {
+            what: format!("{node} has no audit log"),
+        })
+    }
+
     /// Records that an operator repaired the node's current failure, which then does not count as flapping.
     async fn excuse(&self, node: &str) -> Result<(), AdminError>;
 
@@ -503,6 +522,11 @@ pub trait ClusterAdmin: Send + Sync {
     /// Lets one machine join. Repeating the request changes nothing. Dropping the future after the request was sent leaves
     /// the outcome unknown.
     async fn permit_join(&self, request: JoinPermitRequest) -> Result<PermittedJoin, AdminError>;
+
+    /// As [`Self::permit_join`], and names `user` in the block that admits the machine.
+    async fn permit_join_as(&self, _user: &str, request: JoinPermitRequest) -> Result<PermittedJoin, AdminError> {
+        self.permit_join(request).await
+    }
 
     /// Returns the permits to join, the newest first.
     async fn join_permits(&self) -> Result<JoinPermitList, AdminError>;

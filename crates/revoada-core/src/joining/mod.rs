@@ -55,6 +55,9 @@ pub struct JoinPermit {
     /// The node that joined with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used_by: Option<NodeId>,
+    /// The user who created it; from feature level 4 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_by: Option<String>,
 }
 
 /// A change of the permits.

@@ -21,6 +21,7 @@ fn permit(seed: u8, expires_ms: u64) -> JoinPermit {
         created_ms: NOW_MS,
         expires_ms,
         used_by: None,
+        created_by: None,
     }
 }
 

@@ -320,7 +320,7 @@ impl<'a> PlanDraft<'a> {
                 &record,
                 TransitionKind::Evict,
                 None,
-                "an operator removed it".to_owned(),
+                record.as_requested("an operator removed it"),
             );
         }
     }

@@ -8,7 +8,7 @@ use revoada_attest::{NodeId, Role, TransitionKind};
 use super::draft::PlanDraft;
 use crate::name_order::NaturalName;
 use crate::placement::{Crowding, NodeSite, SiteCounts};
-use crate::roles::{NodeRecord, PendingRoleChange};
+use crate::roles::{NodeRecord, PendingRoleChange, QuarantinedBy};
 use crate::topology::TopologyStrategy;
 
 /// Returns the desired number of voters of a cluster of `nodes` nodes: the topology's answer, corrected to a number
@@ -302,8 +302,8 @@ impl<'a> VoterChoice<'a> {
             match victim {
                 Some(index) if full && draft.is_ready(&asker.id) && !asker.is_damped(draft.now_ms) => {
                     let victim = self.stay.remove(index);
-                    self.dropped
-                        .push((victim, format!("an operator asked for {} in its place", asker.name)));
+                    let reason = format!("an operator asked for {} in its place", asker.name);
+                    self.dropped.push((victim, asker.as_requested(reason)));
                     self.fill.push(asker);
                 }
                 _ => {
@@ -546,7 +546,8 @@ impl<'a> VoterChoice<'a> {
                 } else {
                     ""
                 };
-                (*record, format!("{}{alone}", what_ails(draft, record)))
+                let reason = format!("{}{alone}", what_ails(draft, record));
+                (*record, with_cause(draft, record, reason))
             })
             .collect();
         goers.sort_by_key(|(record, _)| (!draft.is_lost(&record.id), name_order(record)));
@@ -570,8 +571,15 @@ impl<'a> VoterChoice<'a> {
                     Some((goer, _)) if self.spreads => {
                         format!("replaces {}, which stands where more voters are", goer.name)
                     }
-                    Some((goer, _)) if wants_in(record) => format!("an operator asked for it; replaces {}", goer.name),
-                    Some((goer, _)) => format!("replaces {}: {}", goer.name, what_ails(draft, goer)),
+                    Some((goer, _)) if wants_in(record) => {
+                        record.as_requested(format!("an operator asked for it; replaces {}", goer.name))
+                    }
+                    Some((goer, _)) => with_cause(
+                        draft,
+                        goer,
+                        format!("replaces {}: {}", goer.name, what_ails(draft, goer)),
+                    ),
+                    None if wants_in(record) => record.as_requested(wanted_by(draft, self.declared, nodes)),
                     None => wanted_by(draft, self.declared, nodes),
                 };
                 let (node, kind, to) = (record.id, TransitionKind::Promote, Role::ControlPlane);
@@ -598,7 +606,7 @@ impl<'a> VoterChoice<'a> {
             let asked = record.wish.filter(|wish| *wish != Role::ControlPlane);
             let to = asked.unwrap_or(role);
             let reason = match asked {
-                Some(_) => "an operator asked for it".to_owned(),
+                Some(_) => record.as_requested("an operator asked for it"),
                 None => format!(
                     "{} wants {}s of {nodes} nodes beside the voters",
                     draft.intent.topology.name(),
@@ -626,6 +634,20 @@ fn wanted_by(draft: &PlanDraft<'_>, declared: usize, nodes: usize) -> String {
         "{} wants {declared} of {nodes} nodes to vote",
         draft.intent.topology.name()
     )
+}
+
+/// Adds the user to the reason, if [`what_ails`] the voter is a request.
+fn with_cause(draft: &PlanDraft<'_>, voter: &NodeRecord, reason: String) -> String {
+    let is_requested = match &voter.quarantined {
+        _ if draft.went_back(&voter.id) || draft.is_lost(&voter.id) => false,
+        Some(quarantine) if !voter.leaving => quarantine.by == QuarantinedBy::Operator,
+        _ => voter.leaving || voter.drained || wants_out(voter),
+    };
+    if is_requested {
+        voter.as_requested(reason)
+    } else {
+        reason
+    }
 }
 
 /// Returns the reason why a voter leaves.

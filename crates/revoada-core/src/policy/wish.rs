@@ -336,7 +336,7 @@ fn restore(record: &NodeRecord) -> Result<Vec<PlanStep>, OperatorRequestRefused>
 }
 
 fn standing(record: &NodeRecord, kind: TransitionKind) -> Transition {
-    let reason = "an operator asked for it".to_owned();
+    let reason = record.as_requested("an operator asked for it");
     Transition {
         node: record.id,
         name: record.name.clone(),

@@ -86,6 +86,14 @@ pub enum RoleNote {
         /// The node.
         node: NodeId,
     },
+    /// Names the user of the request that follows, for the blocks that any leader commits for it. Versions below feature
+    /// level 4 cannot read this note.
+    Requester {
+        /// The node.
+        node: NodeId,
+        /// The user; none for a request of a program that embeds the node.
+        user: Option<String>,
+    },
 }
 
 impl RoleNote {
@@ -99,6 +107,7 @@ impl RoleNote {
             | Self::Located { node, .. }
             | Self::Drain { node, .. }
             | Self::Wish { node, .. }
+            | Self::Requester { node, .. }
             | Self::Leave { node } => *node,
         }
     }
@@ -348,6 +357,7 @@ impl Roles {
             RoleNote::Wish { role, .. } => {
                 record.wish = role.filter(|role| *role != Role::ControlPlane || record.role != Role::ControlPlane);
             }
+            RoleNote::Requester { user, .. } => record.requested_by.clone_from(user),
             RoleNote::Leave { .. } => {
                 record.leaving = true;
                 record.wish = None;
@@ -411,6 +421,7 @@ impl Roles {
             asked: false,
             evicted_at_ms: None,
             number: None,
+            requested_by: None,
         };
         self.nodes.insert(*node, record);
         Ok(())

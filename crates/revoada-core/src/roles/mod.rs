@@ -22,7 +22,7 @@ mod record;
 mod tests;
 
 pub use machine::{RoleNote, Roles, TransitionRefused};
-pub use record::{NodeLocation, NodeRecord, PendingRoleChange, Quarantine, QuarantinedBy};
+pub use record::{NodeLocation, NodeRecord, PendingRoleChange, Quarantine, QuarantinedBy, with_requester};
 
 use serde::{Deserialize, Serialize};
 

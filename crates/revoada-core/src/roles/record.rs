@@ -95,9 +95,25 @@ pub struct NodeRecord {
     /// [`ReplicatedState::number_of`](crate::machine::ReplicatedState::number_of).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u32>,
+    /// The user of the newest request about it; from feature level 4 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_by: Option<String>,
+}
+
+/// Adds the user who requested a transition to its reason. The name is escaped, because every version prints reasons.
+pub fn with_requester(reason: impl Into<String>, user: Option<&str>) -> String {
+    match (reason.into(), user) {
+        (reason, Some(user)) => format!("{reason}; requested by {}", user.escape_debug()),
+        (reason, None) => reason,
+    }
 }
 
 impl NodeRecord {
+    /// Adds the user of the newest request about it to the reason of a transition that this request causes.
+    pub fn as_requested(&self, reason: impl Into<String>) -> String {
+        with_requester(reason, self.requested_by.as_deref())
+    }
+
     /// Returns its progress towards its role. If several states apply, the first of evicted, quarantined, draining and
     /// moving wins.
     pub fn state(&self) -> NodeState {

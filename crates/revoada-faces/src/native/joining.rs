@@ -1,12 +1,13 @@
 //! Routes with which an operator lets machines join.
 
-use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
+use axum::{Extension, Json};
 use revoada_store::admin::joining::{JoinPermitList, PermittedJoin};
 use revoada_store::admin::{ApiTokenRenewal, ContactRequest, ContactedNode};
 
+use super::audit::AuditRemark;
 use super::extract::{PathSegments, json_body};
 use super::message::Done;
 use super::{Failure, NativeCaller, NativeFace};
@@ -20,10 +21,12 @@ pub async fn permit(
     NativeCaller(caller): NativeCaller,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<PermittedJoin>, Failure> {
+) -> Result<(Extension<AuditRemark>, Json<PermittedJoin>), Failure> {
     let request = json_body(&headers, body, "the body is not a valid permit to join").await?;
     tracing::info!(?caller, "an operator lets a machine join");
-    Ok(Json(face.cluster.permit_join(request).await?))
+    let permitted = face.cluster.permit_join_as(caller.user(), request).await?;
+    let remark = AuditRemark::Created(permitted.permit.id.clone());
+    Ok((Extension(remark), Json(permitted)))
 }
 
 pub async fn renew_api_token(

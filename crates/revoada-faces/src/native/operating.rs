@@ -1,15 +1,17 @@
 //! Routes with which an operator changes the cluster.
 
-use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
+use axum::{Extension, Json};
 use revoada_core::error::ErrorKind;
-use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
+use revoada_core::roles::with_requester;
+use revoada_store::admin::declaring::DeclarationRequest;
 use revoada_store::admin::{RoleRequest, UpgradeFinished};
 use serde::Deserialize;
 
+use super::audit::AuditRemark;
 use super::extract::{PathSegments, QueryFlag, QueryParameters, json_body};
 use super::message::{Done, RecoverRequest};
 use super::{Failure, NativeCaller, NativeFace};
@@ -49,7 +51,7 @@ pub async fn wish(
         }
     };
     tracing::info!(?caller, node, wish = wish.name(), "an operator requested a role change");
-    Ok(Json(face.cluster.role_wish(&node, wish, wait).await?).into_response())
+    Ok(Json(face.cluster.role_wish_as(caller.user(), &node, wish, wait).await?).into_response())
 }
 
 pub async fn shutdown(
@@ -66,12 +68,14 @@ pub async fn declare(
     NativeCaller(caller): NativeCaller,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<PlannedDeclaration>, Failure> {
+) -> Result<Response, Failure> {
     let request: DeclarationRequest = json_body(&headers, body, "the body is no change of the declaration").await?;
     if !request.dry_run {
         tracing::info!(?caller, "an operator requested to change the declaration");
     }
-    Ok(Json(face.cluster.change_declaration(request).await?))
+    let remark = request.dry_run.then_some(Extension(AuditRemark::DryRun));
+    let planned = face.cluster.change_declaration(request).await;
+    Ok((remark, planned.map(Json).map_err(Failure::from)).into_response())
 }
 
 pub async fn finish_upgrade(
@@ -90,6 +94,7 @@ pub async fn recover(
 ) -> Result<Json<Done>, Failure> {
     let RecoverRequest { reason } = json_body(&headers, body, "the body is not a valid recovery request").await?;
     tracing::warn!(?caller, reason, "an operator requested recovery without a quorum");
+    let reason = with_requester(reason, Some(caller.user()));
     face.cluster.recover(&reason).await?;
     Ok(Json(Done {}))
 }

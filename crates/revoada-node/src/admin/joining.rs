@@ -1,11 +1,12 @@
 //! Permits to join: requests go to the leader, whichever node is asked.
 
 use bytes::Bytes;
+use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_mesh::runtime::Runtime;
-use revoada_store::Unavailable;
 use revoada_store::admin::AdminError;
 use revoada_store::admin::joining::{JoinPermitRequest, PermittedJoin};
+use revoada_store::{OutcomeUnknown, Unavailable};
 use serde::{Deserialize, Serialize};
 
 use super::{LeaderRefusal, NodeAdmin, PERMIT};
@@ -17,6 +18,11 @@ use crate::joining::admit;
 pub(super) enum PermitQuery {
     Create(JoinPermitRequest),
     Revoke(String),
+    /// As `Create`, for a user; from feature level 4 on.
+    CreateAs {
+        request: JoinPermitRequest,
+        user: String,
+    },
 }
 
 /// The leader's answer; nothing was created if a permit was revoked.
@@ -24,7 +30,8 @@ type PermitAnswer = Result<Option<PermittedJoin>, LeaderRefusal>;
 
 async fn decide<R: Runtime>(driver: &Driver<R>, query: PermitQuery) -> PermitAnswer {
     match query {
-        PermitQuery::Create(request) => admit::permit(driver, request).await.map(Some),
+        PermitQuery::Create(request) => admit::permit(driver, request, None).await.map(Some),
+        PermitQuery::CreateAs { request, user } => admit::permit(driver, request, Some(user)).await.map(Some),
         PermitQuery::Revoke(id) => admit::revoke(driver, &id).await.map(|()| None),
     }
 }
@@ -41,6 +48,20 @@ pub(super) async fn answer<R: Runtime>(driver: &Driver<R>, body: &Bytes) -> Byte
 }
 
 impl<R: Runtime> NodeAdmin<R> {
+    pub(super) async fn create_permit(
+        &self,
+        request: JoinPermitRequest,
+        user: Option<&str>,
+    ) -> Result<PermittedJoin, AdminError> {
+        let level = self.driver.consensus.read(|state| state.feature_level());
+        let query = match user.filter(|_| level >= FeatureLevel::USERS).map(str::to_owned) {
+            Some(user) => PermitQuery::CreateAs { request, user },
+            None => PermitQuery::Create(request),
+        };
+        let permitted = self.ask_for_permit(query).await?;
+        permitted.ok_or_else(|| OutcomeUnknown::new("the leader did not return the permit").into())
+    }
+
     pub(super) async fn ask_for_permit(&self, query: PermitQuery) -> Result<Option<PermittedJoin>, AdminError> {
         // An older leader could not read the request.
         if let Some(refusal) = admit::closed(&self.driver) {

@@ -30,6 +30,7 @@ fn requests_to_the_leader_are_pinned() {
         let wish = ForwardedRoleRequest {
             node: NODE,
             wish: RoleRequest::Promote,
+            user: None,
         };
         pin(file, "wish", &wish);
         pin(file, "wish granted", &RoleRequestAnswer::Granted(Some(7)));

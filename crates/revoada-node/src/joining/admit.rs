@@ -8,7 +8,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::joining::{JoinPermit, JoinPermitChange, JoinTerms, NodeJoin};
 use revoada_core::machine::{ClusterCommand, ReplicatedState};
 use revoada_core::policy::admission;
-use revoada_core::roles::{MemberLiveness, NodeLocation, NodeRecord, Roles};
+use revoada_core::roles::{MemberLiveness, NodeLocation, NodeRecord, Roles, with_requester};
 use revoada_core::{FeatureLevel, limits};
 use revoada_mesh::consensus::ProposeError;
 use revoada_mesh::failpoints::{self, Point};
@@ -118,6 +118,7 @@ fn refuse_taken(roles: &Roles, name: &str) -> Result<(), LeaderRefusal> {
 pub(crate) async fn permit<R: Runtime>(
     driver: &Driver<R>,
     request: JoinPermitRequest,
+    created_by: Option<String>,
 ) -> Result<PermittedJoin, LeaderRefusal> {
     if !driver.consensus.view().leads {
         return Err(LeaderRefusal::new(ErrorKind::Unavailable, NOT_LEADING));
@@ -166,6 +167,7 @@ pub(crate) async fn permit<R: Runtime>(
         created_ms: now_ms,
         expires_ms: now_ms.saturating_add(ttl.as_millis() as u64),
         used_by: None,
+        created_by,
     };
     let change = JoinPermitChange::Create { permit: permit.clone() };
     commit(driver, change).await?;
@@ -311,8 +313,8 @@ pub(crate) async fn admit<R: Runtime>(
     }
     let now_ms = (driver.clock_ms)();
     let permits = &observed.roles.permits;
-    let terms = match permits.check(&newcomer.permit, &node, now_ms) {
-        Ok(permit) => permit.terms.clone(),
+    let (terms, user) = match permits.check(&newcomer.permit, &node, now_ms) {
+        Ok(permit) => (permit.terms.clone(), permit.created_by.as_deref()),
         Err(_) if newcomer.permit == node && permits.get(&node).is_none() => {
             let why = format!("no operator has admitted this machine yet: run `revoada admit {node}` on a node");
             return Err(JoinRefusal::new(JoinRefusalKind::NotAdmitted, why));
@@ -339,7 +341,7 @@ pub(crate) async fn admit<R: Runtime>(
     if !newcomer.is_reached {
         return Ok(None);
     }
-    let mut transitions = replaced.map_or_else(Vec::new, |record| removal(record, &name));
+    let mut transitions = replaced.map_or_else(Vec::new, |record| removal(record, &name, user));
     let reason = match replaced {
         Some(record) => format!("it joined in the place of {}, which is lost", record.id.short()),
         None if newcomer.permit == node => "an operator admitted its key".to_owned(),
@@ -350,7 +352,7 @@ pub(crate) async fn admit<R: Runtime>(
         &driver.intent(&driver.declaration()),
         node,
         &name,
-        &reason,
+        &with_requester(reason, user),
     ));
     let was = lost.map(|record| record.location.clone()).unwrap_or_default();
     let location = NodeLocation {
@@ -418,8 +420,8 @@ fn free_name(roles: &Roles) -> String {
 }
 
 /// Returns the transitions that remove a dead node.
-fn removal(record: &NodeRecord, successor: &str) -> Vec<Transition> {
-    let reason = format!("lost, and a new machine takes its place as {successor}");
+fn removal(record: &NodeRecord, successor: &str, user: Option<&str>) -> Vec<Transition> {
+    let reason = with_requester(format!("lost, and a new machine takes its place as {successor}"), user);
     let transition = |kind, from, to| Transition {
         node: record.id,
         name: record.name.clone(),

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, Read};
 use revoada_core::Digest;
 use serde::{Deserialize, Serialize};
 
+use super::rotation::kept_from;
 use crate::limits::AUDIT_LINE_BYTES_MAX;
 
 /// Value of [`AuditLine::previous`] in the first line of a log.
@@ -12,7 +13,7 @@ pub const NOTHING_BEFORE: Digest = Digest::from_bytes([0; Digest::BYTES]);
 
 /// One line: the caller, the operation, the resource and the outcome; never the body.
 ///
-/// In the file it is one JSON object with exactly these fields in this order, ended by a line feed.
+/// In the file it is one JSON object with these fields in this order, ended by a line feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuditLine {
@@ -22,7 +23,14 @@ pub struct AuditLine {
     pub time_ms: u64,
     /// The caller.
     pub who: String,
-    /// The operation; `open` is the log's own, for a process that begins to write to it.
+    /// The caller's IP address and port, or its uid; none for the node itself. Versions before 0.5.0 refuse this field and
+    /// the next, so `audit.log` has them from feature level 4 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// The name of the caller's [API](crate::access::CallerApi).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api: Option<String>,
+    /// The operation; `open`, `begin-file` and `lose` are the log's own.
     pub verb: String,
     /// The resource, or the kind for an operation on many, written as in every other output; none for an operation on
     /// everything.
@@ -104,12 +112,18 @@ pub struct AuditVerified {
 }
 
 /// Checks that every line of an audit log is one, that its number follows, and that it holds the digest of the line
-/// before.
+/// before. A log may begin after line 1 only as far as it has recorded the deletion of its oldest files.
 ///
 /// # Errors
 /// The first problem. A cut tail is none: only a comparison of `head` with an earlier one shows it.
 pub fn verify(log: impl Read) -> Result<AuditVerified, AuditProblem> {
-    let mut log = io::BufReader::new(log);
+    verify_each(&mut io::BufReader::new(log), &mut |_| {})
+}
+
+/// As [`verify`], and passes the digest of each line to `seen`, for a comparison with earlier heads.
+pub fn verify_each(log: &mut dyn BufRead, seen: &mut dyn FnMut(Digest)) -> Result<AuditVerified, AuditProblem> {
+    // The number of the first line, and the greatest one that the log's own lines allow for it.
+    let (mut first, mut first_max) = (1_u64, 1);
     let mut verified = AuditVerified {
         lines: 0,
         head: NOTHING_BEFORE,
@@ -120,7 +134,7 @@ pub fn verify(log: impl Read) -> Result<AuditVerified, AuditProblem> {
         let at = verified.lines + 1;
         line.clear();
         let longest = AUDIT_LINE_BYTES_MAX as u64 + 1;
-        (&mut log)
+        (&mut *log)
             .take(longest)
             .read_until(b'\n', &mut line)
             .map_err(|source| AuditProblem::Read { line: at, source })?;
@@ -128,12 +142,21 @@ pub fn verify(log: impl Read) -> Result<AuditVerified, AuditProblem> {
             if line.len() as u64 == longest {
                 return Err(AuditProblem::TooLong { line: at });
             }
+            if first > first_max {
+                return Err(AuditProblem::Sequence { line: 1, found: first });
+            }
             verified.torn_bytes = line.len() as u64;
             return Ok(verified);
         }
         let read: AuditLine =
             serde_json::from_slice(&line).map_err(|source| AuditProblem::Format { line: at, source })?;
-        if read.sequence != at {
+        if let Some(kept) = kept_from(&read) {
+            first_max = first_max.max(kept);
+            if at == 1 && read.sequence > 1 {
+                (first, verified.head) = (read.sequence, read.previous);
+            }
+        }
+        if read.sequence.checked_sub(first) != Some(verified.lines) {
             return Err(AuditProblem::Sequence {
                 line: at,
                 found: read.sequence,
@@ -147,5 +170,6 @@ pub fn verify(log: impl Read) -> Result<AuditVerified, AuditProblem> {
             head: digest(&line),
             torn_bytes: 0,
         };
+        seen(verified.head);
     }
 }

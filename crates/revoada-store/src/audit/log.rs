@@ -1,58 +1,33 @@
-//! The file behind an audit log, and the one thread that writes it.
+//! An audit log that is open for writing, and the one thread that writes it.
 //!
 //! Operations arrive concurrently, and a sync costs as much for a hundred lines as for one. So one thread takes every
 //! pending line, writes them at once, syncs once, and then wakes every waiter. Rejected: a lock around write and sync,
 //! which makes the slowest disk operation the queue of every caller.
 
-use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom, Write};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
+use std::time::Duration;
 
-use revoada_core::Digest;
-use revoada_core::resource::ResourceRef;
-use rustix::fs::{FlockOperation, OFlags};
-use std::os::unix::fs::OpenOptionsExt;
+use parking_lot::Mutex;
+use revoada_core::error::{ErrorChain, ErrorKind};
 use tokio::sync::{mpsc, oneshot};
 
-use super::caller;
-use super::line::{AuditLine, NOTHING_BEFORE, digest};
-use crate::limits::{AUDIT_GROUP_LINES_MAX, AUDIT_LINE_BYTES_MAX, AUDIT_QUEUE_LINES_MAX};
+use super::file::{AuditFile, OpenAuditError, sync_folder};
+use super::record::{AuditActor, AuditRecord, LOG_ITSELF};
+use super::rotation;
+use crate::limits::{
+    AUDIT_FILE_BYTES_MAX, AUDIT_GROUP_LINES_MAX, AUDIT_QUEUE_LINES_MAX, AUDIT_REFUSALS_PER_MINUTE_MAX,
+    AUDIT_WAIT_MS_MAX,
+};
+
+const MINUTE_MS: u64 = 60_000;
 
 /// A source of the time in milliseconds since the Unix epoch.
 pub type MillisClock = Arc<dyn Fn() -> u64 + Send + Sync>;
-
-/// Error of opening an audit log.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenAuditError {
-    /// The file cannot be used.
-    #[error("the audit log {} cannot be {did}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The attempted operation as a participle: `opened`, `read`, …
-        did: &'static str,
-        /// Error of that operation.
-        #[source]
-        source: std::io::Error,
-    },
-    /// Another process writes to it.
-    #[error("the audit log {} is in use by another process", path.display())]
-    InUse {
-        /// The file.
-        path: PathBuf,
-    },
-    /// Its last line is not a line of an audit log, so no further line can be chained to it.
-    #[error("the audit log {} does not end in a line of an audit log", path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// Error of the JSON parser; none if no line ends within the last bytes.
-        #[source]
-        source: Option<serde_json::Error>,
-    },
-}
 
 /// A line could not be made durable. The log accepts no more lines until it is opened again.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -60,17 +35,7 @@ pub enum OpenAuditError {
 pub struct AuditLogFailed {
     /// The first error.
     #[source]
-    pub source: Arc<std::io::Error>,
-}
-
-/// Content of a line before the log adds its number, its time and the digest of its predecessor.
-#[derive(Debug, Clone)]
-pub(super) struct AuditRecord {
-    pub who: Arc<str>,
-    pub verb: &'static str,
-    pub reference: Option<String>,
-    pub outcome: &'static str,
-    pub revision: Option<u64>,
+    pub source: Arc<io::Error>,
 }
 
 struct PendingAuditRecords {
@@ -83,12 +48,44 @@ struct PendingAuditRecords {
 /// pending lines, closes the file, and waits for all that: the log can be opened again at once, and a process that
 /// exits loses no line.
 #[derive(Clone)]
-pub struct AuditLog {
+pub struct AuditLog(Arc<SharedAuditLog>);
+
+/// A handle that does not keep a log open.
+pub(crate) struct WeakAuditLog(Weak<SharedAuditLog>);
+
+impl WeakAuditLog {
+    pub fn upgrade(&self) -> Option<AuditLog> {
+        self.0.upgrade().map(AuditLog)
+    }
+}
+
+struct SharedAuditLog {
+    state: Arc<AuditLogState>,
+    is_full: bool,
+    refusals: Mutex<RefusalCounts>,
+    thread: OnceLock<AuditThread>,
+}
+
+/// The part of a log that its thread shares.
+struct AuditLogState {
+    path: Box<Path>,
+    clock: MillisClock,
+    failed: OnceLock<AuditLogFailed>,
+    /// Number of lines that were dropped, and that no line reports yet.
+    lost: AtomicUsize,
+}
+
+/// The refusals of each user in one minute.
+#[derive(Default)]
+struct RefusalCounts {
+    minute: u64,
+    by_user: BTreeMap<Arc<str>, u32>,
+}
+
+struct AuditThread {
     pending: mpsc::Sender<PendingAuditRecords>,
-    failed: Arc<parking_lot::Mutex<Option<AuditLogFailed>>>,
-    path: Arc<Path>,
     // Declared after `pending`, and so dropped after it: the thread exits when nobody can send it lines any more.
-    _thread: Arc<JoinOnDrop>,
+    _thread: JoinOnDrop,
 }
 
 /// The writing thread, joined when the last clone is dropped.
@@ -104,105 +101,81 @@ impl Drop for JoinOnDrop {
 impl std::fmt::Debug for AuditLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("AuditLog")
-            .field("path", &self.path)
+            .field("path", &self.path())
             .finish_non_exhaustive()
     }
 }
 
 impl AuditLog {
-    /// Opens or creates the log at `path` (mode 0600, never through a symlink), locks it for this writer, removes an
+    /// Opens or creates the full log at `path` (mode 0600, never through a symlink), locks it for this writer, removes an
     /// unfinished last line, and adds a line that records the opening.
     ///
     /// # Errors
     /// `File`, `InUse`, `Damaged`; the file is then as it was.
     pub fn open(path: impl AsRef<Path>, clock: MillisClock) -> Result<Self, OpenAuditError> {
-        let path: Arc<Path> = path.as_ref().into();
-        let failed = |did| move |source| (did, source);
-        let file_error = |(did, source)| OpenAuditError::File {
-            path: path.to_path_buf(),
+        let log = Self::new(path.as_ref(), clock, true);
+        let (path, state) = (log.path(), &log.0.state);
+        let failed = |did, source| OpenAuditError::File {
+            path: path.to_owned(),
             did,
             source,
         };
-
-        let mut file = OpenOptions::new()
-            .read(true)
-            .append(true)
-            .create(true)
-            .mode(0o600)
-            .custom_flags(OFlags::NOFOLLOW.bits() as i32)
-            .open(&path)
-            .map_err(failed("opened"))
-            .map_err(file_error)?;
-        match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(rustix::io::Errno::WOULDBLOCK) => {
-                return Err(OpenAuditError::InUse {
-                    path: path.to_path_buf(),
-                });
-            }
-            Err(errno) => return Err(file_error(("locked", errno.into()))),
-        }
-        let tail = AuditLogTail::read(&mut file).map_err(|error| match error {
-            TailError::Read(source) => file_error(("read", source)),
-            TailError::NoLine(source) => OpenAuditError::Damaged {
-                path: path.to_path_buf(),
-                source,
-            },
-        })?;
-        if tail.torn_bytes > 0 {
-            file.set_len(tail.whole_bytes)
-                .map_err(failed("cut"))
-                .map_err(file_error)?;
-        }
-        let mut writer = AuditLogWriter {
-            file,
-            sequence: tail.sequence,
-            head: tail.head,
-            clock,
+        let mut file = AuditFile::open(path)?;
+        let outcome = match file.tail.torn_bytes {
+            0 => "ok",
+            _ => "torn-line-dropped",
         };
-        writer
-            .write(&[AuditRecord {
-                who: "revoada".into(),
-                verb: "open",
-                reference: None,
-                outcome: if tail.torn_bytes > 0 { "torn-line-dropped" } else { "ok" },
-                revision: None,
-            }])
-            .and_then(|()| writer.file.sync_all())
-            .and_then(|()| sync_folder(&path))
-            .map_err(failed("written"))
-            .map_err(file_error)?;
-
-        let (pending, queue) = mpsc::channel(AUDIT_QUEUE_LINES_MAX);
-        let failed: Arc<parking_lot::Mutex<Option<AuditLogFailed>>> = Arc::default();
-        let failure = Arc::clone(&failed);
-        let thread = thread::Builder::new()
-            .name("revoada-audit".to_owned())
-            .spawn(move || writer.run(queue, &failure))
-            .map_err(|source| OpenAuditError::File {
-                path: path.to_path_buf(),
-                did: "written in a thread",
-                source,
-            })?;
-        Ok(Self {
-            pending,
-            failed,
-            path,
-            _thread: Arc::new(JoinOnDrop(Some(thread))),
-        })
+        file.append(
+            &[AuditActor::named(LOG_ITSELF).did("open", None, outcome)],
+            &*state.clock,
+        )
+        .and_then(|()| sync_folder(path))
+        .map_err(|source| failed("written", source))?;
+        let thread = AuditThread::start(Arc::clone(state), Some(file));
+        let thread = thread.map_err(|source| failed("written in a thread", source))?;
+        log.0.thread.get_or_init(|| thread);
+        Ok(log)
     }
 
-    /// The file.
+    /// Makes the log of changes in `folder`. Its first line creates the folder and the thread.
+    pub fn of_changes(folder: &Path, clock: MillisClock) -> Self {
+        Self::new(folder, clock, false)
+    }
+
+    fn new(path: &Path, clock: MillisClock, is_full: bool) -> Self {
+        Self(Arc::new(SharedAuditLog {
+            state: Arc::new(AuditLogState {
+                path: path.into(),
+                clock,
+                failed: OnceLock::new(),
+                lost: AtomicUsize::new(0),
+            }),
+            is_full,
+            refusals: Mutex::default(),
+            thread: OnceLock::new(),
+        }))
+    }
+
+    /// The file of the full log, or the folder of the log of changes.
     pub fn path(&self) -> &Path {
-        &self.path
+        &self.0.state.path
     }
 
-    /// Returns `Ok` while the log accepts lines.
+    /// Returns true for the full log, which records every operation.
+    pub fn is_full(&self) -> bool {
+        self.0.is_full
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakAuditLog {
+        WeakAuditLog(Arc::downgrade(&self.0))
+    }
+
+    /// Returns `Ok` while the log accepts lines. The log of changes always does.
     ///
     /// # Errors
     /// What made it stop.
     pub fn check(&self) -> Result<(), AuditLogFailed> {
-        self.failed.lock().clone().map_or(Ok(()), Err)
+        self.0.state.failed.get().cloned().map_or(Ok(()), Err)
     }
 
     /// Returns when every line that was recorded before is durable.
@@ -213,172 +186,178 @@ impl AuditLog {
         self.record_durably(Vec::new()).await
     }
 
-    /// Records that `who` requests something that is no operation of a backend, such as a command in a container,
-    /// before it is done. Returns when the line is durable.
-    ///
-    /// # Errors
-    /// `AuditLogFailed`: the caller must not do it then.
-    pub async fn asked(&self, who: &str, verb: &'static str, reference: &ResourceRef) -> Result<(), AuditLogFailed> {
-        let record = AuditRecord {
-            who: caller(who),
-            verb,
-            reference: Some(reference.to_string()),
-            outcome: "asked",
-            revision: None,
-        };
-        self.record_durably(vec![record]).await
+    /// Returns the queue of the thread, which it starts if necessary; none if that fails.
+    fn queue(&self) -> Option<&mpsc::Sender<PendingAuditRecords>> {
+        if self.0.thread.get().is_none() {
+            let started = AuditThread::start(Arc::clone(&self.0.state), None);
+            let started = started.inspect_err(|error| tracing::warn!(%error, "cannot start to write the audit log"));
+            // Of two threads that were started at the same moment, one ends here without a line.
+            drop(self.0.thread.set(started.ok()?));
+        }
+        self.0.thread.get().map(|thread| &thread.pending)
+    }
+
+    async fn send(&self, pending: PendingAuditRecords) -> Result<(), AuditLogFailed> {
+        let queue = self.queue().ok_or_else(|| self.failure())?;
+        queue.send(pending).await.map_err(|_| self.failure())
     }
 
     /// Records lines, and returns when they are durable.
     pub(super) async fn record_durably(&self, records: Vec<AuditRecord>) -> Result<(), AuditLogFailed> {
         let (durable, answer) = oneshot::channel();
-        if self
-            .pending
-            .send(PendingAuditRecords {
-                records,
-                durable: Some(durable),
-            })
-            .await
-            .is_err()
-        {
-            return Err(self.failure());
-        }
+        let durable = Some(durable);
+        self.send(PendingAuditRecords { records, durable }).await?;
         answer.await.unwrap_or_else(|_| Err(self.failure()))
     }
 
     /// Records a line, and returns when it is queued, which waits only while the queue is full.
     pub(super) async fn record(&self, record: AuditRecord) -> Result<(), AuditLogFailed> {
-        let pending = PendingAuditRecords {
-            records: vec![record],
-            durable: None,
+        let (records, durable) = (vec![record], None);
+        self.send(PendingAuditRecords { records, durable }).await
+    }
+
+    /// Records lines, and returns when they are durable, or the disk has failed or takes too long: the request may be the
+    /// one that repairs the cluster.
+    pub(crate) async fn record_if_possible(&self, records: Vec<AuditRecord>) {
+        if records.is_empty() {
+            return;
+        }
+        let (durable, answer) = oneshot::channel();
+        self.enqueue(records, Some(durable));
+        // The thread reports a failure.
+        drop(tokio::time::timeout(Duration::from_millis(AUDIT_WAIT_MS_MAX), answer).await);
+    }
+
+    /// Queues lines without waiting. If the queue is full, a later line reports their number.
+    pub(super) fn offer(&self, records: Vec<AuditRecord>) {
+        self.enqueue(records, None);
+    }
+
+    fn enqueue(&self, records: Vec<AuditRecord>, durable: Option<oneshot::Sender<Result<(), AuditLogFailed>>>) {
+        let (count, pending) = (records.len(), PendingAuditRecords { records, durable });
+        if self.queue().is_none_or(|queue| queue.try_send(pending).is_err()) {
+            self.0.state.lost.fetch_add(count, Ordering::Relaxed);
+        }
+    }
+
+    /// Queues a refusal, unless its user had too many in this minute: they would push all other lines out of the log.
+    pub(crate) fn offer_refusal(&self, record: AuditRecord) {
+        let minute = (self.0.state.clock)() / MINUTE_MS;
+        let count = {
+            let mut refusals = self.0.refusals.lock();
+            if refusals.minute != minute {
+                refusals.minute = minute;
+                refusals.by_user.clear();
+            }
+            let count = refusals.by_user.entry(Arc::clone(&record.actor.who)).or_default();
+            *count = count.saturating_add(1);
+            *count
         };
-        self.pending.send(pending).await.map_err(|_| self.failure())
+        if count <= AUDIT_REFUSALS_PER_MINUTE_MAX {
+            self.offer(vec![record]);
+        } else if count == AUDIT_REFUSALS_PER_MINUTE_MAX + 1 {
+            let rest = Some("further refusals in this minute".to_owned());
+            self.offer(vec![record.actor.did("omit", rest, record.outcome)]);
+        }
+    }
+
+    /// Notes that a change of these resources begins.
+    pub(crate) fn begin<'a>(
+        &'a self,
+        actor: &'a AuditActor,
+        verb: &'static str,
+        references: Vec<String>,
+    ) -> BegunAuditedChange<'a> {
+        BegunAuditedChange {
+            log: self,
+            actor,
+            verb,
+            references,
+        }
     }
 
     fn failure(&self) -> AuditLogFailed {
-        self.failed.lock().clone().unwrap_or_else(|| AuditLogFailed {
-            source: Arc::new(std::io::Error::other("the thread that writes the audit log ended")),
+        self.check().err().unwrap_or_else(|| AuditLogFailed {
+            source: Arc::new(io::Error::other("the thread that writes the audit log ended")),
         })
     }
 }
 
-/// The end of a log, where writing continues.
-struct AuditLogTail {
-    sequence: u64,
-    head: Digest,
-    whole_bytes: u64,
-    torn_bytes: u64,
+/// A change in progress. Dropping it records an unknown outcome: a client that disconnects cancels its request, and must
+/// not escape the log by that.
+pub(crate) struct BegunAuditedChange<'a> {
+    log: &'a AuditLog,
+    actor: &'a AuditActor,
+    verb: &'static str,
+    references: Vec<String>,
 }
 
-enum TailError {
-    Read(std::io::Error),
-    NoLine(Option<serde_json::Error>),
+impl BegunAuditedChange<'_> {
+    /// Leaves the lines to the caller, who knows the outcome, and returns the resources.
+    pub fn end(mut self) -> Vec<String> {
+        std::mem::take(&mut self.references)
+    }
 }
 
-impl AuditLogTail {
-    /// Finds the last whole line in the last bytes of the file: a whole line and a torn one are never longer.
-    fn read(file: &mut File) -> Result<Self, TailError> {
-        let length = file.seek(SeekFrom::End(0)).map_err(TailError::Read)?;
-        let window = length.min(2 * (AUDIT_LINE_BYTES_MAX as u64 + 1));
-        file.seek(SeekFrom::Start(length - window)).map_err(TailError::Read)?;
-        let mut bytes = Vec::new();
-        Read::by_ref(file)
-            .take(window)
-            .read_to_end(&mut bytes)
-            .map_err(TailError::Read)?;
+impl Drop for BegunAuditedChange<'_> {
+    fn drop(&mut self) {
+        if !self.references.is_empty() {
+            let line = |reference| (self.actor).did(self.verb, Some(reference), ErrorKind::OutcomeUnknown.name());
+            self.log.offer(self.references.drain(..).map(line).collect());
+        }
+    }
+}
 
-        let Some(end) = bytes.iter().rposition(|byte| *byte == b'\n') else {
-            // No line is complete: the file is empty or its first line is torn, unless it is longer than a line can be.
-            if length > AUDIT_LINE_BYTES_MAX as u64 {
-                return Err(TailError::NoLine(None));
-            }
-            return Ok(Self {
-                sequence: 0,
-                head: NOTHING_BEFORE,
-                whole_bytes: 0,
-                torn_bytes: length,
-            });
-        };
-        let torn_bytes = (bytes.len() - end - 1) as u64;
-        let start = bytes[..end]
-            .iter()
-            .rposition(|byte| *byte == b'\n')
-            .map_or(0, |before| before + 1);
-        let line = &bytes[start..end];
-        let read: AuditLine = serde_json::from_slice(line).map_err(|source| TailError::NoLine(Some(source)))?;
+impl AuditThread {
+    /// Starts the thread of the full log in `file`, or else of the log of changes.
+    fn start(state: Arc<AuditLogState>, file: Option<AuditFile>) -> io::Result<Self> {
+        let (pending, queue) = mpsc::channel(AUDIT_QUEUE_LINES_MAX);
+        let thread = thread::Builder::new().name("revoada-audit".to_owned());
+        let thread = thread.spawn(move || state.write_all(queue, file))?;
         Ok(Self {
-            sequence: read.sequence,
-            head: digest(line),
-            whole_bytes: length - torn_bytes,
-            torn_bytes,
+            pending,
+            _thread: JoinOnDrop(Some(thread)),
         })
     }
 }
 
-struct AuditLogWriter {
-    file: File,
-    sequence: u64,
-    head: Digest,
-    clock: MillisClock,
-}
-
-impl AuditLogWriter {
-    fn run(
-        mut self,
-        mut queue: mpsc::Receiver<PendingAuditRecords>,
-        failed: &parking_lot::Mutex<Option<AuditLogFailed>>,
-    ) {
-        let mut group = Vec::new();
+impl AuditLogState {
+    fn write_all(&self, mut queue: mpsc::Receiver<PendingAuditRecords>, mut file: Option<AuditFile>) {
+        let (mut group, mut is_failing) = (Vec::new(), false);
         while queue.blocking_recv_many(&mut group, AUDIT_GROUP_LINES_MAX) > 0 {
-            let records: Vec<AuditRecord> = group.iter_mut().flat_map(|pending| pending.records.drain(..)).collect();
-            let done = self.write(&records).and_then(|()| self.file.sync_data());
+            let lost = self.lost.swap(0, Ordering::Relaxed);
+            let loss = || AuditActor::named(LOG_ITSELF).did("lose", Some(format!("{lost} lines")), "exhausted");
+            let mut records = Vec::from_iter((lost > 0).then(loss));
+            let own = records.len();
+            records.extend(group.iter_mut().flat_map(|pending| pending.records.drain(..)));
+            let done = match &mut file {
+                Some(file) => file.append(&records, &*self.clock),
+                None => rotation::append(&self.path, &records, &*self.clock, AUDIT_FILE_BYTES_MAX),
+            };
             let answer = done.map_err(|source| AuditLogFailed {
                 source: Arc::new(source),
             });
             if let Err(failure) = &answer {
-                // After a failed write the end of the file is unknown, and after a failed sync so is the content of the
-                // disk: this process must not chain another line to it.
-                tracing::error!(error = %failure.source, "the audit log failed; requests are refused until this node restarts");
-                *failed.lock() = Some(failure.clone());
+                let error = ErrorChain(&*failure.source);
+                self.lost.fetch_add(lost + records.len() - own, Ordering::Relaxed);
+                if file.is_some() {
+                    // After a failed write the end of the file is unknown, and after a failed sync so is the content of
+                    // the disk: this process must not chain another line to it.
+                    tracing::error!(%error, "the audit log failed; requests are refused until this node restarts");
+                    self.failed.get_or_init(|| failure.clone());
+                } else if !is_failing {
+                    let folder = self.path.display();
+                    tracing::warn!(%folder, %error, "cannot write the audit log; requests go on without their lines");
+                }
             }
+            is_failing = answer.is_err();
             for durable in group.drain(..).filter_map(|pending| pending.durable) {
                 // A waiter that was cancelled needs no answer.
                 let _ = durable.send(answer.clone());
             }
-            if answer.is_err() {
+            if is_failing && file.is_some() {
                 return;
             }
         }
     }
-
-    fn write(&mut self, records: &[AuditRecord]) -> std::io::Result<()> {
-        let mut bytes = Vec::new();
-        for record in records {
-            let line = AuditLine {
-                sequence: self.sequence + 1,
-                time_ms: (self.clock)(),
-                who: record.who.to_string(),
-                verb: record.verb.to_owned(),
-                reference: record.reference.clone(),
-                outcome: record.outcome.to_owned(),
-                revision: record.revision,
-                previous: self.head,
-            }
-            .render();
-            self.sequence += 1;
-            self.head = digest(&line);
-            bytes.extend_from_slice(&line);
-            bytes.push(b'\n');
-        }
-        self.file.write_all(&bytes)
-    }
-}
-
-/// Makes the file's name durable.
-fn sync_folder(path: &Path) -> std::io::Result<()> {
-    let folder = path
-        .parent()
-        .filter(|folder| !folder.as_os_str().is_empty())
-        .unwrap_or_else(|| Path::new("."));
-    File::open(folder)?.sync_all()
 }

@@ -1,8 +1,12 @@
 //! The bytes of the audit log.
 
+use std::sync::Arc;
+
 use revoada_core::Digest;
+use revoada_core::resource::ResourceRef;
 
 use super::line::digest;
+use super::record::{AuditActor, AuditRecord};
 use super::*;
 use crate::pinned_file::compare_pinned;
 
@@ -18,7 +22,7 @@ async fn the_lines_of_an_audit_log_are_pinned() {
         name: "web".to_owned(),
     };
     let record = AuditRecord {
-        who: "ann".into(),
+        actor: AuditActor::named("ann"),
         verb: "apply",
         reference: Some(reference.to_string()),
         outcome: "created",
@@ -36,6 +40,8 @@ async fn the_lines_of_an_audit_log_are_pinned() {
             sequence: 1,
             time_ms: 1_764_000_000_000,
             who: "revoada".to_owned(),
+            address: None,
+            api: None,
             verb: "open".to_owned(),
             reference: None,
             outcome: "ok".to_owned(),

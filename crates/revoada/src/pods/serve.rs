@@ -22,7 +22,7 @@ use revoada_core::resource::ResourceRef;
 use revoada_faces::native::{Failure, NativeCaller};
 use revoada_store::StoreError;
 use revoada_store::access::CallerStanding;
-use revoada_store::audit::AuditLog;
+use revoada_store::audit::AuditTrail;
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::process::{ChildStderr, ChildStdin, ChildStdout};
@@ -34,9 +34,6 @@ use crate::backends::MachineBackend;
 
 /// The Pods of the machine, where this node serves them.
 type MachinePods = Arc<MachineBackend<SupervisedSystemdBackend>>;
-
-/// The audit log, on a node that keeps one.
-type OptionalAuditLog = Option<Extension<AuditLog>>;
 
 /// Interval of empty messages to the caller of a command, which detect that the caller has disconnected.
 const CALLER_ASKED_EVERY: Duration = Duration::from_secs(1);
@@ -114,15 +111,14 @@ async fn allow(
     Ok(async move { caller.lost(decide).await })
 }
 
-/// Records the request in the audit log; if that fails, the request is refused.
+/// Records the request in the audit log; if the log of `audit: true` fails, the request is refused.
 async fn write_down(
-    audited: OptionalAuditLog,
-    caller: &NativeCaller,
+    audit: &AuditTrail,
+    NativeCaller(caller): &NativeCaller,
     verb: &'static str,
     pod: &ResourceRef,
 ) -> Result<(), Failure> {
-    let Some(Extension(log)) = audited else { return Ok(()) };
-    let written = log.asked(caller.0.user(), verb, pod).await;
+    let written = audit.asked(caller, verb, pod.to_string()).await;
     written.map_err(|failed| {
         let message = "the request is refused, because the audit log cannot record it";
         Failure::because(ErrorKind::Unavailable, message, &failed)
@@ -132,13 +128,15 @@ async fn write_down(
 async fn logs(
     State(pods): State<MachinePods>,
     caller: NativeCaller,
-    audited: OptionalAuditLog,
+    Extension(audit): Extension<AuditTrail>,
     Path(name): Path<String>,
     Query(wanted): Query<LogsParameters>,
 ) -> Result<Response, Failure> {
     let pod = pod(name, wanted.namespace);
     let revoked = allow(&caller, AccessVerb::Get, "pods/log", &pod).await?;
-    write_down(audited, &caller, "logs", &pod).await?;
+    if audit.is_full() {
+        write_down(&audit, &caller, "logs", &pod).await?;
+    }
     let containers = pods.here()?.containers();
     let options = LogOptions {
         follow: wanted.follow,
@@ -174,14 +172,14 @@ async fn logs(
 async fn exec(
     State(pods): State<MachinePods>,
     caller: NativeCaller,
-    audited: OptionalAuditLog,
+    Extension(audit): Extension<AuditTrail>,
     Path(name): Path<String>,
     Query(wanted): Query<ExecParameters>,
     mut request: Request,
 ) -> Result<Response, Failure> {
     let pod = pod(name, wanted.namespace);
     let revoked = allow(&caller, AccessVerb::Create, "pods/exec", &pod).await?;
-    write_down(audited, &caller, "exec", &pod).await?;
+    write_down(&audit, &caller, "exec", &pod).await?;
     let command: Vec<String> = serde_json::from_str(&wanted.command)
         .map_err(|error| Failure::because(ErrorKind::Invalid, "the command is not a list of words", &error))?;
     let asked = request
@@ -313,6 +311,9 @@ mod tests {
     use std::process::Stdio;
 
     use revoada_core::declaration::BackendKind;
+    use revoada_store::MemoryBackend;
+    use revoada_store::access::testing;
+    use revoada_store::audit::AuditLog;
 
     use super::*;
 
@@ -394,7 +395,8 @@ mod tests {
         let log = AuditLog::open(&path, Arc::new(|| 7)).unwrap();
         let pods: MachinePods = Arc::new(pods.await.unwrap());
         let caller = || NativeCaller(revoada_store::access::AuthenticatedCaller::local(7));
-        let audited = || Some(Extension(log.clone()));
+        let audit = AuditTrail::new(log, &testing::backends(Arc::new(MemoryBackend::new())).access);
+        let audited = || Extension(audit.clone());
         let name = || Path("web".to_owned());
         let wanted = LogsParameters {
             namespace: "a".to_owned(),
@@ -423,7 +425,7 @@ mod tests {
         refused.unwrap_err();
         let written = std::fs::read_to_string(path).unwrap();
         for line in [
-            r#""who":"uid 7","verb":"logs","reference":"Pod a/web""#,
+            r#""who":"uid 7","address":"uid 7","api":"control-socket","verb":"logs","reference":"Pod a/web""#,
             r#""verb":"exec","reference":"Pod web""#,
         ] {
             assert!(written.contains(line), "{written}");

@@ -31,6 +31,7 @@ fn line(step: &PlanStep) -> String {
                 RoleNote::Excuse { .. } => "excused".to_owned(),
                 RoleNote::Located { location, .. } => format!("in {}", location.zone.as_deref().unwrap_or("no zone")),
                 RoleNote::Drain { on, .. } => format!("drain {on}"),
+                RoleNote::Requester { user, .. } => format!("requested by {user:?}"),
                 RoleNote::Leave { .. } => "leaves".to_owned(),
                 RoleNote::Wish { role, .. } => format!("wish {}", role.map_or("none", revoada_attest::Role::name)),
             };

@@ -96,6 +96,38 @@ fn a_granted_wish_comes_with_the_transitions_that_can_be_committed_at_once() {
 }
 
 #[test]
+fn the_blocks_of_a_request_name_its_user_also_in_later_plans_and_those_of_a_failure_do_not() {
+    let reasons = |kind: Option<OperatorRequestKind>, node| {
+        let mut cluster = settled(5, TestShape::Fixed(3));
+        let user = Some("a\nn".to_owned());
+        cluster.execute(&PlanStep::Note(RoleNote::Requester { node, user }));
+        let mut first = kind.map(|kind| cluster.ask(kind, node).unwrap().remove(0));
+        if kind.is_none() {
+            cluster.lose(node);
+        }
+        let mut reasons = Vec::new();
+        while let Some(step) = first.take().or_else(|| cluster.plan().steps.into_iter().next()) {
+            if let PlanStep::Commit(transition) = &step {
+                reasons.push(transition.reason.clone());
+            }
+            cluster.execute(&step);
+        }
+        reasons
+    };
+    use OperatorRequestKind::{Demote, Drain, Promote, Quarantine, Remove};
+    for (kind, node) in [(Promote, 5), (Demote, 1), (Drain, 3), (Quarantine, 3), (Remove, 5)] {
+        let reasons = reasons(Some(kind), id(node));
+        let are_named = reasons.iter().all(|reason| reason.ends_with("; requested by a\\nn"));
+        assert!(are_named && !reasons.is_empty(), "{kind:?}: {reasons:?}");
+    }
+    let reasons = reasons(None, id(3));
+    assert!(
+        reasons.iter().all(|reason| !reason.contains("requested")),
+        "{reasons:?}"
+    );
+}
+
+#[test]
 fn a_voter_that_is_drained_replicates_until_what_it_runs_may_have_ended() {
     let mut cluster = settled(5, TestShape::Fixed(3));
     cluster.lingers_ms = 60_000;

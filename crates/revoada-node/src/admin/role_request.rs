@@ -1,0 +1,47 @@
+//! Requests to change the role of a node: they go to the leader, whichever node is asked.
+
+use revoada_mesh::runtime::Runtime;
+use revoada_store::Unavailable;
+use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
+
+use super::{ForwardedRoleRequest, NodeAdmin, RoleRequestAnswer, WISH, grant, refused};
+use crate::driver::NamedMember;
+
+impl<R: Runtime> NodeAdmin<R> {
+    /// Requests the change for `user`, whom its blocks then name.
+    pub(super) async fn request_role(
+        &self,
+        user: Option<String>,
+        node: &str,
+        wish: RoleRequest,
+        wait: bool,
+    ) -> Result<GrantedRoleRequest, AdminError> {
+        let NamedMember { id, name } = self.find(node)?;
+        let fate = if self.driver.consensus.view().leads {
+            grant(&self.driver, id, wish, user).await
+        } else {
+            let asked = serde_json::to_vec(&ForwardedRoleRequest { node: id, wish, user })
+                .map_err(|error| Unavailable::because("cannot ask the leader", error))?;
+            self.ask_leader(WISH, asked).await?
+        };
+        let (index, already) = match fate {
+            RoleRequestAnswer::Granted(index) => (index, None),
+            RoleRequestAnswer::Already(said) => (None, Some(said)),
+            RoleRequestAnswer::Refused { kind, why } => {
+                return Err(refused(kind, (node, name), wish.participle(), why));
+            }
+        };
+        let (done, why) = if wait {
+            (true, self.wait_until_done(&id, &name, wish).await?)
+        } else {
+            (self.is_done(&id, wish), Vec::new())
+        };
+        Ok(GrantedRoleRequest {
+            node: name,
+            index,
+            done,
+            already,
+            why,
+        })
+    }
+}
