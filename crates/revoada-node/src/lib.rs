@@ -35,5 +35,5 @@ pub mod tasks;
 mod upgrade;
 mod witness;
 
-pub use admin::{BackupReports, FEATURE_VERBS, StopReason};
+pub use admin::{AuditPages, BackupReports, FEATURE_VERBS, StopReason};
 pub use gate::VERSION;

@@ -18,6 +18,22 @@ pub const AUDIT_REFERENCE_CHARS_MAX: usize = 1_024;
 pub const AUDIT_QUEUE_LINES_MAX: usize = 4_096;
 /// The most queue items that one sync of the audit log covers.
 pub const AUDIT_GROUP_LINES_MAX: usize = 1_024;
+/// The size at which the log of changes begins a new file, in bytes.
+pub const AUDIT_FILE_BYTES_MAX: u64 = 8 << 20;
+/// The most files of the log of changes; the oldest is deleted.
+pub const AUDIT_FILES_MAX: usize = 8;
+/// The most refusals of one user that a node records in a minute. All unknown credentials count as one user.
+pub const AUDIT_REFUSALS_PER_MINUTE_MAX: u32 = 20;
+/// The longest wait for a line whose loss does not stop its request, in milliseconds.
+pub const AUDIT_WAIT_MS_MAX: u64 = 2_000;
+/// The size of the lines at which a page of an audit log ends, in bytes.
+pub const AUDIT_PAGE_BYTES_MAX: usize = 128 << 10;
+/// The most bytes that a node searches for one page of an audit log.
+pub const AUDIT_SCAN_BYTES_MAX: u64 = 4 << 20;
+/// The longest wait for a page of another node, in milliseconds.
+pub const AUDIT_PAGE_MS_MAX: u64 = 5_000;
+/// Bytes of `audit.log` that a search by time reads before the place that it found, for a clock that was set back.
+pub const AUDIT_SEARCH_MARGIN_BYTES: u64 = 16 << 20;
 
 /// The most events in one pull of a watcher, unless a single transaction has more.
 pub const WATCH_EVENTS_MAX: usize = 256;

@@ -520,6 +520,7 @@ fn records() -> [NodeRecord; 3] {
         asked: true,
         evicted_at_ms: Some(7),
         number: None,
+        requested_by: None,
     };
     let by_operator = NodeRecord {
         id: NodeId::from_bytes([0xe3; 32]),

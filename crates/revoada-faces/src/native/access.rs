@@ -83,13 +83,15 @@ pub(super) async fn guard(
 ) -> Response {
     let (NativeCaller(caller), permission) = (caller, RoutePermission::of(request.method(), request.uri().path()));
     let allowed = match permission {
-        RoutePermission::AnyUser | RoutePermission::InHandler => return next.run(request).await,
+        RoutePermission::AnyUser => return next.run(request).await,
+        RoutePermission::InHandler => Ok(()),
         RoutePermission::LastKnown(asked) => caller.require_last_known(&asked).await,
         RoutePermission::Confirmed(asked) => caller.require(&asked).await,
     };
+    let is_allowed = allowed.is_ok();
     let answer = async |request| match allowed {
         Ok(()) => next.run(request).await,
         Err(error) => Failure::from(error).into_response(),
     };
-    audit::record(&face, &caller, request, answer).await
+    audit::record(&face, &caller, is_allowed, request, answer).await
 }

@@ -22,6 +22,7 @@ use crate::kubernetes::FENCE_FILE;
 const ENTRIES: &[&str] = &[
     ACCESS_FILE,
     "addresses",
+    "audit",
     "audit.log",
     "checkpoints",
     "cluster",

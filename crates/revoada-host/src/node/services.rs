@@ -24,6 +24,7 @@ use revoada_node::member::{
 use revoada_node::tasks::panicked;
 use revoada_node::{BackupReports, StopReason, VERSION, generation};
 use revoada_store::access::CallerBackends;
+use revoada_store::audit::AuditTrail;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -321,13 +322,17 @@ impl NodeServices {
             recovery: reason.recovery(),
             backups: backups.clone().map(|backups| backups as Arc<dyn BackupReports>),
             programs: programs.clone(),
-            features: kubernetes::features(&member, &fencing, &passed_on, kubernetes.is_some()),
+            features: backends::with_audit_pages(
+                &kubernetes::features(&member, &fencing, &passed_on, kubernetes.is_some()),
+                &config.folder,
+            ),
             bounds_history: options.faces.bounds_history(&bounds),
             room: serves_etcd.then(|| Arc::new(look) as LooksForRoom),
             check_declaration: trial::check(options, genesis.declaration()),
         });
         let metrics: Arc<dyn Fn() -> String + Send + Sync> = Arc::new(move || process_metrics::text() + &metrics());
         let access = access::open(options, member.consensus(), keyspace.clone(), api_token);
+        let audit = AuditTrail::new(audit, &access);
         let backends = CallerBackends {
             versions: versions::of(options, &genesis, member.consensus(), keyspace.clone(), plain),
             access: access.clone(),

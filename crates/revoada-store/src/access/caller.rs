@@ -84,7 +84,8 @@ impl AccessControl {
     ) -> Result<AuthenticatedCaller, StoreError> {
         let user = self
             .check(|state| self.user_of(state, &credential).map(Arc::from))
-            .await?;
+            .await
+            .inspect_err(|_| self.record_refused_login(Some(&credential), &address, api))?;
         Ok(AuthenticatedCaller {
             user,
             address,

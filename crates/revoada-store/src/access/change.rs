@@ -104,7 +104,7 @@ impl AccessControl {
                 then: ops,
                 otherwise: Vec::new(),
             };
-            let (revision, answer) = self.keyspace().txn(txn).await?;
+            let (revision, answer) = self.commit_recorded(caller, &state, txn).await?;
             if answer.succeeded {
                 let changed = results
                     .iter_mut()

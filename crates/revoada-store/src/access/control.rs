@@ -20,6 +20,7 @@ use revoada_core::{Digest, FeatureLevel};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::recording::AccessRecording;
 use super::state::{AccessGeneration, AccessRecords, AccessState};
 use crate::keyspace::{Consistency, Keyspace, KeyspaceError};
 
@@ -61,6 +62,7 @@ struct SharedAccessControl {
     confirmations: Mutex<Confirmations>,
     /// Held during a confirmation, which concurrent callers share.
     confirming: tokio::sync::Mutex<()>,
+    recording: AccessRecording,
 }
 
 impl AccessControl {
@@ -79,12 +81,17 @@ impl AccessControl {
             state: watch::Sender::new(Arc::new(state)),
             confirmations: Mutex::default(),
             confirming: tokio::sync::Mutex::default(),
+            recording: AccessRecording::default(),
         }))
     }
 
     /// Returns the node.
     pub fn node(&self) -> &dyn AccessSurroundings {
         &*self.0.node
+    }
+
+    pub(super) fn recording(&self) -> &AccessRecording {
+        &self.0.recording
     }
 
     pub(super) fn keyspace(&self) -> &dyn Keyspace {

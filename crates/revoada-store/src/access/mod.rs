@@ -11,6 +11,7 @@ mod change;
 mod control;
 pub mod login;
 mod page_token;
+mod recording;
 mod state;
 pub mod testing;
 pub mod users;
