@@ -20,6 +20,7 @@ use revoada_core::{Digest, FeatureLevel};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::recording::AccessRecording;
 use super::state::{AccessGeneration, AccessRecords, AccessState};
 use crate::keyspace::{Consistency, Keyspace, KeyspaceError};
 
@@ -65,6 +66,7 @@ struct SharedAccessControl {
     confirming: tokio::sync::Mutex<()>,
     /// Wakes the open streams when a permission may have ended.
     doubts: watch::Sender<()>,
+    recording: AccessRecording,
 }
 
 impl AccessControl {
@@ -84,12 +86,17 @@ impl AccessControl {
             confirmations: Mutex::default(),
             confirming: tokio::sync::Mutex::default(),
             doubts: watch::Sender::new(()),
+            recording: AccessRecording::default(),
         }))
     }
 
     /// Returns the node.
     pub fn node(&self) -> &dyn AccessSurroundings {
         &*self.0.node
+    }
+
+    pub(super) fn recording(&self) -> &AccessRecording {
+        &self.0.recording
     }
 
     pub(super) fn keyspace(&self) -> &dyn Keyspace {
