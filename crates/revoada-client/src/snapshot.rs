@@ -71,11 +71,22 @@ impl Client {
 
     /// Restores the snapshot in `file`, from its beginning to its end.
     pub async fn restore_file(&self, file: File) -> Result<RestoredSnapshot, ClientError> {
+        self.upload_file("/v1/snapshot", file).await
+    }
+
+    /// As [`Self::restore_file`], and replaces the users, roles, bindings and tokens too. A node before 0.5.0 ignores that,
+    /// so check the cluster's feature level first.
+    pub async fn restore_file_with_users(&self, file: File) -> Result<RestoredSnapshot, ClientError> {
+        self.upload_file("/v1/snapshot?with_users=true", file).await
+    }
+
+    async fn upload_file(&self, path: &str, file: File) -> Result<RestoredSnapshot, ClientError> {
         let bytes = file
             .metadata()
             .map_err(|error| ClientError::Request(error.into()))?
             .len();
-        self.restore(stream::try_unfold(file, next_chunk), bytes).await
+        self.upload(path, stream::try_unfold(file, next_chunk).boxed(), bytes)
+            .await
     }
 
     /// Restores the snapshot of `bytes` bytes that `chunks` gives. Nothing changes before all of it was sent.
@@ -84,9 +95,18 @@ impl Client {
         chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
         bytes: u64,
     ) -> Result<RestoredSnapshot, ClientError> {
+        self.upload("/v1/snapshot", chunks.boxed(), bytes).await
+    }
+
+    async fn upload(
+        &self,
+        path: &str,
+        chunks: stream::BoxStream<'static, io::Result<Bytes>>,
+        bytes: u64,
+    ) -> Result<RestoredSnapshot, ClientError> {
         let all_sent = Arc::new(AtomicBool::new(bytes == 0));
         let upload = SnapshotUpload {
-            chunks: chunks.boxed(),
+            chunks,
             left: bytes,
             all_sent: Arc::clone(&all_sent),
         };
@@ -94,7 +114,7 @@ impl Client {
             body: upload.boxed_unsync(),
             content_type: Some("application/octet-stream"),
             timeout: self.options().long_answer_timeout,
-            ..self.change(Method::POST, "/v1/snapshot")
+            ..self.change(Method::POST, path)
         };
         let outcome = self.json(request).await;
         match outcome {

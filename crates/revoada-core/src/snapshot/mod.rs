@@ -23,6 +23,7 @@
 //! Rejected: an archive format (tar, zip), whose headers hold times and owners, and whose readers accept different
 //! things.
 
+mod appender;
 #[cfg(test)]
 mod pinned;
 mod reader;
@@ -36,6 +37,7 @@ use crate::error::ErrorKind;
 use crate::keyspace::{Revision, space};
 use crate::resource::{RESOURCE_PREFIX, ResourceFormat, ResourceRef};
 
+pub use appender::SnapshotAppender;
 pub use reader::{SnapshotItem, SnapshotReader, inspect, verify};
 pub use writer::{SnapshotWriter, WriteSnapshotError};
 
@@ -60,6 +62,8 @@ pub mod section {
     /// The parts that a restore of the snapshot replaces, as a list of [`SnapshotContent`](super::Content) in CBOR. A file
     /// without this section holds resources, and the keys of `spaces`.
     pub const CONTENTS: &str = "contents";
+    /// The users, roles, bindings and tokens of a cluster that has some. A restore skips it unless asked for them.
+    pub const USERS: &str = "users";
     /// Zeros that extend the file to a required length.
     pub const PADDING: &str = "padding";
 }

@@ -276,3 +276,23 @@ proptest! {
         prop_assert!(verify(file.as_slice()).is_err());
     }
 }
+
+#[test]
+fn an_appended_section_gives_the_bytes_of_a_written_one_and_never_covers_damage() {
+    use std::io::Write as _;
+
+    let appended = |file: &[u8], step: usize| {
+        let mut longer = Vec::new();
+        let mut appender = SnapshotAppender::new(&mut longer);
+        file.chunks(step).for_each(|part| appender.write_all(part).unwrap());
+        appender.finish(section::USERS, b"alice").map(|()| longer).ok()
+    };
+    let (mut file, _) = snapshot(header(), &[], &[("first", b"1")]);
+    let (expected, _) = snapshot(header(), &[], &[("first", b"1"), (section::USERS, b"alice")]);
+    for step in [1, 40, 41, 42, 4096] {
+        assert_eq!(appended(&file, step).as_ref(), Some(&expected), "{step} bytes at once");
+    }
+    assert_eq!(appended(&file[..file.len() - 1], 7), None);
+    file[20] ^= 1;
+    assert_eq!(appended(&file, 7), None);
+}

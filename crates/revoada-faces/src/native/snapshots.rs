@@ -18,10 +18,12 @@ use futures::stream;
 use http_body_util::BodyExt as _;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::{HTTP_BODY_DURATION_MAX, SNAPSHOT_TRANSFERS_MAX, SNAPSHOT_UPLOAD_BYTES_MAX};
+use revoada_store::access::users::SnapshotUsers;
+use serde::Deserialize;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::extract::too_slow;
+use super::extract::{QueryFlag, QueryParameters, too_slow};
 use super::message::{REVISION_HEADER, RestoredSnapshot};
 use super::{Failure, NativeCaller, NativeFace};
 
@@ -33,6 +35,7 @@ pub async fn save(State(face): State<NativeFace>, NativeCaller(caller): NativeCa
     let place = place(&face)?;
     let mut spool = spool(&face).await?;
     let backend = Arc::clone(face.backends.of(&caller).store());
+    let backend = face.backends.access.in_snapshots_of(backend);
     let runtime = Handle::current();
     let (file, bytes, snapshotted) = blocking(move || {
         let mut sink = BufWriter::with_capacity(CHUNK_BYTES, &mut spool);
@@ -73,15 +76,29 @@ async fn next_chunk((mut file, place): OutgoingSpool) -> io::Result<Option<(Byte
     })
 }
 
+/// The query of a restore.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreQuery {
+    /// The snapshot's users, roles, bindings and tokens replace the present ones.
+    #[serde(default)]
+    with_users: QueryFlag,
+}
+
 /// Restores the snapshot that is the body.
 pub async fn restore(
     State(face): State<NativeFace>,
     NativeCaller(caller): NativeCaller,
+    QueryParameters(RestoreQuery { with_users }): QueryParameters<RestoreQuery>,
     body: Body,
 ) -> Result<Json<RestoredSnapshot>, Failure> {
     let place = place(&face)?;
     let mut spool = receive(spool(&face).await?, body).await?;
-    tracing::warn!(?caller, "an operator is restoring a snapshot");
+    tracing::warn!(
+        ?caller,
+        with_users = with_users.0,
+        "an operator is restoring a snapshot"
+    );
     let backend = Arc::clone(face.backends.of(&caller).store());
     let runtime = Handle::current();
     let restored = blocking(move || {
@@ -89,7 +106,14 @@ pub async fn restore(
         let _place = place;
         spool.seek(SeekFrom::Start(0)).map_err(spool_failure)?;
         let mut source = BufReader::with_capacity(CHUNK_BYTES, spool);
-        Ok(runtime.block_on(backend.restore(&mut source))?)
+        if !with_users.0 {
+            return Ok(runtime.block_on(backend.restore(&mut source))?);
+        }
+        let users = SnapshotUsers::read(&mut source)?;
+        let users = users.ok_or_else(|| Failure::invalid("the snapshot holds no users; nothing was changed"))?;
+        source.rewind().map_err(spool_failure)?;
+        let access = &face.backends.access;
+        Ok(runtime.block_on(access.restore_with_users(&caller, &*backend, &mut source, &users))?)
     })
     .await?;
     Ok(Json(RestoredSnapshot {

@@ -20,6 +20,7 @@ use revoada_core::snapshot::{
 };
 
 use super::{give_way, login_secret, spaces};
+use crate::access::users::SnapshotUsers;
 use crate::backend::RestoreResult;
 use crate::error::StoreError;
 use crate::keyspace::{Keyspace, SnapshotExtras};
@@ -367,6 +368,8 @@ pub struct VerifiedSnapshot {
     pub contents: Vec<SnapshotContent>,
     /// Number of keys beside the resources: those of etcd clients.
     pub keys: usize,
+    /// Number of users; none if the file has no users, roles, bindings or tokens.
+    pub users: Option<usize>,
 }
 
 /// Reads a whole snapshot and checks what a restore would refuse, while it keeps nothing but the ids of the leases: the
@@ -381,6 +384,7 @@ pub fn verify_snapshot(source: &mut (dyn io::Read + Send)) -> Result<VerifiedSna
     let mut numbers = None;
     let mut entries = 0;
     let mut contents = None;
+    let mut users = None;
     let mut complaint = None;
     while let Some(item) = reader.next_item().map_err(unread)? {
         let checked = match item {
@@ -393,6 +397,9 @@ pub fn verify_snapshot(source: &mut (dyn io::Read + Send)) -> Result<VerifiedSna
             SnapshotItem::Section { name, content } if name == section::LEASES => keys.check_leases(&content),
             SnapshotItem::Section { name, content } if name == section::CONTENTS => {
                 read_contents(&content).map(|named| contents = Some(named))
+            }
+            SnapshotItem::Section { name, content } if name == section::USERS => {
+                SnapshotUsers::decode(&content).map(|held| users = Some(held.count()))
             }
             SnapshotItem::Section { .. } => Ok(()),
         };
@@ -413,6 +420,7 @@ pub fn verify_snapshot(source: &mut (dyn io::Read + Send)) -> Result<VerifiedSna
         inspection,
         contents: contents.unwrap_or_else(|| unnamed_contents(keys.spaces())),
         keys: keys.count(),
+        users,
     })
 }
 

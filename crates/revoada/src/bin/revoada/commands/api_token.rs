@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use revoada_core::Digest;
+use revoada_core::access::OPERATOR;
 use revoada_core::error::ErrorKind;
 use revoada_net::durable_file::{self, FileReaders};
 use serde_json::json;
@@ -16,7 +17,9 @@ use crate::local::make::random_hex;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
-  revoada api-token renew")]
+  revoada api-token renew
+
+This is the older name of `revoada token rotate operator`.")]
 pub struct ApiTokenArguments {
     #[command(subcommand)]
     pub what: ApiTokenCommand,
@@ -39,7 +42,18 @@ of a node that may have the token, the cluster refuses it until it is renewed.")
 
 pub async fn run(context: &CommandContext, arguments: &ApiTokenArguments) -> CommandOutcome {
     let ApiTokenCommand::Renew = arguments.what;
-    let path = file(context)?;
+    rotate(context, None).await
+}
+
+/// Replaces the token, and writes the new one to `to`, or else to the file of the former.
+pub async fn rotate(context: &CommandContext, to: Option<PathBuf>) -> CommandOutcome {
+    let path = match to {
+        Some(path) => path,
+        None => {
+            refuse_other_users(context).await?;
+            file(context)?
+        }
+    };
     renew(context, &path).await?;
     context.out.value(&json!({"file": path}), || {
         format!("{} has the new token\n", path.display())
@@ -63,13 +77,30 @@ pub async fn renew(context: &CommandContext, path: &Path) -> Result<(), CliError
     durable_file::sync_folder(durable_file::folder_of(path)).map_err(cannot_write)
 }
 
+/// Refuses a caller whose token file is its own, not that of `operator`: the new token would overwrite it.
+async fn refuse_other_users(context: &CommandContext) -> Result<(), CliError> {
+    let user = match context.call(async |client| client.login_info().await).await {
+        Ok(info) => info.user,
+        // An older node has no other users.
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(error),
+    };
+    // The last two are the callers of a control socket.
+    if user == OPERATOR || user == "root" || user.starts_with("uid ") {
+        return Ok(());
+    }
+    let message = format!("you are {user:?}, so the command needs a file for the new token of operator");
+    Err(CliError::invalid(message).hint("run `revoada token rotate operator --to FILE`"))
+}
+
 /// Returns the file of the token that the command replaces.
 fn file(context: &CommandContext) -> Result<PathBuf, CliError> {
     if let Some(path) = &context.token {
         return Ok(path.clone());
     }
     if context.endpoint.is_some() {
-        return Err(CliError::invalid("the command needs a file for the new token").hint("name it by --token FILE"));
+        return Err(CliError::invalid("the command needs a file for the new token")
+            .hint("run `revoada token rotate operator --to FILE`"));
     }
     let folder = context.folder()?;
     match folder.record().exists() {

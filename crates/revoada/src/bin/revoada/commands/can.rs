@@ -1,14 +1,198 @@
-//! `can`.
+//! `can`: asks a node for its decision about a request of a user, and prints the rule behind it.
 
 use clap::Args;
+use revoada_core::access::{ANY, AccessKind, AccessVerb, GROUP, cluster_resource, resource_of_kind};
+use revoada_core::resource::KindSelector;
+use revoada_store::access::users::{PermissionAnswer, PermissionQuestion};
 
+use super::kinds::{self, KindArgument};
+use super::target;
+use super::user::{check_format, describe_roles, escaped, with_list_hint};
 use crate::connect::CommandContext;
-use crate::failure::{CommandExit, CommandOutcome};
+use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::note;
 
 /// Tells whether a user may do something, and by which rule
 #[derive(Debug, Args)]
-pub struct CanArguments {}
+#[command(after_help = "\
+Examples:
+  revoada can alice delete Secret/db -n prod
+  revoada can alice list deployments.apps -n prod
+  revoada can alice create pods --subresource exec -n prod
+  revoada can alice update nodes.revoada.dev      may promote and drain nodes
+  revoada can alice '*' '*'                       is an administrator
 
-pub async fn run(_: &CommandContext, _: CanArguments) -> CommandOutcome {
-    Ok(CommandExit::Done)
+The exit code is 0 for yes and 1 for no. `apply` needs create or update,
+whichever happens. A user who may write roles, bindings, users or tokens still
+cannot grant more than it has. Everybody may ask about themselves; a question
+about others needs the permission to list bindings.")]
+pub struct CanArguments {
+    /// Name of the user
+    pub user: String,
+    /// get, list, watch, create, update, patch, delete, deletecollection, or *
+    #[arg(value_parser = verb)]
+    pub verb: AccessVerb,
+    /// KIND[.GROUP][/NAME], also as a plural; * for all
+    pub kind: KindArgument,
+    /// Name of the resource [default: all]
+    pub name: Option<String>,
+    /// The namespace; without it, resources that name none, or all at once
+    #[arg(short = 'n', long, value_name = "NS")]
+    pub namespace: Option<String>,
+    /// Subresource, such as exec or log
+    #[arg(long, value_name = "NAME")]
+    pub subresource: Option<String>,
+}
+
+fn verb(text: &str) -> Result<AccessVerb, String> {
+    AccessVerb::parse(&text.to_ascii_lowercase())
+        .ok_or_else(|| format!("the verbs are {}", AccessVerb::ALL.map(AccessVerb::name).join(", ")))
+}
+
+/// A resource as rules name it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct RuleResource {
+    group: String,
+    resource: String,
+}
+
+pub async fn run(context: &CommandContext, arguments: CanArguments) -> CommandOutcome {
+    check_format(context)?;
+    let (typed, name) = (&arguments.kind.typed, arguments.kind.name(arguments.name.as_ref())?);
+    target::check(typed, arguments.namespace.as_deref(), name.as_deref())?;
+    // The decision needs no backend. Where that does not answer, the well-known kinds have to do.
+    let listed = context
+        .call(async |client| Ok(client.kinds(None, false).await.ok()))
+        .await?;
+    let there = listed.into_iter().flat_map(|listed| listed.items);
+    let there = there.map(|listed| KindSelector {
+        kind: listed.kind,
+        group: listed.group,
+    });
+    let mut answer: Option<PermissionAnswer> = None;
+    for RuleResource { group, resource } in meanings(typed, there.collect(), arguments.verb)? {
+        if resource == "pods"
+            && arguments.subresource.is_none()
+            && let Some(part @ ("exec" | "log" | "attach" | "portforward")) = name.as_deref()
+        {
+            note(format!(
+                "this asks about a Pod named {part}; for the subresource, pass --subresource {part}"
+            ));
+        }
+        let question = PermissionQuestion {
+            user: arguments.user.clone(),
+            verb: arguments.verb,
+            group,
+            resource: match &arguments.subresource {
+                Some(subresource) => format!("{resource}/{subresource}"),
+                None => resource,
+            },
+            namespace: arguments.namespace.clone().unwrap_or_default(),
+            name: name.clone().unwrap_or_default(),
+        };
+        let decided = context.call(async |client| client.can(&question).await).await;
+        let decided = decided.map_err(|error| with_list_hint(error, "user"))?;
+        if answer.as_ref().is_none_or(|former| decided.allowed && !former.allowed) {
+            answer = Some(decided);
+        }
+    }
+    let answer = answer.expect("a kind has at least one meaning");
+    context.out.value(&answer, || describe(&answer))?;
+    Ok(CommandExit::of_answer(answer.allowed))
+}
+
+/// Returns the resources that a typed kind means, at least one. A kind without a group is in the groups where the cluster
+/// has it, as for the other commands. A list or a watch spans all of them, and succeeds if one is allowed.
+fn meanings(typed: &KindSelector, there: Vec<KindSelector>, verb: AccessVerb) -> Result<Vec<RuleResource>, CliError> {
+    let one = |group: &str, resource: &str| {
+        let (group, resource) = (group.to_owned(), resource.to_owned());
+        Ok(vec![RuleResource { group, resource }])
+    };
+    if typed.kind == ANY || typed.kind == kinds::ALL {
+        return one(if typed.group.is_empty() { ANY } else { &typed.group }, ANY);
+    }
+    let fitting = |kinds: Vec<KindSelector>| {
+        let mut fitting: Vec<_> = kinds.into_iter().filter(|kind| kinds::fits(typed, kind)).collect();
+        if fitting.iter().any(|kind| kind.kind == typed.kind) {
+            fitting.retain(|kind| kind.kind == typed.kind);
+        }
+        (!fitting.is_empty()).then_some(fitting)
+    };
+    let own = AccessKind::ALL.map(|kind| KindSelector::of(kind.reference("", "")));
+    let found = fitting(there)
+        .or_else(|| fitting(own.into()))
+        .or_else(|| fitting(kinds::well_known().collect()));
+    let Some(mut found) = found else {
+        let is_plural = typed.kind.ends_with('s') && !typed.kind.contains(char::is_uppercase);
+        let resource = match is_plural {
+            true => typed.kind.clone(),
+            false => resource_of_kind(&typed.kind),
+        };
+        let is_own = typed.group.is_empty() && cluster_resource::ALL.contains(&resource.as_str());
+        return one(if is_own { GROUP } else { &typed.group }, &resource);
+    };
+    if found.len() > 1 && !matches!(verb, AccessVerb::List | AccessVerb::Watch) {
+        let names: Vec<String> = found.iter().map(ToString::to_string).collect();
+        found.retain(|kind| kind.group.is_empty());
+        if found.len() != 1 {
+            let message = escaped(&format!("{typed} fits {}", names.join(" and ")));
+            return Err(CliError::invalid(message).hint("type the kind exactly as it is here"));
+        }
+    }
+    let meaning = |kind: KindSelector| RuleResource {
+        resource: resource_of_kind(&kind.kind),
+        group: kind.group,
+    };
+    Ok(found.into_iter().map(meaning).collect())
+}
+
+fn describe(answer: &PermissionAnswer) -> String {
+    let (user, request) = (&answer.request.user, answer.request.as_request());
+    let mut lines = match answer.allowed {
+        true => vec!["yes".to_owned(), format!("  {user} may {request}")],
+        false => vec!["no".to_owned(), format!("  {user} may not {request}")],
+    };
+    lines.push(format!("  {}", answer.reason));
+    if let Some(rule) = &answer.rule {
+        lines.push(format!("  {}", serde_json::json!(rule)));
+    }
+    if !answer.allowed {
+        lines.push(format!("  {}", describe_roles(&answer.roles)));
+    }
+    lines.iter().map(|line| escaped(line) + "\n").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_without_a_group_is_in_the_groups_where_the_cluster_has_it() {
+        let meant = |verb, typed: &str| {
+            let there = "Widget.a.io Widget.b.io Service Service.systemd.revoada.dev Job.nomad.revoada.dev";
+            let there = there.split(' ').map(|kind| kind.parse().unwrap()).collect();
+            let meanings = meanings(&typed.parse().unwrap(), there, verb).ok()?;
+            let names = meanings.iter().map(|one| format!("{}.{}", one.resource, one.group));
+            Some(names.collect::<Vec<_>>().join(" "))
+        };
+        for (typed, expected) in [
+            ("Secret", "secrets."),
+            ("deploy", "deployments.apps"),
+            ("Job", "jobs.nomad.revoada.dev"),
+            ("jobs.batch", "jobs.batch"),
+            ("Service", "services."),
+            ("widgets.b.io", "widgets.b.io"),
+            ("Gadget", "gadgets."),
+            ("gadgets.c.io", "gadgets.c.io"),
+            ("nodes", "nodes."),
+            ("nodes.revoada.dev", "nodes.revoada.dev"),
+            ("metrics", "metrics.revoada.dev"),
+            ("RoleBinding", "rolebindings.revoada.dev"),
+            ("*", "*.*"),
+        ] {
+            assert_eq!(meant(AccessVerb::Delete, typed).as_deref(), Some(expected), "{typed}");
+        }
+        assert_eq!(meant(AccessVerb::Delete, "Widget"), None);
+        assert_eq!(meant(AccessVerb::List, "Widget").unwrap(), "widgets.a.io widgets.b.io");
+    }
 }

@@ -240,7 +240,8 @@ fn resolve(typed: &KindSelector, there: Vec<KindSelector>) -> Result<ResolvedKin
     })
 }
 
-fn well_known() -> impl Iterator<Item = KindSelector> {
+/// Returns the kinds of Kubernetes that have a name here.
+pub fn well_known() -> impl Iterator<Item = KindSelector> {
     WELL_KNOWN.iter().flat_map(|(group, kinds)| {
         kinds.iter().map(|(kind, _)| KindSelector {
             kind: (*kind).to_owned(),

@@ -10,6 +10,7 @@ use std::io::{self, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_core::snapshot::SnapshotContent;
 use revoada_net::durable_file::{DurableFile, FileReaders};
@@ -21,7 +22,7 @@ use super::confirm::confirm;
 use super::status::bytes;
 use crate::connect::{CommandContext, RespondingNode, knows_levels};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::counted;
+use crate::output::{counted, note};
 
 /// Saves, inspects and restores snapshots
 #[derive(Debug, Args)]
@@ -30,10 +31,14 @@ Examples:
   revoada snapshot save backup.snap
   revoada snapshot inspect backup.snap -o json
   revoada snapshot restore backup.snap
+  revoada snapshot restore backup.snap --with-users
   revoada snapshot export-etcd etcd.db
 
 A restore replaces only the contents that the file has. It ends all watches
-with a reset. Snapshots of etcd can be inspected and restored too.")]
+with a reset. Snapshots of etcd can be inspected and restored too.
+
+The present users, roles and tokens stay, so that a revoked one does not come
+back, unless you pass --with-users. The token of operator is in no snapshot.")]
 pub struct SnapshotArguments {
     #[command(subcommand)]
     pub what: SnapshotCommand,
@@ -56,6 +61,9 @@ pub enum SnapshotCommand {
     Restore {
         /// The snapshot
         file: PathBuf,
+        /// Also replaces the users, roles and tokens: revoked ones come back
+        #[arg(long)]
+        with_users: bool,
         /// Does not ask for confirmation
         #[arg(long)]
         yes: bool,
@@ -76,6 +84,7 @@ struct SnapshotOutput {
     digest: String,
     entries: u64,
     keys: usize,
+    users: Option<usize>,
     bytes: u64,
     declaration: String,
     resources: String,
@@ -89,10 +98,12 @@ impl From<VerifiedSnapshot> for SnapshotOutput {
             inspection,
             contents,
             keys,
+            users,
         } = verified;
         Self {
             holds: contents,
             keys,
+            users,
             format: inspection.format,
             revision: inspection.revision,
             digest: inspection.digest.to_string(),
@@ -113,7 +124,7 @@ pub async fn run(context: &CommandContext, arguments: SnapshotArguments) -> Comm
             let (_, inspection) = open(&file)?;
             show(context, inspection)
         }
-        SnapshotCommand::Restore { file, yes } => restore(context, &file, yes).await,
+        SnapshotCommand::Restore { file, with_users, yes } => restore(context, &file, with_users, yes).await,
         SnapshotCommand::ExportEtcd { file } => etcd::export(context, &file).await,
     }
 }
@@ -126,6 +137,10 @@ fn held(resources: u64, keys: usize) -> String {
         1 => format!("{resources} and one key of etcd clients"),
         keys => format!("{resources} and {keys} keys of etcd clients"),
     }
+}
+
+fn held_users(count: usize) -> String {
+    format!("{} with roles and tokens", counted(count as u64, "user", "users"))
 }
 
 /// Opens and checks a snapshot; one of etcd is converted first.
@@ -150,13 +165,15 @@ fn inspect(file: &File, path: &Path) -> Result<VerifiedSnapshot, CliError> {
 fn show(context: &CommandContext, verified: VerifiedSnapshot) -> CommandOutcome {
     let shown = SnapshotOutput::from(verified);
     context.out.value(&shown, || {
+        let users = shown.users.map(|count| format!("  holds {}\n", held_users(count)));
         format!(
-            "{} at revision {} in {}, by {}\n  digest {}\n",
+            "{} at revision {} in {}, by {}\n  digest {}\n{}",
             held(shown.entries, shown.keys),
             shown.revision,
             bytes(shown.bytes),
             shown.created_by,
-            shown.digest
+            shown.digest,
+            users.unwrap_or_default()
         )
     })?;
     Ok(CommandExit::Done)
@@ -178,13 +195,18 @@ async fn save(context: &CommandContext, path: &Path) -> CommandOutcome {
     show(context, inspection)
 }
 
-async fn restore(context: &CommandContext, path: &Path, yes: bool) -> CommandOutcome {
+async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: bool) -> CommandOutcome {
     let (file, verified) = open(path)?;
     let VerifiedSnapshot {
         inspection,
         contents,
         keys,
+        users,
     } = verified;
+    if with_users && users.is_none() {
+        let message = format!("{} holds no users; nothing was changed", path.display());
+        return Err(CliError::invalid(message).hint("without --with-users, the present users stay"));
+    }
     let within = held(inspection.entries, keys);
     let RespondingNode { client, status } = context.find().await?;
     if !contents.contains(&SnapshotContent::Resources) && !knows_levels(&status) {
@@ -194,13 +216,17 @@ async fn restore(context: &CommandContext, path: &Path, yes: bool) -> CommandOut
         );
         return Err(CliError::new(ErrorKind::Unsupported, message).hint("upgrade the node first"));
     }
+    if with_users && status.cluster.feature_level < Some(FeatureLevel::USERS.number()) {
+        let message = "this cluster cannot have users before its upgrade is finished; nothing was changed";
+        return Err(CliError::invalid(message).hint("upgrade all nodes, and run `revoada upgrade finish`"));
+    }
     let held = format!(
         "the contents of {}: revision {}, with {within}",
         path.display(),
         inspection.revision
     );
     let is_foreign = status.backend.is_some();
-    let what = match status.backend {
+    let mut what = match status.backend {
         Some(backend) => format!(
             "all resources in {} that were applied through revoada are replaced by {held}; missing ones are deleted",
             backend.name
@@ -210,8 +236,19 @@ async fn restore(context: &CommandContext, path: &Path, yes: bool) -> CommandOut
             describe_contents(&contents)
         ),
     };
+    let restored_users = users.filter(|_| with_users);
+    if let Some(count) = restored_users {
+        what += &format!(
+            "; its {} replace the present ones, and revoked ones come back",
+            held_users(count)
+        );
+    }
     confirm(&what, yes).await?;
-    let restored = client.restore_file(file).await.map_err(|error| {
+    let restored = match with_users {
+        true => client.restore_file_with_users(file).await,
+        false => client.restore_file(file).await,
+    };
+    let restored = restored.map_err(|error| {
         let error = CliError::from(error);
         match is_foreign && error.kind() == ErrorKind::Invalid {
             // The error names the resource. Another system has its own kinds, and takes the whole file or nothing.
@@ -222,9 +259,20 @@ async fn restore(context: &CommandContext, path: &Path, yes: bool) -> CommandOut
             false => error,
         }
     })?;
+    if users.is_some() && !with_users {
+        note("the present users, roles and tokens stay; --with-users replaces them by those of the snapshot");
+    }
+    let also = restored_users
+        .map(|count| format!(", and {}", held_users(count)))
+        .unwrap_or_default();
     context.out.value(
-        &json!({"revision": restored.revision, "entries": restored.entries, "keys": keys}),
-        || format!("restored {within}; this cluster is at revision {}\n", restored.revision),
+        &json!({"revision": restored.revision, "entries": restored.entries, "keys": keys, "users": restored_users}),
+        || {
+            format!(
+                "restored {within}{also}; this cluster is at revision {}\n",
+                restored.revision
+            )
+        },
     )?;
     Ok(CommandExit::Done)
 }

@@ -18,6 +18,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::resource::{Resource, ResourceRef, parse_key, stored};
 use revoada_core::snapshot::{SnapshotError, SnapshotReader};
 use revoada_net::durable_file::{DurableFile, FileReaders, folder_of};
+use revoada_store::access::users::SnapshotUsers;
 use revoada_store::{ApplyAction, ApplyRequest, MemoryBackend, StoreBackend, StoreError, read_snapshot};
 
 use super::MigrateArguments;
@@ -339,7 +340,12 @@ impl<'a> MigrationSide<'a> {
         let failed = |error: &io::Error| CliError::file(format!("cannot write {}", path.display()), error);
         let mut file = DurableFile::create(path, FileReaders::Owner).map_err(|error| failed(&error))?;
         let mut sink = BufWriter::new(&mut file);
-        let written = store.snapshot(&mut sink).await;
+        // A migration copies resources alone, so the file keeps its users.
+        let users = File::open(path).map_or(Ok(None), |mut former| SnapshotUsers::read(&mut former));
+        let written = match users.map_err(|error| self.failed("cannot be read", &error))? {
+            Some(users) => users.write_with(&**store, &mut sink).await,
+            None => store.snapshot(&mut sink).await,
+        };
         written.map_err(|error| self.failed("cannot be written", &error))?;
         sink.flush().map_err(|error| failed(&error))?;
         drop(sink);

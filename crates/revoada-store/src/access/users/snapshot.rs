@@ -1,0 +1,263 @@
+//! The users, roles, bindings and tokens in a snapshot.
+//!
+//! They are in the cluster's own keyspace whatever the backend is, so they are a section behind what the backend writes: in
+//! CBOR, a list of addresses with their stored documents. No backend reads that section, so a restore keeps the present
+//! users unless a second write replaces them. Rejected: one more [`SnapshotContent`](revoada_core::snapshot::SnapshotContent),
+//! which older versions would refuse.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use revoada_core::FeatureLevel;
+use revoada_core::access::{
+    AccessDocuments, AccessKind, AccessObject, AccessPolicy, AccessRefused, AccessRequest, AccessSubject,
+};
+use revoada_core::keyspace::{KeyRange, Txn, TxnOp, space};
+use revoada_core::limits::{ACCESS_BYTES_MAX, ACCESS_CHANGE_ATTEMPTS_MAX, ACCESS_OBJECTS_MAX, TXN_OPS_MAX};
+use revoada_core::resource::{KindSelector, ResourceRef, stored};
+use revoada_core::snapshot::{SnapshotAppender, SnapshotItem, SnapshotReader, section};
+use tokio::time::Instant;
+
+use crate::access::control::changed_at;
+use crate::access::state::key_of;
+use crate::access::{AccessControl, AccessState, AuthenticatedCaller};
+use crate::backend::{
+    ApplyRequest, ApplyResult, BackendHealth, DeleteResult, ListRequest, ReadOptions, ResourcePage, RestoreResult,
+    SnapshotResult, StoreBackend, StoredResource,
+};
+use crate::capability::Capabilities;
+use crate::error::StoreError;
+use crate::watch::{WatchRequest, WatchStream};
+
+/// The users, roles, bindings and tokens of a snapshot. The operator's token is not among them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotUsers(BTreeMap<ResourceRef, Bytes>);
+
+impl SnapshotUsers {
+    /// Reads a whole snapshot, and returns its users; none if its cluster had none.
+    ///
+    /// # Errors
+    /// `Invalid`.
+    pub fn read(source: &mut (dyn io::Read + Send)) -> Result<Option<Self>, StoreError> {
+        let unread = |error| StoreError::invalid_because("the snapshot cannot be read, and nothing was changed", error);
+        let mut reader = SnapshotReader::open(source).map_err(unread)?;
+        let mut found = None;
+        while let Some(item) = reader.next_item().map_err(unread)? {
+            if let SnapshotItem::Section { name, content } = item
+                && name == section::USERS
+            {
+                found = Some(content);
+            }
+        }
+        reader.finish().map_err(unread)?;
+        found.map(|content| Self::decode(&content)).transpose()
+    }
+
+    /// Decodes the section. The documents are validated only by a restore of them: a newer version may have written some
+    /// that this one refuses, and the rest of the file is still of use.
+    pub(crate) fn decode(section: &[u8]) -> Result<Self, StoreError> {
+        let objects: Vec<(ResourceRef, Bytes)> = cbor4ii::serde::from_slice(section)
+            .map_err(|error| StoreError::invalid_because("the snapshot's users cannot be read", error))?;
+        Ok(Self(objects.into_iter().collect()))
+    }
+
+    /// Counts the users.
+    pub fn count(&self) -> usize {
+        let is_user = |reference: &&ResourceRef| AccessKind::of(reference) == Some(AccessKind::User);
+        self.0.keys().filter(is_user).count()
+    }
+
+    /// Writes a snapshot of `backend` with these users.
+    ///
+    /// # Errors
+    /// As [`StoreBackend::snapshot`].
+    pub async fn write_with(
+        &self,
+        backend: &dyn StoreBackend,
+        sink: &mut (dyn io::Write + Send),
+    ) -> Result<SnapshotResult, StoreError> {
+        const UNWRITTEN: &str = "the snapshot could not be written";
+        let content = cbor4ii::serde::to_vec(Vec::new(), &Vec::from_iter(&self.0))
+            .map_err(|error| StoreError::unavailable_because(UNWRITTEN, error))?;
+        let mut appender = Box::new(SnapshotAppender::new(sink));
+        let written = backend.snapshot(&mut *appender).await?;
+        let finished = appender.finish(section::USERS, &content);
+        finished.map_err(|error| StoreError::unavailable_because(UNWRITTEN, error))?;
+        Ok(written)
+    }
+
+    fn validate(&self) -> Result<AccessPolicy, StoreError> {
+        const REFUSED: &str = "the snapshot's users cannot be restored";
+        let mut documents = AccessDocuments::new();
+        let mut bytes = 0;
+        for (reference, value) in &self.0 {
+            let resource =
+                stored::decode(value, reference).map_err(|error| StoreError::invalid_because(REFUSED, error))?;
+            let object = AccessObject::parse(reference, &resource.content)
+                .map_err(|error| StoreError::invalid_because(REFUSED, error))?;
+            documents.insert(reference.clone(), object);
+            bytes += key_of(reference).len() + value.len();
+        }
+        if documents.len() > ACCESS_OBJECTS_MAX || bytes > ACCESS_BYTES_MAX {
+            return Err(StoreError::exhausted(format_args!(
+                "{REFUSED}: a cluster has at most {ACCESS_OBJECTS_MAX} users, roles, bindings and tokens, in \
+                 {ACCESS_BYTES_MAX} bytes"
+            )));
+        }
+        Ok(AccessPolicy::new(documents))
+    }
+}
+
+impl AccessControl {
+    /// Returns `backend` with snapshots that hold the cluster's users too.
+    pub fn in_snapshots_of(&self, backend: Arc<dyn StoreBackend>) -> Arc<dyn StoreBackend> {
+        let access = self.clone();
+        Arc::new(BackendWithUsers { backend, access })
+    }
+
+    /// Restores a snapshot through `backend`, and then replaces all users, roles, bindings and tokens by `users` in one
+    /// write. Both are checked before either happens.
+    ///
+    /// # Errors
+    /// Those of [`StoreBackend::restore`] and [`Self::change`]; `OutcomeUnknown` if only the second step failed.
+    pub async fn restore_with_users(
+        &self,
+        caller: &AuthenticatedCaller,
+        backend: &dyn StoreBackend,
+        source: &mut (dyn io::Read + Send),
+        users: &SnapshotUsers,
+    ) -> Result<RestoreResult, StoreError> {
+        let policy = users.validate()?;
+        self.replacement(caller, &self.newest().await?, users, &policy)?;
+        let restored = backend.restore(source).await?;
+        let replace = async {
+            for _ in 0..ACCESS_CHANGE_ATTEMPTS_MAX {
+                let txn = self.replacement(caller, &self.newest().await?, users, &policy)?;
+                if self.keyspace().txn(txn).await?.1.succeeded {
+                    drop(self.newest().await);
+                    return Ok(restored);
+                }
+            }
+            Err(StoreError::unavailable("others keep changing the users and roles"))
+        };
+        replace.await.map_err(|error: StoreError| {
+            StoreError::outcome_unknown_because(
+                "the data is restored, but the users may still be the former ones; run the restore again",
+                error,
+            )
+        })
+    }
+
+    /// Checks that the caller may replace the objects of `state`, and returns the transaction that does.
+    fn replacement(
+        &self,
+        caller: &AuthenticatedCaller,
+        state: &Arc<AccessState>,
+        users: &SnapshotUsers,
+        policy: &AccessPolicy,
+    ) -> Result<Txn, StoreError> {
+        caller.standing_in(state)?.require(&AccessRequest::EVERYTHING)?;
+        if state.generation.objects == 0 && self.node().feature_level() < FeatureLevel::USERS {
+            return Err(StoreError::invalid(
+                "this cluster cannot have users before its upgrade is finished: run `revoada upgrade finish`",
+            ));
+        }
+        let may_lock_out = caller.subject() == AccessSubject::Root || self.operator_token(state).is_ok();
+        if !may_lock_out && !policy.has_administrator(self.node().now_ms()) {
+            return Err(StoreError::denied(AccessRefused::LastAdministrator));
+        }
+        let mut wanted: BTreeMap<Bytes, &Bytes> = users
+            .0
+            .iter()
+            .map(|(reference, value)| (key_of(reference), value))
+            .collect();
+        let mut ops = vec![TxnOp::put(space::ACCESS_GENERATION, self.secret(state)?)];
+        let is_object = |key: &Bytes| key.starts_with(space::ACCESS) && key != space::ACCESS_GENERATION;
+        for entry in state.records.entries.iter().filter(|entry| is_object(&entry.key)) {
+            match wanted.get(&entry.key) {
+                None => ops.push(TxnOp::delete(KeyRange::One(entry.key.clone()))),
+                Some(value) if **value == entry.version.value => drop(wanted.remove(&entry.key)),
+                Some(_) => {}
+            }
+        }
+        ops.extend(wanted.into_iter().map(|(key, value)| TxnOp::put(key, value.clone())));
+        if ops.len() > TXN_OPS_MAX {
+            return Err(StoreError::exhausted(format_args!(
+                "a restore changes fewer than {TXN_OPS_MAX} users, roles, bindings and tokens; delete some of the \
+                 present ones first"
+            )));
+        }
+        Ok(Txn {
+            compares: vec![
+                changed_at(space::ACCESS_GENERATION, state.generation.objects),
+                changed_at(space::API_TOKEN, state.generation.operator_token),
+            ],
+            then: ops,
+            otherwise: Vec::new(),
+        })
+    }
+}
+
+/// A backend whose snapshots hold the cluster's users.
+struct BackendWithUsers {
+    backend: Arc<dyn StoreBackend>,
+    access: AccessControl,
+}
+
+#[async_trait]
+impl StoreBackend for BackendWithUsers {
+    fn name(&self) -> &str {
+        self.backend.name()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        self.backend.capabilities()
+    }
+
+    async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
+        self.backend.apply(request).await
+    }
+
+    async fn get(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {
+        self.backend.get(reference, options).await
+    }
+
+    async fn list(&self, request: ListRequest) -> Result<ResourcePage, StoreError> {
+        self.backend.list(request).await
+    }
+
+    async fn kinds(&self, read: ReadOptions) -> Result<BTreeSet<KindSelector>, StoreError> {
+        self.backend.kinds(read).await
+    }
+
+    async fn delete(&self, reference: &ResourceRef, if_revision: Option<u64>) -> Result<DeleteResult, StoreError> {
+        self.backend.delete(reference, if_revision).await
+    }
+
+    async fn watch(&self, request: WatchRequest) -> Result<WatchStream, StoreError> {
+        self.backend.watch(request).await
+    }
+
+    async fn snapshot(&self, sink: &mut (dyn io::Write + Send)) -> Result<SnapshotResult, StoreError> {
+        // Another system answers without a majority of the nodes. Its snapshot then has the last known users.
+        let state = self.access.confirmed_since(Instant::now()).await;
+        if state.objects().is_empty() {
+            return self.backend.snapshot(sink).await;
+        }
+        let objects = state.objects().iter();
+        let objects = objects.map(|(reference, object)| (reference.clone(), stored::encode(&object.resource)));
+        let users = SnapshotUsers(objects.collect());
+        users.write_with(&*self.backend, sink).await
+    }
+
+    async fn restore(&self, source: &mut (dyn io::Read + Send)) -> Result<RestoreResult, StoreError> {
+        self.backend.restore(source).await
+    }
+
+    async fn health(&self) -> BackendHealth {
+        self.backend.health().await
+    }
+}
