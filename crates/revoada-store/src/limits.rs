@@ -19,6 +19,23 @@ pub const AUDIT_QUEUE_LINES_MAX: usize = 4_096;
 /// The most queue items that one sync of the audit log covers.
 pub const AUDIT_GROUP_LINES_MAX: usize = 1_024;
 
+/// The shortest lifetime of a token.
+pub const TOKEN_TTL_MS_MIN: u64 = 1_000;
+/// The lifetime of a token whose request names none: 90 days.
+pub const TOKEN_TTL_MS_DEFAULT: u64 = 90 * 86_400_000;
+/// The longest lifetime of a token that expires: ten years.
+pub const TOKEN_TTL_MS_MAX: u64 = 3_653 * 86_400_000;
+/// Time for which an expired token is kept: 30 days, so that a node whose clock is days ahead deletes no valid one.
+pub const EXPIRED_TOKEN_KEPT_MS: u64 = 30 * 86_400_000;
+/// The largest file of public SSH keys.
+pub const SSH_KEY_FILE_BYTES_MAX: u64 = 1 << 20;
+/// The longest comment of an SSH key; the rest is cut.
+pub const SSH_COMMENT_CHARS_MAX: usize = 128;
+/// The smallest RSA key of a user.
+pub const SSH_RSA_BITS_MIN: usize = 2_048;
+/// The largest RSA key of a user.
+pub const SSH_RSA_BITS_MAX: usize = 8_192;
+
 /// The most events in one pull of a watcher, unless a single transaction has more.
 pub const WATCH_EVENTS_MAX: usize = 256;
 /// Revisions without an event after which a watcher receives a bookmark, so that it can resume where the history still

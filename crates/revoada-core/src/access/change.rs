@@ -127,7 +127,7 @@ impl AccessPolicy {
     }
 
     /// Returns true if an administrator has a key or a valid token. Client certificates are not known here.
-    fn has_administrator(&self, now_ms: u64) -> bool {
+    pub fn has_administrator(&self, now_ms: u64) -> bool {
         self.documents().iter().any(|(reference, object)| {
             let user = match object {
                 AccessObject::User(spec) if !spec.ssh_keys.is_empty() => &reference.name,

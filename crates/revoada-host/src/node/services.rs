@@ -328,6 +328,7 @@ impl NodeServices {
         });
         let metrics: Arc<dyn Fn() -> String + Send + Sync> = Arc::new(move || process_metrics::text() + &metrics());
         let access = access::open(options, member.consensus(), keyspace.clone(), api_token);
+        let store = access.in_snapshots_of(store);
         let backends = CallerBackends {
             versions: versions::of(options, &genesis, member.consensus(), keyspace.clone(), plain),
             access: access.clone(),

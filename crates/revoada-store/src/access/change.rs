@@ -216,7 +216,7 @@ impl AccessControl {
         Ok((results, ops))
     }
 
-    fn secret(&self, state: &AccessState) -> Result<Bytes, StoreError> {
+    pub(super) fn secret(&self, state: &AccessState) -> Result<Bytes, StoreError> {
         if !state.secret.is_empty() {
             return Ok(state.secret.clone());
         }
