@@ -69,12 +69,30 @@ pub struct NodeConfig {
     pub operator: bool,
 }
 
-/// The HTTP API on TCP: always TLS, always with the cluster's token.
+/// The HTTP API on TCP: always TLS, always with a credential.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpConfig {
     /// The address to listen on.
     pub listen: SocketAddr,
+    /// Further host names and IP addresses for its certificate, such as those of a load balancer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
+    /// CAs whose client certificates identify users by their common names; none by default. Clients without a certificate
+    /// can still use a token or an SSH key.
+    #[serde(default, alias = "clientCa", skip_serializing_if = "Option::is_none")]
+    pub client_ca: Option<PathBuf>,
+}
+
+impl HttpConfig {
+    /// Returns the configuration with this address and all defaults.
+    pub const fn at(listen: SocketAddr) -> Self {
+        Self {
+            listen,
+            names: Vec::new(),
+            client_ca: None,
+        }
+    }
 }
 
 /// Backups: snapshots in a folder, each verified after it was written.
@@ -171,6 +189,9 @@ impl NodeConfig {
         {
             *runtime = base.join(&*runtime);
         }
+        if let Some(http) = &mut self.http {
+            http.client_ca = http.client_ca.take().map(|path| base.join(path));
+        }
         if let Some(backup) = &mut self.backup {
             backup.to = base.join(&backup.to);
         }
@@ -185,6 +206,15 @@ impl NodeConfig {
     /// Address under which other nodes reach it, as far as it is configured.
     pub fn address(&self) -> SocketAddr {
         self.advertise.unwrap_or(self.listen)
+    }
+
+    /// Address under which clients reach its HTTPS API. Where it is unspecified, that is the address that the node announces.
+    pub fn https_address(&self) -> Option<SocketAddr> {
+        let mut address = self.http.as_ref()?.listen;
+        if address.ip() == self.listen.ip() {
+            address.set_ip(self.address().ip());
+        }
+        Some(address)
     }
 
     /// Path of its control socket.
@@ -274,5 +304,17 @@ mod tests {
         assert_eq!(config.address(), "10.0.0.1:7".parse().unwrap());
         assert!(config.control_socket().is_absolute() && config.control_socket().ends_with("run/c.sock"));
         assert_eq!(config.http.unwrap().listen, "127.0.0.1:8".parse().unwrap());
+    }
+
+    #[test]
+    fn the_client_ca_is_found_beside_the_configuration() {
+        for field in ["client_ca", "clientCa"] {
+            let config = load(&format!(
+                "{LEAST}http: {{ listen: 127.0.0.1:8, {field}: people.crt }}\n"
+            ))
+            .unwrap();
+            let file = config.http.unwrap().client_ca.unwrap();
+            assert!(file.is_absolute() && file.ends_with("people.crt"));
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Listeners for clients: the control socket, which authenticates them by the kernel's peer credentials, and HTTPS,
-//! which requires a credential.
+//! Listeners for clients: the control socket, which authenticates them by the kernel's peer credentials, and the service
+//! that it shares with [`crate::https`], which requires a credential.
 
 mod authority;
 mod credentials;
@@ -7,10 +7,8 @@ mod etcd;
 pub(crate) mod http_server;
 mod origin;
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -22,22 +20,19 @@ use axum::http::{Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use revoada_attest::Digest;
+use revoada_core::error::ErrorKind;
 use revoada_core::limits;
-use revoada_net::handshake;
 use revoada_net::listener::Connections;
-use revoada_net::tls::{CertificateFiles, ServerTls, TlsRules};
 use revoada_net::unix_socket::ShortSocketPath;
 use revoada_store::StoreError;
-use revoada_store::access::{AccessControl, AuthenticatedCaller};
-use tokio::net::{TcpListener, UnixListener, UnixStream};
-use tokio_rustls::TlsAcceptor;
+use revoada_store::access::AuthenticatedCaller;
+use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
 use crate::boot::BootError;
-use credentials::ConnectionCredentials;
+pub(crate) use credentials::ConnectionCredentials;
 pub(crate) use etcd::EtcdListener;
 #[cfg(feature = "kubernetes")]
 pub(crate) use etcd::serve_socket as serve_etcd_socket;
@@ -53,9 +48,6 @@ pub type ListenError = BootError;
 
 /// Path of the etcd API on the control socket, over HTTP/2.
 pub const ETCD_PATH: &str = "/v1/etcd";
-
-/// The certificate of the HTTP API, in the node's folder.
-const CERTIFICATE: &str = "http.crt";
 
 /// The service that answers requests now. It changes while the node starts.
 pub(crate) type ServiceSlot = Arc<RwLock<Router>>;
@@ -158,57 +150,11 @@ fn who_calls(stream: &UnixStream) -> Result<AuthenticatedCaller, String> {
     }
 }
 
-/// The HTTP API on TCP.
-pub(crate) struct HttpsListener {
-    pub listener: TcpListener,
-    pub acceptor: TlsAcceptor,
-    pub origins: ListenerOrigins,
-}
-
-impl HttpsListener {
-    /// Binds the address, with the certificate in `folder`, which is created if there is none: for the node's name, and
-    /// the address at which others reach it.
-    pub async fn bind(
-        address: SocketAddr,
-        folder: &Path,
-        (name, reached_at): (&str, IpAddr),
-        origins: &ListenerOrigins,
-    ) -> Result<Self, BootError> {
-        let config = certificate(folder, name, [address.ip(), reached_at])?;
-        let hint = "";
-        let listener =
-            crate::node::bind(address)
-                .await
-                .map_err(|source| BootError::Listen { address, hint, source })?;
-        Ok(Self {
-            listener,
-            acceptor: TlsAcceptor::from(config),
-            origins: origins.on(address, Some(folder.join(CERTIFICATE))),
-        })
-    }
-
-    /// Serves the users of the cluster with this digest until `stop`.
-    pub async fn serve(self, slot: ServiceSlot, access: AccessControl, cluster: Digest, stop: CancellationToken) {
-        let mut connections = Connections::new(self.listener, limits::CONNECTIONS_MAX, stop.clone());
-        while let Some(((stream, client), place)) = connections.next().await {
-            let (acceptor, access) = (self.acceptor.clone(), access.clone());
-            let (slot, origins, stop) = (slot.clone(), self.origins.clone(), stop.clone());
-            tokio::spawn(async move {
-                if let Some(tls) = handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {
-                    let credentials = ConnectionCredentials::of(access, cluster, client, tls.get_ref().1);
-                    let service = answer(slot, origins, ListenerCaller::Remote(Arc::new(credentials)));
-                    http_server::serve(tls, place, service, stop).await;
-                }
-            });
-        }
-    }
-}
-
 /// Serves a webhook that only an API server calls, until `stop`. Requests of all web pages are refused.
 #[cfg(feature = "kubernetes")]
 pub(crate) fn serve_webhook(
-    listener: TcpListener,
-    acceptor: TlsAcceptor,
+    listener: tokio::net::TcpListener,
+    acceptor: tokio_rustls::TlsAcceptor,
     router: Router,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
@@ -218,7 +164,7 @@ pub(crate) fn serve_webhook(
         while let Some(((stream, client), place)) = connections.next().await {
             let (acceptor, router, stop) = (acceptor.clone(), router.clone(), stop.clone());
             tokio::spawn(async move {
-                if let Some(tls) = handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {
+                if let Some(tls) = revoada_net::handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {
                     let service = move |request: Request<_>| router.clone().oneshot(request.map(Body::new));
                     http_server::serve(tls, place, service, stop).await;
                 }
@@ -229,7 +175,7 @@ pub(crate) fn serve_webhook(
 
 /// The source of the callers of a connection.
 #[derive(Clone)]
-enum ListenerCaller {
+pub(crate) enum ListenerCaller {
     /// The peer of a Unix socket, or the reason for refusing it.
     Local(Result<AuthenticatedCaller, String>),
     /// Each request has its own.
@@ -237,7 +183,7 @@ enum ListenerCaller {
 }
 
 /// Returns the service of a connection: the one in `slot`, for callers that are authenticated.
-fn answer(
+pub(crate) fn answer(
     slot: ServiceSlot,
     origins: ListenerOrigins,
     callers: ListenerCaller,
@@ -269,51 +215,19 @@ fn answer(
 }
 
 fn refused(error: &StoreError) -> Response {
-    let status = StatusCode::from_u16(error.kind().http_status()).unwrap_or(StatusCode::FORBIDDEN);
-    let body = serde_json::json!({"error": {"kind": error.kind().name(), "message": error.to_string(), "causes": []}});
-    (status, axum::Json(body)).into_response()
+    error_response(error.kind(), &error.to_string())
 }
 
-fn certificate(folder: &Path, name: &str, addresses: [IpAddr; 2]) -> Result<Arc<rustls::ServerConfig>, BootError> {
-    let shown = CertificateFiles {
-        cert: folder.join(CERTIFICATE),
-        key: folder.join("http.key"),
-    };
-    if !shown.cert.exists() || !shown.key.exists() {
-        let addresses = addresses.into_iter().chain([Ipv4Addr::LOCALHOST.into()]);
-        let addresses: BTreeSet<IpAddr> = addresses.filter(|ip| !ip.is_unspecified()).collect();
-        let names = ["localhost".to_owned(), name.to_owned()].into_iter();
-        let names = names.chain(addresses.iter().map(ToString::to_string));
-        shown.self_sign(names.collect(), None)?;
-    }
-    let tls = ServerTls {
-        shown,
-        client_ca: None,
-        revoked: None,
-        rules: TlsRules::default(),
-    };
-    Ok(tls.config(&[b"http/1.1"])?)
+/// Returns an error as the native API does.
+pub(crate) fn error_response(kind: ErrorKind, message: &str) -> Response {
+    let status = StatusCode::from_u16(kind.http_status()).unwrap_or(StatusCode::FORBIDDEN);
+    let body = serde_json::json!({"error": {"kind": kind.name(), "message": message, "causes": []}});
+    (status, axum::Json(body)).into_response()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_certificate_is_made_once_and_used_again() {
-        let dir = tempfile::tempdir().unwrap();
-        let addresses = [IpAddr::from([0, 0, 0, 0]), IpAddr::from([10, 0, 0, 1])];
-        certificate(dir.path(), "node-1", addresses).unwrap();
-        let (crt, key) = (dir.path().join("http.crt"), dir.path().join("http.key"));
-        let before = (std::fs::read(&crt).unwrap(), std::fs::read(&key).unwrap());
-        assert_eq!(std::fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
-        certificate(dir.path(), "node-1", addresses).unwrap();
-        assert_eq!((std::fs::read(&crt).unwrap(), std::fs::read(&key).unwrap()), before);
-        std::fs::write(&key, "no key").unwrap();
-        let error = certificate(dir.path(), "node-1", addresses).unwrap_err();
-        assert!(error.to_string().contains("http.key"), "{error}");
-        assert_eq!(std::fs::read(&key).unwrap(), b"no key");
-    }
 
     #[tokio::test]
     async fn the_control_socket_is_the_owners_alone_and_takes_the_place_of_a_dead_one() {
@@ -355,19 +269,29 @@ mod tests {
     #[cfg(feature = "kubernetes")]
     #[tokio::test]
     async fn a_webhook_answers_programs_and_refuses_web_pages() {
-        use revoada_net::tls::{ClientTls, ServerTrust};
+        use revoada_net::tls::{CertificateFiles, ClientTls, ServerTls, ServerTrust, TlsRules};
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
         let dir = tempfile::tempdir().unwrap();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let acceptor = TlsAcceptor::from(certificate(dir.path(), "node-1", [address.ip(); 2]).unwrap());
+        let server = ServerTls {
+            shown: CertificateFiles {
+                cert: dir.path().join("crt"),
+                key: dir.path().join("key"),
+            },
+            client_ca: None,
+            revoked: None,
+            rules: TlsRules::default(),
+        };
+        server.shown.self_sign(vec!["localhost".to_owned()], None).unwrap();
+        let acceptor = server.config(&[]).unwrap().into();
         let router = Router::new().route("/", axum::routing::post(async || "reviewed"));
         let stop = CancellationToken::new();
         let served = tokio::spawn(serve_webhook(listener, acceptor, router, stop.clone()));
         let client = ClientTls {
             shown: None,
-            trust: ServerTrust::Roots(dir.path().join(CERTIFICATE)),
+            trust: ServerTrust::Roots(server.shown.cert),
             rules: TlsRules::default(),
         };
         let connector = tokio_rustls::TlsConnector::from(client.config(&[]).unwrap());

@@ -210,7 +210,7 @@ pub fn server_verifier_of_system() -> Result<Arc<dyn ServerCertVerifier>, TlsErr
     verifier_of(trusted_by_system()?)
 }
 
-/// Returns a client's certificate with its key, both from PEM texts.
+/// Returns a certificate with its key, both from PEM texts.
 ///
 /// # Errors
 /// [`TlsError::Pem`], or [`TlsError::Certificates`] if they do not belong together.
@@ -281,14 +281,18 @@ impl CertificateFiles {
 
 /// Certificates that are read again when their files change.
 #[derive(Debug)]
-struct ReloadingCertificate {
+pub struct ReloadingCertificate {
     files: CertificateFiles,
     provider: Arc<CryptoProvider>,
     current: Mutex<(Option<SystemTime>, Arc<CertifiedKey>)>,
 }
 
 impl ReloadingCertificate {
-    fn open(files: CertificateFiles, provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
+    /// Reads the files.
+    ///
+    /// # Errors
+    /// [`TlsError::File`].
+    pub fn open(files: CertificateFiles, provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
         let changed = files.changed().map_err(|error| unusable(&files.cert, error))?;
         let current = files.read(&provider)?;
         Ok(Self {
@@ -298,7 +302,8 @@ impl ReloadingCertificate {
         })
     }
 
-    fn newest(&self) -> Arc<CertifiedKey> {
+    /// Returns the last valid content of the files.
+    pub fn newest(&self) -> Arc<CertifiedKey> {
         let mut current = self.current.lock();
         let changed = self.files.changed().ok();
         if changed != current.0 {
@@ -381,6 +386,32 @@ impl ServerTls {
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
         Ok(Arc::new(config))
     }
+}
+
+/// Returns the configuration of a server that chooses its certificate for each connection. With `client_ca` it asks clients
+/// for a certificate of those CAs: it refuses any other, and serves clients that have none.
+///
+/// # Errors
+/// [`TlsError::File`].
+pub fn server_with(
+    shown: Arc<dyn ResolvesServerCert>,
+    client_ca: Option<&Path>,
+    protocols: &[&[u8]],
+) -> Result<Arc<ServerConfig>, TlsError> {
+    let provider = Arc::new(provider());
+    let builder = ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
+    let builder = match client_ca {
+        None => builder.with_no_client_auth(),
+        Some(path) => {
+            let verifier = ClientCertificateVerifier::of_clients(trusted(path)?, None, AllowedNames::Any, &provider);
+            let mut verifier = verifier.map_err(|error| unusable(path, error))?;
+            verifier.is_optional = true;
+            builder.with_client_cert_verifier(Arc::new(verifier))
+        }
+    };
+    let mut config = builder.with_cert_resolver(shown);
+    config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
+    Ok(Arc::new(config))
 }
 
 impl ClientTls {

@@ -6,6 +6,7 @@
 
 pub mod declaring;
 mod events;
+pub mod https;
 pub mod joining;
 pub mod kubernetes;
 mod problems;
@@ -148,6 +149,9 @@ pub struct NodeStatus {
     /// URL of the node's etcd API, if it serves one and the answering node has received it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<String>,
+    /// URL of the node's HTTPS API, if it serves one and the answering node has received it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub https: Option<String>,
     /// Its process id, if it runs on the answering machine.
     pub pid: Option<u32>,
     /// Its resident memory, if known.

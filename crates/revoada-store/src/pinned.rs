@@ -43,6 +43,7 @@ fn node() -> NodeStatus {
         lag: 1,
         address: "10.0.0.1:7400".parse().unwrap(),
         etcd: Some("http://10.0.0.1:2379".to_owned()),
+        https: None,
         pid: Some(6),
         rss_bytes: Some(9),
         disk_free_bytes: Some(10),

@@ -56,6 +56,7 @@ impl ClusterAdmin for MadeUpCluster {
                 lag: 0,
                 address: "127.0.0.1:7070".parse().unwrap(),
                 etcd: None,
+                https: None,
                 pid: None,
                 rss_bytes: None,
                 disk_free_bytes: None,

@@ -16,7 +16,7 @@ fn the_configuration_of_a_node_is_pinned() {
         zone: Some("a".to_owned()),
         rack: Some("r1".to_owned()),
         control: Some("control.sock".into()),
-        http: Some(HttpConfig { listen: address(4) }),
+        http: Some(HttpConfig::at(address(4))),
         etcd: Some(EtcdApiConfig {
             listen: address(5),
             advertise: Some("https://e:2379".to_owned()),

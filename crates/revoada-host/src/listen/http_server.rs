@@ -66,7 +66,7 @@ type ConnectionService = Box<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Res
 
 /// Serves a connection until it ends, until `stop`, or until its listener needs the place of an idle one. Requests in
 /// progress are answered first.
-pub(super) fn serve<I, S, F>(
+pub(crate) fn serve<I, S, F>(
     io: I,
     place: ConnectionPlace,
     service: S,

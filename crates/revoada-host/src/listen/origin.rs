@@ -23,6 +23,7 @@ use rustls::server::ParsedCertificate;
 use serde::{Deserialize, Serialize};
 
 use super::refused;
+use crate::https::NodeCertificates;
 use crate::node::NodeOptions;
 use revoada_store::StoreError;
 
@@ -132,7 +133,14 @@ pub(crate) struct ListenerOrigins {
     /// The listener's port, and true if it has TLS. None for a Unix socket, of which there are no pages.
     place: Option<(u16, bool)>,
     /// Its certificate, which is read again for each page, because it may be renewed.
-    certificate: Option<PathBuf>,
+    certificate: Option<ListenerCertificate>,
+}
+
+/// The source of a listener's certificate.
+#[derive(Debug, Clone)]
+enum ListenerCertificate {
+    File(PathBuf),
+    Https(Arc<NodeCertificates>),
 }
 
 /// The headers that let a page read the response.
@@ -175,7 +183,17 @@ impl ListenerOrigins {
             allowed: self.allowed.clone(),
             hosts: hosts.into(),
             place: Some((address.port(), certificate.is_some())),
-            certificate,
+            certificate: certificate.map(ListenerCertificate::File),
+        }
+    }
+
+    /// Returns the origins of the same node's HTTPS API on this address.
+    #[must_use]
+    pub fn on_https(&self, address: SocketAddr, certificates: Arc<NodeCertificates>) -> Self {
+        Self {
+            place: Some((address.port(), true)),
+            certificate: Some(ListenerCertificate::Https(certificates)),
+            ..self.on(address, None)
         }
     }
 
@@ -221,8 +239,11 @@ impl ListenerOrigins {
     }
 
     fn certificate_has(&self, host: &str) -> bool {
-        let found = self.certificate.as_ref().and_then(|path| {
-            let chain = certificates(path).ok()?;
+        let found = self.certificate.as_ref().and_then(|source| {
+            let chain = match source {
+                ListenerCertificate::File(path) => certificates(path).ok()?,
+                ListenerCertificate::Https(node) => node.chain_for(None).cert.clone(),
+            };
             let certificate = ParsedCertificate::try_from(chain.first()?).ok()?;
             verify_server_name(&certificate, &ServerName::try_from(host).ok()?).ok()
         });

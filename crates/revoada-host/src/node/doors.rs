@@ -1,7 +1,7 @@
 //! Listeners of a node, for other nodes and for clients of etcd.
 
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use revoada_core::declaration::FaceKind;
@@ -12,9 +12,8 @@ use tokio::time::Instant;
 
 use super::NodeOptions;
 use crate::boot::BootError;
-use crate::config::NodeConfig;
 use crate::introduction::port::NodeConnections;
-use crate::listen::{EtcdListen, HttpsListener, ListenerOrigins};
+use crate::listen::EtcdListen;
 use crate::roster::EtcdMemberSettings;
 
 /// Source of connections from other nodes.
@@ -53,17 +52,6 @@ impl StreamListener for NodeListener {
             Self::Shared(nodes) => nodes.accept_one().await,
         }
     }
-}
-
-/// Opens the HTTP API on TCP, if it is configured.
-pub(super) async fn https_listener(
-    config: &NodeConfig,
-    reached_at: IpAddr,
-    origins: &ListenerOrigins,
-) -> Result<Option<HttpsListener>, BootError> {
-    let Some(http) = &config.http else { return Ok(None) };
-    let listener = HttpsListener::bind(http.listen, &config.folder, (&config.name, reached_at), origins);
-    listener.await.map(Some)
 }
 
 /// Returns the listeners of the etcd API, if it is served.

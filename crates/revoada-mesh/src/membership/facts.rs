@@ -1,5 +1,7 @@
 //! The facts that a node announces about itself by gossip: small, and never the basis of a decision about another node.
 
+use std::net::SocketAddr;
+
 use revoada_attest::Digest;
 use revoada_core::declaration::RaftPosition;
 use revoada_core::payloads::{self, ProgramSeen};
@@ -55,6 +57,8 @@ pub struct NodeFacts {
     pub leads: bool,
     /// The URL of its etcd API, or empty.
     pub etcd_url: String,
+    /// The address of its HTTPS API, if it serves one. An unspecified IP address stands for the one that it announces.
+    pub https: Option<SocketAddr>,
     /// The programs that it runs for its role.
     pub programs: Vec<ProgramSeen>,
     /// Its address, signed by it; none in versions that sign no address.
@@ -62,6 +66,15 @@ pub struct NodeFacts {
 }
 
 impl NodeFacts {
+    /// Returns the URL of its HTTPS API, given the address that it announces.
+    pub fn https_url(&self, announced: SocketAddr) -> Option<String> {
+        let mut address = self.https?;
+        if address.ip().is_unspecified() {
+            address.set_ip(announced.ip());
+        }
+        Some(format!("https://{address}"))
+    }
+
     pub(super) fn to_pairs(&self) -> Vec<(String, String)> {
         let mut pairs: Vec<(String, String)> = [
             ("name", self.name.clone()),
@@ -99,6 +112,9 @@ impl NodeFacts {
             pairs.push(("trying".to_owned(), self.is_trying.to_string()));
             pairs.push(("refused".to_owned(), self.refused.clone()));
         }
+        if let Some(https) = self.https {
+            pairs.push(("https".to_owned(), https.to_string()));
+        }
         if let Some(address) = &self.address {
             pairs.push(("address".to_owned(), address.to_string()));
         }
@@ -128,6 +144,7 @@ impl NodeFacts {
                 "operator" => facts.by_operator = value.parse().unwrap_or_default(),
                 "leads" => facts.leads = value.parse().unwrap_or_default(),
                 "etcd" => facts.etcd_url = value.to_owned(),
+                "https" => facts.https = value.parse().ok(),
                 "declared" => {
                     let position = value.split_once(':');
                     let position = position.and_then(|(term, index)| {
@@ -184,6 +201,7 @@ mod tests {
             by_operator: true,
             leads: true,
             etcd_url: "http://127.0.0.1:2379".to_owned(),
+            https: "0.0.0.0:7200".parse().ok(),
             programs: vec![ProgramSeen {
                 name: payloads::KUBE_SCHEDULER.to_owned(),
                 state: payloads::ProgramState::Failing,
@@ -202,6 +220,8 @@ mod tests {
                 },
             )),
         };
+        let url = facts.https_url("10.0.0.1:7100".parse().unwrap());
+        assert_eq!(url.unwrap(), "https://10.0.0.1:7200");
         let pairs = facts.to_pairs();
         assert_eq!(
             NodeFacts::from_pairs(pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()))),

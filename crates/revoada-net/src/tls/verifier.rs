@@ -107,6 +107,8 @@ pub(super) struct CertificateVerifier<V: ?Sized> {
     allowed: AllowedNames,
     /// See [`super::TlsRules::pinned_by_any_name`].
     pub pinned_by_any_name: bool,
+    /// A client may present no certificate.
+    pub is_optional: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -140,6 +142,7 @@ impl ServerCertificateVerifier {
             revoked: Vec::new(),
             allowed,
             pinned_by_any_name: false,
+            is_optional: false,
             algorithms: provider.signature_verification_algorithms,
         })
     }
@@ -169,6 +172,7 @@ impl ClientCertificateVerifier {
             revoked: serials,
             allowed,
             pinned_by_any_name: false,
+            is_optional: false,
             algorithms: provider.signature_verification_algorithms,
         })
     }
@@ -248,6 +252,10 @@ impl ServerCertVerifier for ServerCertificateVerifier {
 }
 
 impl ClientCertVerifier for ClientCertificateVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        !self.is_optional
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.trusted.subjects
     }

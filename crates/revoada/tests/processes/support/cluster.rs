@@ -317,7 +317,7 @@ impl TestCluster {
                     zone: None,
                     rack: None,
                     control: None,
-                    http: Some(HttpConfig { listen: *http }),
+                    http: Some(HttpConfig::at(*http)),
                     etcd: None,
                     kubernetes: None,
                     watchdog: None,

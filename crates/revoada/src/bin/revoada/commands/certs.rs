@@ -1,54 +1,66 @@
-//! `certs`: shows the CAs of the cluster's Kubernetes, and rotates them while everything runs.
+//! `certs`: shows the CAs of the HTTPS API and of Kubernetes, and rotates them while everything runs.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use revoada::node::{CertsStatus, CertsWanted};
+use revoada_core::error::ErrorKind;
 use revoada_core::limits;
+use revoada_store::admin::https::{HttpsStatus, ShownCertificate};
+use serde::Serialize;
 
 use super::confirm::confirm;
-use super::kubeconfig::no_kubernetes;
 use crate::connect::CommandContext;
-use crate::failure::{CommandExit, CommandOutcome};
+use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{TableCell, TextStyle, TextTable};
 
 /// Number of hex digits of a fingerprint that the table shows; the JSON has all.
 const FINGERPRINT_DIGITS: usize = 16;
 
-/// Shows and rotates the CAs of the cluster's Kubernetes
+/// Shows and rotates the CAs of the HTTPS API and of Kubernetes
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  revoada certs status
-  revoada certs rotate                  trusts old and new CAs for two months
-  revoada certs rotate --overlap 1h     if somebody may have the old keys
+  revoada certs
+  revoada certs rotate --https          replaces the CA of the HTTPS API
+  revoada certs rotate                  replaces the CAs of Kubernetes
+  revoada certs rotate --overlap 1h     if somebody may have their keys
 
-The certificates of components are renewed automatically, and the CAs are
-rotated automatically a year before they expire.")]
+The certificates of nodes and components are renewed automatically. The CAs are
+rotated automatically before they expire, and when a node that had their keys
+is removed. Each node has the CA of the HTTPS API in its folder, as ca.crt.")]
 pub struct CertsArguments {
     #[command(subcommand)]
-    pub what: CertsCommand,
+    pub what: Option<CertsCommand>,
 }
 
 /// The subcommands of `certs`.
 #[derive(Debug, Subcommand)]
 pub enum CertsCommand {
-    /// Shows the trusted CAs, their expiry, and the progress of a rotation
+    /// Shows the CAs, the nodes' certificates, and the progress of a rotation
     Status,
-    /// Replaces the CAs, and the key that signs the tokens of service accounts
+    /// Replaces the CAs and the token key of Kubernetes, or the CA of the HTTPS API
     #[command(after_help = "\
 Examples:
+  revoada certs rotate --https
   revoada certs rotate
   revoada certs rotate --overlap 1h     if somebody may have the old keys
 
-A rotation has two phases, each as long as --overlap. In the first one, the new
-CAs are trusted beside the old ones, which still sign. In the second one, the
-new CAs sign, and the old ones are still trusted. The components of Kubernetes
-are restarted for that, one node after the other.
+With --https, all nodes show certificates of a new CA at once. Saved contexts
+and copies of ca.crt keep working. A node that shows an http.crt of its own
+stops doing so, and keeps it as http.former.crt: its clients need ca.crt then.
+
+For Kubernetes, a rotation has two phases, each as long as --overlap. In the
+first one, the new CAs are trusted beside the old ones, which still sign. In the
+second one, the new CAs sign, and the old ones are still trusted. The components
+of Kubernetes are restarted for that, one node after the other.
 
 During the first phase, every user needs a new kubeconfig. Programs that read
 the CA only when they start, as some Pods do, have to be restarted.")]
     Rotate {
+        /// Replaces the CA of the HTTPS API, and the nodes' own certificates
+        #[arg(long, conflicts_with = "overlap")]
+        https: bool,
         /// Duration of each of the two phases, from 15s to a year
         #[arg(long, value_name = "D", default_value = "30d", value_parser = humantime::parse_duration)]
         overlap: Duration,
@@ -58,10 +70,46 @@ the CA only when they start, as some Pods do, have to be restarted.")]
     },
 }
 
+/// The output of `certs`.
+#[derive(Serialize)]
+struct CertsReport {
+    /// It has no CAs in a cluster without Kubernetes, and after `rotate --https`.
+    #[serde(flatten)]
+    kubernetes: CertsStatus,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    https: Option<HttpsStatus>,
+}
+
+/// Returns none for a route that the node does not have.
+fn if_served<T>(answer: Result<T, CliError>) -> Result<Option<T>, CliError> {
+    match answer {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+fn too_old() -> CliError {
+    CliError::new(
+        ErrorKind::Unsupported,
+        "this node is too old to have a CA for the HTTPS API",
+    )
+    .hint("upgrade all nodes, and run `revoada upgrade finish`")
+}
+
 pub async fn run(context: &CommandContext, arguments: &CertsArguments) -> CommandOutcome {
-    let status = match &arguments.what {
-        CertsCommand::Status => context.call(async |client| client.certs().await).await,
-        CertsCommand::Rotate { overlap, yes } => {
+    let (kubernetes, https) = match &arguments.what {
+        None | Some(CertsCommand::Status) => {
+            let kubernetes = if_served(context.call(async |client| client.certs().await).await)?;
+            match if_served(context.call(async |client| client.https_certs().await).await)? {
+                None if kubernetes.is_none() => return Err(too_old()),
+                https => (kubernetes, https),
+            }
+        }
+        Some(CertsCommand::Rotate { https: true, .. }) => {
+            let rotated = context.call(async |client| client.rotate_https_certs().await).await;
+            (None, Some(if_served(rotated)?.ok_or_else(too_old)?))
+        }
+        Some(CertsCommand::Rotate { overlap, yes, .. }) => {
             if *overlap < limits::KUBERNETES_OVERLAP {
                 let when = humantime::format_duration(*overlap);
                 let what = format!("in {when}, every existing kubeconfig stops working");
@@ -70,17 +118,66 @@ pub async fn run(context: &CommandContext, arguments: &CertsArguments) -> Comman
             let wanted = CertsWanted {
                 overlap_s: overlap.as_secs(),
             };
-            context.call(async |client| client.change_certs(wanted).await).await
+            let rotated = context.call(async |client| client.change_certs(wanted).await).await;
+            let rotated = if_served(rotated)?.ok_or_else(|| {
+                CliError::new(ErrorKind::Unsupported, "this cluster runs no Kubernetes")
+                    .hint("`revoada certs rotate --https` replaces the CA of the HTTPS API")
+            });
+            (Some(rotated?), None)
         }
     };
-    let status = status.map_err(no_kubernetes)?;
-    let colour = context.out.colour();
-    context.out.value(&status, || render(&status, colour))?;
+    let kubernetes = kubernetes.unwrap_or(CertsStatus {
+        authorities: Vec::new(),
+        change: None,
+    });
+    let (report, colour) = (CertsReport { kubernetes, https }, context.out.colour());
+    context
+        .out
+        .value(&report, || render(&report.kubernetes, report.https.as_ref(), colour))?;
     Ok(CommandExit::Done)
 }
 
-fn render(status: &CertsStatus, colour: bool) -> String {
+fn fingerprint(sha256: &str) -> TableCell {
+    sha256.chars().take(FINGERPRINT_DIGITS).collect::<String>().into()
+}
+
+/// Renders the certificate that each node shows, and the next step for the operator.
+fn render_nodes(https: &HttpsStatus, colour: bool) -> String {
+    if https.nodes.is_empty() {
+        return "no node serves HTTPS: `http.listen` in a node's configuration enables it\n".to_owned();
+    }
+    let mut table = TextTable::new(&["NODE", "HTTPS", "CERTIFICATE"]);
+    for node in &https.nodes {
+        let shows = match node.shows {
+            ShownCertificate::Cluster => TableCell::styled("cluster", TextStyle::Good),
+            ShownCertificate::Own => "own".into(),
+            ShownCertificate::Pending => TableCell::styled("pending", TextStyle::Warn),
+            ShownCertificate::Unknown => TableCell::styled("unknown", TextStyle::Warn),
+        };
+        table.row([node.name.as_str().into(), node.url.as_str().into(), shows]);
+    }
+    let next = if https.ca.is_none() {
+        "\nthe HTTPS API has no CA yet: it needs a leader, and `revoada upgrade finish`\n"
+    } else if https.nodes.iter().any(|node| node.shows == ShownCertificate::Own) {
+        "\na node shows its own http.crt until `revoada certs rotate --https`\n"
+    } else {
+        ""
+    };
+    table.render(colour) + next
+}
+
+fn render(status: &CertsStatus, https: Option<&HttpsStatus>, colour: bool) -> String {
     let mut table = TextTable::new(&["CA", "STATE", "VALID UNTIL", "SHA-256"]);
+    let https_ca = https.and_then(|https| https.ca.as_ref());
+    if let Some(ca) = https_ca {
+        let state = TableCell::styled("signing", TextStyle::Good);
+        table.row([
+            "https".into(),
+            state,
+            ca.valid_until.as_str().into(),
+            fingerprint(&ca.sha256),
+        ]);
+    }
     let is_signed_by_next = status
         .change
         .as_ref()
@@ -95,12 +192,7 @@ fn render(status: &CertsStatus, colour: bool) -> String {
             authority.name.as_str().into(),
             TableCell::styled(what, style),
             authority.valid_until.as_str().into(),
-            authority
-                .sha256
-                .chars()
-                .take(FINGERPRINT_DIGITS)
-                .collect::<String>()
-                .into(),
+            fingerprint(&authority.sha256),
         ]);
     }
     let change = status.change.as_ref().map_or_else(String::new, |change| {
@@ -116,7 +208,13 @@ fn render(status: &CertsStatus, colour: bool) -> String {
         };
         format!("\n{}: {}{waits}\n{known}", change.due, change.next)
     });
-    format!("{}{change}", table.render(colour))
+    let has_cas = https_ca.is_some() || !status.authorities.is_empty();
+    let cas = has_cas.then(|| table.render(colour) + &change);
+    let parts: Vec<_> = cas
+        .into_iter()
+        .chain(https.map(|https| render_nodes(https, colour)))
+        .collect();
+    parts.join("\n")
 }
 
 #[cfg(test)]
@@ -125,6 +223,28 @@ mod tests {
 
     use super::*;
     use crate::output::assert_fits;
+
+    #[test]
+    fn a_cluster_without_kubernetes_shows_the_https_ca_and_each_node() {
+        let json = serde_json::json!({
+            "authorities": [],
+            "https": {
+                "ca": {"sha256": "ab".repeat(32), "valid_until": "2036-01-01T00:00:00Z", "certificate": ""},
+                "nodes": [{"name": "node-1", "url": "https://10.0.0.1:7200", "shows": "own", "names": []}],
+            },
+        });
+        let report = CertsReport {
+            kubernetes: serde_json::from_value(json.clone()).unwrap(),
+            https: serde_json::from_value(json["https"].clone()).unwrap(),
+        };
+        assert_eq!(serde_json::to_value(&report).unwrap(), json);
+        let expected = "CA     STATE    VALID UNTIL           SHA-256\n\
+                        https  signing  2036-01-01T00:00:00Z  abababababababab\n\n\
+                        NODE    HTTPS                  CERTIFICATE\n\
+                        node-1  https://10.0.0.1:7200  own\n\n\
+                        a node shows its own http.crt until `revoada certs rotate --https`\n";
+        assert_eq!(render(&report.kubernetes, report.https.as_ref(), false), expected);
+    }
 
     #[test]
     fn a_change_says_what_comes_next_and_what_it_waits_for() {
@@ -147,10 +267,10 @@ mod tests {
                         kubernetes  signing  2036-01-01T00:00:00Z  abababababababab\n\
                         kubernetes  next     2036-01-01T00:00:00Z  abababababababab\n\n\
                         2026-01-01T00:00:00Z: the next CAs sign, once these have restarted: node-1/kubelet\n";
-        assert_eq!(render(&status, false), expected);
+        assert_eq!(render(&status, None, false), expected);
         status.change = None;
         status.authorities[0].name = "kubernetes-front-proxy-ca".to_owned();
-        let table = render(&status, false);
+        let table = render(&status, None, false);
         assert!(!table.contains("\n\n"));
         assert_fits(&table);
     }

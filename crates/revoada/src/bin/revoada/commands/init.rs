@@ -62,7 +62,7 @@ impl MachineArguments {
         config.listen = self.listen.unwrap_or(config.listen);
         config.advertise = self.advertise.or(config.advertise);
         if let Some(listen) = self.http {
-            config.http = Some(HttpConfig { listen });
+            config.http.get_or_insert(HttpConfig::at(listen)).listen = listen;
         }
         config.zone = self.zone.clone().or_else(|| config.zone.take());
         config.rack = self.rack.clone().or_else(|| config.rack.take());
@@ -87,9 +87,7 @@ impl MachineArguments {
             zone: self.zone.clone(),
             rack: self.rack.clone(),
             control: None,
-            http: Some(HttpConfig {
-                listen: self.http.unwrap_or_else(beside),
-            }),
+            http: Some(HttpConfig::at(self.http.unwrap_or_else(beside))),
             etcd: None,
             kubernetes: None,
             watchdog: None,

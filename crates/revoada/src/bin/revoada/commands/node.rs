@@ -32,7 +32,10 @@ A configuration, in YAML or JSON; relative paths start from its folder:
   genesis: /etc/revoada/genesis.json     # the cluster file
   listen: 10.0.0.1:7100
   seeds: [\"10.0.0.2:7100\", \"10.0.0.3:7100\"]
-  http: { listen: 10.0.0.1:7200 }        # optional: the native API over TLS
+  http:                                  # optional: the native API over TLS
+    listen: 10.0.0.1:7200
+    names: [api.example.org]             # optional: more names to certify
+    client_ca: people.crt                # optional: CA of client certificates
   backup: { every: 6h, keep: 20, to: /srv/backups }    # optional
 
 `revoada key` creates the key of a node, and `revoada cluster-file create` the

@@ -309,6 +309,7 @@ pub mod tests {
             lag: 0,
             address: format!("127.0.0.1:710{number}").parse().unwrap(),
             etcd: None,
+            https: None,
             pid: (number != 2).then_some(4_000 + u32::from(number)),
             rss_bytes: (number != 2).then_some(33 << 20),
             disk_free_bytes: None,

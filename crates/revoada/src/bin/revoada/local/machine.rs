@@ -44,7 +44,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 const CONFIG_FILES: [&str; 3] = ["node.yaml", "genesis.json", "token"];
 
 /// The files that a machine keeps when it joins again after a loss: others know it by them.
-const KEPT_FILES: [&str; 4] = ["fence.json", "node.key", "http.crt", "http.key"];
+const KEPT_FILES: [&str; 6] = ["fence.json", "node.key", "ca.crt", "http.crt", "http.key", "https.json"];
 
 /// The state of a node whose configuration a machine has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,0 +1,75 @@
+//! Accepts the connections of the HTTPS API.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use revoada_attest::Digest;
+use revoada_core::error::ErrorChain;
+use revoada_core::limits;
+use revoada_net::listener::Connections;
+use revoada_net::{handshake, tls};
+use revoada_store::access::AccessControl;
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+
+use super::names::CertificateNames;
+use super::{HttpsCertificateError, NodeCertificates};
+use crate::boot::BootError;
+use crate::listen::{
+    ConnectionCredentials, HANDSHAKE_MAX, ListenerCaller, ListenerOrigins, ServiceSlot, answer, http_server,
+};
+use crate::node::NodeOptions;
+
+/// The HTTP API on TCP.
+pub(crate) struct HttpsListener {
+    listener: TcpListener,
+    acceptor: TlsAcceptor,
+    origins: ListenerOrigins,
+    pub(super) certificates: Arc<NodeCertificates>,
+}
+
+impl HttpsListener {
+    /// Binds the configured address, if there is one. Other nodes reach this one at `announced`.
+    pub async fn bind(
+        options: &NodeOptions,
+        announced: IpAddr,
+        origins: &ListenerOrigins,
+    ) -> Result<Option<Self>, BootError> {
+        let config = &options.config;
+        let Some(http) = &config.http else { return Ok(None) };
+        let names = CertificateNames::validate(&config.name, http)?;
+        let certificates = NodeCertificates::open(&config.folder, names, announced, (options.clock_ms)());
+        let certificates = Arc::new(certificates.map_err(|error| match error {
+            HttpsCertificateError::Tls(error) => error.into(),
+            other => BootError::Certificate {
+                what: ErrorChain(&other).to_string(),
+            },
+        })?);
+        let server = tls::server_with(certificates.clone(), http.client_ca.as_deref(), &[b"http/1.1"])?;
+        let (address, hint) = (http.listen, "");
+        let listener = crate::node::bind(address).await;
+        Ok(Some(Self {
+            listener: listener.map_err(|source| BootError::Listen { address, hint, source })?,
+            acceptor: TlsAcceptor::from(server),
+            origins: origins.on_https(address, certificates.clone()),
+            certificates,
+        }))
+    }
+
+    /// Serves the users of the cluster with this digest until `stop`.
+    pub async fn serve(self, slot: ServiceSlot, access: AccessControl, cluster: Digest, stop: CancellationToken) {
+        let mut connections = Connections::new(self.listener, limits::CONNECTIONS_MAX, stop.clone());
+        while let Some(((stream, client), place)) = connections.next().await {
+            let (acceptor, access) = (self.acceptor.clone(), access.clone());
+            let (slot, origins, stop) = (slot.clone(), self.origins.clone(), stop.clone());
+            tokio::spawn(async move {
+                if let Some(tls) = handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {
+                    let credentials = ConnectionCredentials::of(access, cluster, client, tls.get_ref().1);
+                    let service = answer(slot, origins, ListenerCaller::Remote(Arc::new(credentials)));
+                    http_server::serve(tls, place, service, stop).await;
+                }
+            });
+        }
+    }
+}
