@@ -161,6 +161,22 @@ mod tests {
         });
     }
 
+    #[test]
+    fn the_https_authority_takes_no_revision_and_outlasts_a_checkpoint() {
+        let mut state = ReplicatedState::new(&genesis());
+        for (index, replaces, is_applied) in [(4, 0, true), (5, 0, false), (6, 4, true)] {
+            let text = index.to_string();
+            let command = ClusterCommand::ReplaceHttpsAuthority { replaces, text };
+            assert_eq!(
+                state.apply(command, CommandPosition { index, term: 1 }).is_ok(),
+                is_applied
+            );
+        }
+        let read = ReplicatedState::read_checkpoint(&genesis(), &mut checkpoint(&state).as_slice()).unwrap();
+        assert_eq!(read.https_authority().unwrap().text, "6");
+        assert_eq!(read.keyspace().revision(), crate::keyspace::FIRST_REVISION);
+    }
+
     fn change(replaces: &ClusterDeclaration, next: &ClusterDeclaration) -> ClusterCommand {
         ClusterCommand::Declare(DeclarationChange {
             replaces: replaces.digest(),

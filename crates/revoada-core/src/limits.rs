@@ -238,6 +238,35 @@ pub const JOIN_ANSWER_MS_MAX: u64 = 20_000;
 pub const DIRECTORY_LOOK_MS: u64 = 500;
 /// Interval at which the leader checks whether a removed node knows the secret that signs logins, in milliseconds.
 pub const LOGIN_SECRET_LOOK_MS: u64 = 500;
+/// Validity of the CA of the HTTPS API.
+pub const HTTPS_AUTHORITY_VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
+/// Remaining validity at which the cluster replaces that CA.
+pub const HTTPS_AUTHORITY_REPLACED: Duration = Duration::from_secs(2 * 365 * 86_400);
+/// Number of former CAs by which clients can still verify a node. Each adds an intermediate certificate to the node's own,
+/// and webpki accepts six.
+pub const HTTPS_FORMER_AUTHORITIES_MAX: usize = 5;
+/// Validity of a node's certificate for the HTTPS API.
+pub const HTTPS_CERTIFICATE_VALID: Duration = Duration::from_secs(365 * 86_400);
+/// Time before its issue from which on that certificate is valid, because clocks differ.
+pub const HTTPS_CERTIFICATE_BACKDATED: Duration = Duration::from_secs(30 * 86_400);
+/// Age at which a node renews that certificate.
+pub const HTTPS_CERTIFICATE_RENEWED: Duration = Duration::from_secs(86_400);
+/// Number of interface addresses in that certificate. A machine with Kubernetes may have one for each Service.
+pub const HTTPS_INTERFACE_ADDRESSES_MAX: usize = 64;
+/// Interval at which a node looks for another CA in its state, and for another announced address.
+pub const HTTPS_LOOK: Duration = Duration::from_millis(500);
+/// That interval while a node waits for the first CA.
+pub const HTTPS_FIRST_LOOK: Duration = Duration::from_millis(100);
+/// Time after its start for which a node waits for the first CA.
+pub const HTTPS_FIRST_AWAITED: Duration = Duration::from_secs(30);
+/// Interval at which a node asks the leader for the CA, and reads its host name and the addresses of its interfaces.
+pub const HTTPS_REFRESH: Duration = Duration::from_secs(5);
+/// The longest time for which a login waits for the first CA, and a rotation for the leader.
+pub const HTTPS_AUTHORITY_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The longest time for a node to report its certificate.
+pub const HTTPS_REPORT_MAX: Duration = Duration::from_millis(1_500);
+/// Number of nodes that are asked for their certificates at once.
+pub const HTTPS_REPORTS_AT_ONCE: usize = 128;
 /// Number of nodes whose addresses a join token contains.
 pub const JOIN_TOKEN_NODES_MAX: usize = 3;
 /// A node that becomes unreachable this many times within [`FLAPPING_WINDOW_MS`] is quarantined as flapping.

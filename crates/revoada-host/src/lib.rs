@@ -12,6 +12,7 @@ mod boot;
 pub mod config;
 mod faces;
 mod group;
+mod https;
 pub mod introduction;
 pub mod joining;
 mod kubernetes;

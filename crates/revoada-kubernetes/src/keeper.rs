@@ -28,10 +28,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::keys::{CertificateSubject, KeysError, KubernetesKeys, NODES, SealedSecret, user_of_node};
+use super::keys::{CertificateSubject, KeysError, KubernetesKeys, NODES, user_of_node};
 use super::programs::KubernetesMinorVersion;
 use super::{KubernetesHost, dns, in_full};
 use revoada_node::FEATURE_VERBS;
+use revoada_node::sealed::{SealError, SealedSecret};
 use revoada_node::stored_value::{ReplaceValueError, read_value, replace_value};
 
 /// Number of the request to the leader of a node that runs Pods.
@@ -187,7 +188,7 @@ pub(super) fn keys(host: &KubernetesHost) -> Result<KubernetesKeys, KeysError> {
         return Err(KeysError::NotForMe);
     }
     let (_, resting) = resting(&host.consensus).ok_or(KeysError::NotMade)?;
-    resting?.sealed.open(&host.key)
+    Ok(resting?.sealed.open(&host.key)?)
 }
 
 /// The leader's answer to a node that runs Pods. Most nodes of a large cluster store none of the cluster's data.
@@ -278,7 +279,7 @@ impl KubernetesNodeState {
         match sealed.open(&host.key) {
             Ok(admission) => self.admission = Some(Arc::new((revision, admission))),
             // It was written before this node was a member.
-            Err(KeysError::NotForMe) => {}
+            Err(SealError::NotForMe) => {}
             Err(error) => tracing::warn!(%error, "cannot read the bootstrap credentials of this node's kubelet"),
         }
     }
@@ -380,7 +381,7 @@ impl KubernetesHost {
 pub fn is_locked_out<R: Runtime>(consensus: &Consensus<R>, key: &NodeKey) -> bool {
     let found = rests::<StoredKubernetesKeys, R>(consensus, space::KUBERNETES_KEYS);
     found.is_some_and(|(_, resting)| {
-        let opened = resting.and_then(|resting| resting.sealed.open::<KubernetesKeys>(key));
+        let opened = resting.and_then(|resting| Ok(resting.sealed.open::<KubernetesKeys>(key)?));
         opened.is_err()
     })
 }
@@ -432,7 +433,7 @@ pub(super) async fn begin_change(
         consensus.newest().await?;
         let (revision, resting) = resting(consensus).ok_or(KeysError::NotMade)?;
         let sealed = resting?.sealed;
-        let mut keys: KubernetesKeys = sealed.open(key)?;
+        let mut keys: KubernetesKeys = sealed.open(key).map_err(KeysError::from)?;
         keys.begin_change(half, now)?;
         let resting = StoredKubernetesKeys::of(&keys, &sealed.holders(), &BTreeSet::new())?;
         // The leader may have sealed the keys to other nodes meanwhile, as it does often while a cluster is bootstrapped.
@@ -522,7 +523,7 @@ async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
         made_ms: now_ms,
         by_changed_ms,
         has_dns: true,
-        sealed: SealedSecret::seal_each(each)?,
+        sealed: SealedSecret::seal_each(each).map_err(KeysError::from)?,
     };
     replace_value(&host.consensus, space::KUBERNETES_NODES, revision, &made, None).await?;
     Ok(())

@@ -4,34 +4,25 @@
 //! sealed to the nodes that may have to use them: the voters, and those that may replace a voter at any moment, so that
 //! a promotion waits for nobody. Each node issues its own certificates with them. Those are valid for weeks, and never
 //! leave the node.
-//!
-//! A node decrypts its copy with its own node key: ed25519 for signatures and X25519 for encryption use the same curve,
-//! and one key may serve both (<https://eprint.iacr.org/2021/509>). The encryption is NaCl's sealed box. Rejected:
-//! HPKE, the newer standard; its crate changes the features of crates that TLS is built on.
 
 #[cfg(test)]
 mod pinned;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use crypto_box::aead::OsRng;
-use crypto_box::{PublicKey, SecretKey};
-use ed25519_dalek::{SigningKey, VerifyingKey};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PublicKeyData, SerialNumber,
 };
-use revoada_attest::{NodeId, NodeKey};
+use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_net::tls;
+use revoada_node::sealed::SealError;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// Time before its issue from which on a certificate is valid, because clocks differ.
@@ -73,6 +64,16 @@ pub(crate) enum KeysError {
     /// They are sealed to this node, and cannot be decrypted.
     #[error("cannot decrypt the keys of Kubernetes: they are damaged")]
     Damaged,
+}
+
+impl From<SealError> for KeysError {
+    fn from(error: SealError) -> Self {
+        match error {
+            SealError::Unsealable { node } => Self::Unsealable { node },
+            SealError::NotForMe => Self::NotForMe,
+            SealError::Damaged => Self::Damaged,
+        }
+    }
 }
 
 /// The root keys, with a second set that is also trusted during a rotation.
@@ -339,59 +340,6 @@ impl CertificateAuthority {
     }
 }
 
-/// A secret in the cluster's keyspace: an encrypted copy for each node that may have to read it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SealedSecret {
-    boxes: BTreeMap<NodeId, String>,
-}
-
-impl SealedSecret {
-    /// Seals the keys to all of these nodes.
-    pub fn seal(keys: &KubernetesKeys, holders: &BTreeSet<NodeId>) -> Result<Self, KeysError> {
-        Self::seal_each(holders.iter().map(|node| (*node, keys)))
-    }
-
-    /// Seals a secret of its own to each node.
-    pub fn seal_each<T: Serialize>(each: impl IntoIterator<Item = (NodeId, T)>) -> Result<Self, KeysError> {
-        let seal = |(node, secret): (NodeId, T)| {
-            let text = serde_json::to_vec(&secret).map_err(|_| KeysError::Damaged)?;
-            let unsealable = || KeysError::Unsealable { node };
-            let public = Some(node).filter(NodeId::is_valid_key).ok_or_else(unsealable)?;
-            let public = VerifyingKey::from_bytes(public.as_bytes()).map_err(|_| unsealable())?;
-            let public = PublicKey::from_bytes(public.to_montgomery().to_bytes());
-            let sealed = public.seal(&mut OsRng, &text).map_err(|_| unsealable())?;
-            Ok((node, STANDARD.encode(sealed)))
-        };
-        let boxes = each.into_iter().map(seal).collect::<Result<_, KeysError>>()?;
-        Ok(Self { boxes })
-    }
-
-    /// Decrypts the copy of the node that has this key.
-    pub fn open<T: DeserializeOwned>(&self, key: &NodeKey) -> Result<T, KeysError> {
-        let sealed = self.boxes.get(&key.id()).ok_or(KeysError::NotForMe)?;
-        let sealed = STANDARD.decode(sealed).map_err(|_| KeysError::Damaged)?;
-        let secret = SecretKey::from_bytes(SigningKey::from_bytes(key.seed()).to_scalar_bytes());
-        let text = secret.unseal(&sealed).map_err(|_| KeysError::Damaged)?;
-        serde_json::from_slice(&text).map_err(|_| KeysError::Damaged)
-    }
-
-    /// Keeps only the copy of this node.
-    pub fn for_node(mut self, node: NodeId) -> Self {
-        self.boxes.retain(|holder, _| *holder == node);
-        self
-    }
-
-    /// Returns the nodes that can open it.
-    pub fn holders(&self) -> BTreeSet<NodeId> {
-        self.boxes.keys().copied().collect()
-    }
-
-    /// Returns true if exactly these nodes can open it.
-    pub fn is_for(&self, holders: &BTreeSet<NodeId>) -> bool {
-        self.boxes.keys().eq(holders)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use rustls::RootCertStore;
@@ -399,39 +347,6 @@ mod tests {
     use rustls::pki_types::ServerName;
 
     use super::*;
-
-    fn node(number: u8) -> NodeKey {
-        NodeKey::from_seed([number; 32])
-    }
-
-    #[test]
-    fn only_those_that_keys_are_sealed_to_can_open_them() {
-        let keys = KubernetesKeys::mint(SystemTime::now()).unwrap();
-        let holders = BTreeSet::from([node(1).id(), node(2).id()]);
-        let sealed = SealedSecret::seal(&keys, &holders).unwrap();
-        assert!(sealed.is_for(&holders) && !sealed.is_for(&BTreeSet::from([node(1).id()])));
-        let text = serde_json::to_string(&sealed).unwrap();
-        assert!(!text.contains("PRIVATE"), "{text}");
-        let sealed: SealedSecret = serde_json::from_str(&text).unwrap();
-        for number in [1, 2] {
-            let opened: KubernetesKeys = sealed.open(&node(number)).unwrap();
-            assert_eq!(
-                (opened.signers.accounts, opened.signers.cluster.key),
-                (keys.signers.accounts.clone(), keys.signers.cluster.key.clone())
-            );
-        }
-        assert!(matches!(
-            sealed.open::<KubernetesKeys>(&node(3)),
-            Err(KeysError::NotForMe)
-        ));
-        // A copy that is moved to another node cannot be opened there.
-        let mut moved = sealed.clone();
-        moved.boxes.insert(node(3).id(), sealed.boxes[&node(1).id()].clone());
-        assert!(matches!(
-            moved.open::<KubernetesKeys>(&node(3)),
-            Err(KeysError::Damaged)
-        ));
-    }
 
     #[test]
     fn what_an_authority_certifies_is_believed_for_what_it_is_for() {

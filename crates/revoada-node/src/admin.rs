@@ -60,7 +60,7 @@ const STATUS: u8 = EXTRA_VERBS + 1;
 const SHAPE: u8 = EXTRA_VERBS + 2;
 pub(crate) const ROSTER: u8 = EXTRA_VERBS + 3;
 /// Numbers of the requests that features answer.
-pub const FEATURE_VERBS: [u8; 3] = [EXTRA_VERBS + 4, EXTRA_VERBS + 5, EXTRA_VERBS + 14];
+pub const FEATURE_VERBS: [u8; 4] = [EXTRA_VERBS + 4, EXTRA_VERBS + 5, EXTRA_VERBS + 14, EXTRA_VERBS + 20];
 const FINISH_UPGRADE: u8 = EXTRA_VERBS + 6;
 pub(crate) const JOIN: u8 = EXTRA_VERBS + 7;
 const PERMIT: u8 = EXTRA_VERBS + 8;
@@ -437,6 +437,11 @@ impl<R: Runtime> NodeAdmin<R> {
                 let since = peer.map(|peer| peer.since).or(unheard_since)?;
                 Some(now_ms.saturating_sub(elapsed::<R>(since).as_millis() as u64))
             });
+            let address = if me {
+                driver.address.get()
+            } else {
+                peer.map_or_else(|| std::net::SocketAddr::from(([0, 0, 0, 0], 0)), |peer| peer.address)
+            };
             nodes.push(NodeStatus {
                 down: lost_since_ms.filter(|_| !alive).map(|since_ms| {
                     let needed = lacks_quorum && raft.voters.contains(&id);
@@ -458,11 +463,8 @@ impl<R: Runtime> NodeAdmin<R> {
                 learner: raft.learners.contains(&id),
                 applied,
                 lag,
-                address: if me {
-                    driver.address.get()
-                } else {
-                    peer.map_or_else(|| std::net::SocketAddr::from(([0, 0, 0, 0], 0)), |peer| peer.address)
-                },
+                address,
+                https: facts.and_then(|facts| facts.https_url(address)),
                 etcd: facts.map(|facts| facts.etcd_url.clone()).filter(|url| !url.is_empty()),
                 pid: facts.filter(|facts| alive && facts.pid > 0).map(|facts| facts.pid),
                 rss_bytes: facts

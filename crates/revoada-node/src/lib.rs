@@ -30,6 +30,7 @@ mod positions;
 mod recovery;
 mod redeclared;
 pub mod roster;
+pub mod sealed;
 pub mod stored_value;
 pub mod tasks;
 mod upgrade;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use revoada_attest::TransitionChain;
 use serde::{Deserialize, Serialize};
 
-use super::{ReplicatedState, StagedRestore};
+use super::{CommittedHttpsAuthority, ReplicatedState, StagedRestore};
 use crate::declaration::CommittedDeclaration;
 use crate::feature_level::FeatureLevel;
 use crate::genesis::Genesis;
@@ -25,6 +25,9 @@ struct CheckpointMetadataRef<'a> {
     /// Absent at the first level, whose versions did not write it.
     #[serde(skip_serializing_if = "Option::is_none")]
     feature_level: Option<FeatureLevel>,
+    /// Absent below feature level 4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    https_authority: Option<&'a CommittedHttpsAuthority>,
     /// Absent without permits, which clusters below feature level 2 never have.
     #[serde(skip_serializing_if = "Option::is_none")]
     permits: Option<&'a JoinPermits>,
@@ -43,6 +46,8 @@ struct CheckpointMetadata {
     #[serde(default)]
     feature_level: FeatureLevel,
     #[serde(default)]
+    https_authority: Option<CommittedHttpsAuthority>,
+    #[serde(default)]
     permits: JoinPermits,
     #[serde(default)]
     declared: Option<CommittedDeclaration>,
@@ -57,6 +62,7 @@ impl ReplicatedState {
             staged: self.staged.as_deref(),
             roster: &self.roles.roster,
             feature_level: (self.feature_level != FeatureLevel::FIRST).then_some(self.feature_level),
+            https_authority: self.https_authority.as_deref(),
             permits: (!self.roles.permits.is_empty()).then_some(&self.roles.permits),
             declared: self.declared.as_deref(),
         };
@@ -93,6 +99,7 @@ impl ReplicatedState {
         });
         state.chain = rest.chain;
         state.staged = rest.staged.map(Arc::new);
+        state.https_authority = rest.https_authority.map(Arc::new);
         state.keyspace = keyspace;
         state.feature_level = rest.feature_level;
         state.declared = rest.declared.map(Arc::new);

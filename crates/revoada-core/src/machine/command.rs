@@ -73,6 +73,13 @@ pub enum ClusterCommand {
     Join(NodeJoin),
     /// A change of the declaration. Versions below feature level 3 stop at this entry.
     Declare(DeclarationChange),
+    /// Replaces the record of the HTTPS API's CA. Versions below feature level 4 stop at this entry.
+    ReplaceHttpsAuthority {
+        /// The `index` of the record that it replaces; 0 if there is none.
+        replaces: u64,
+        /// The new record.
+        text: String,
+    },
 }
 
 /// The result of a command.
@@ -168,6 +175,7 @@ impl ClusterCommand {
             | Self::RaiseLevel(_)
             | Self::Permit(_)
             | Self::Join(_)
+            | Self::ReplaceHttpsAuthority { .. }
             | Self::Declare(_) => None,
         }
     }
@@ -193,6 +201,7 @@ impl ClusterCommand {
             | Self::Permit(_) => 4 * FRAME,
             Self::Join(join) => (join.blocks.len() + 1) * 4 * FRAME,
             Self::Declare(change) => FRAME + change.text.len(),
+            Self::ReplaceHttpsAuthority { text, .. } => FRAME + text.len(),
         }
     }
 }

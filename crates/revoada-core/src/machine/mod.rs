@@ -5,6 +5,7 @@
 
 mod codec;
 mod command;
+mod https_authority;
 #[cfg(test)]
 mod pinned;
 
@@ -27,6 +28,7 @@ use crate::roles::{RoleNote, Roles, TransitionRefused};
 use crate::roster::RosterRefused;
 
 pub use command::{ClusterCommand, CommandRefused, CommandReply, CommandResult, DecodeError};
+pub use https_authority::CommittedHttpsAuthority;
 
 /// The position of a command in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +59,7 @@ pub struct ReplicatedState {
     founders: Arc<BTreeSet<NodeId>>,
     staged: Option<Arc<StagedRestore>>,
     feature_level: FeatureLevel,
+    https_authority: Option<Arc<CommittedHttpsAuthority>>,
     /// The digest of the declaration in the cluster file.
     first_declaration: Digest,
     /// The newest change of the declaration.
@@ -73,6 +76,7 @@ impl ReplicatedState {
             founders: Arc::new(genesis.founders().keys().copied().collect()),
             staged: None,
             feature_level: genesis.feature_level(),
+            https_authority: None,
             first_declaration: genesis.first_declaration().digest(),
             declared: None,
         }
@@ -180,6 +184,9 @@ impl ReplicatedState {
             }
             ClusterCommand::Join(join) => self.join(join, context),
             ClusterCommand::Declare(change) => self.declare(change, context),
+            ClusterCommand::ReplaceHttpsAuthority { replaces, text } => {
+                self.replace_https_authority(replaces, text, context)
+            }
         }
     }
 

@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
-use super::doors::{NodeListener, etcd_listeners, https_listener};
+use super::doors::{NodeListener, etcd_listeners};
 use super::folder::{check_cluster, check_key, read_genesis};
 use super::retry::ServicesFailure;
 
@@ -40,9 +40,10 @@ use crate::boot::BootError;
 use crate::config::{EtcdApiConfig, EtcdBounds};
 use crate::faces::{ApiContext, EtcdApiContext, NodeApis};
 use crate::group::{ByName, GroupCounters, NodeRaftGroup};
+use crate::https::{self, HttpsKeeper, HttpsListener};
 use crate::introduction::port::AdmittingMember;
 use crate::kubernetes::{self, Kubernetes, KubernetesSettings, KubernetesSurroundings};
-use crate::listen::{self, ControlSocket, EtcdListener, HttpsListener, ListenerOrigins, ServiceSlot};
+use crate::listen::{self, ControlSocket, EtcdListener, ListenerOrigins, ServiceSlot};
 use crate::login_secret;
 use crate::process_metrics;
 use crate::roster::{self, EtcdMemberSettings};
@@ -196,7 +197,7 @@ impl NodeServices {
 
         let listener = NodeListener::open(as_member, config.listen).await?;
         let origins = ListenerOrigins::of(options);
-        let https = https_listener(config, address.ip(), &origins).await?;
+        let https = HttpsListener::bind(options, address.ip(), &origins).await?;
         let mut etcd = Vec::new();
         for listen in etcd_listeners(options, declaration.face().kind())? {
             etcd.push(EtcdListener::bind(&listen, &origins).await?);
@@ -264,6 +265,7 @@ impl NodeServices {
             rack: config.rack.clone().unwrap_or_default(),
             by_operator: config.operator || *reason == NodeStartReason::Redeclared,
             etcd_url: config.etcd.as_ref().map(EtcdApiConfig::url).unwrap_or_default(),
+            https: config.https_address(),
             address: Some(member.address().announced()),
             ..NodeFacts::default()
         };
@@ -303,6 +305,7 @@ impl NodeServices {
         let (programs, passed_on) = (RunsPrograms::default(), Arc::default());
         let fencing = kubernetes::fencing(&member, (config, &options.log), &genesis, options.clock_ms.clone())?;
         let runs = programs.clone();
+        let https_keeper = HttpsKeeper::new(options, &member, &genesis, gossip.view(), https.as_ref());
         let WorkingMember {
             admin,
             metrics,
@@ -321,7 +324,12 @@ impl NodeServices {
             recovery: reason.recovery(),
             backups: backups.clone().map(|backups| backups as Arc<dyn BackupReports>),
             programs: programs.clone(),
-            features: kubernetes::features(&member, &fencing, &passed_on, kubernetes.is_some()),
+            features: https_keeper.added_to(&kubernetes::features(
+                &member,
+                &fencing,
+                &passed_on,
+                kubernetes.is_some(),
+            )),
             bounds_history: options.faces.bounds_history(&bounds),
             room: serves_etcd.then(|| Arc::new(look) as LooksForRoom),
             check_declaration: trial::check(options, genesis.declaration()),
@@ -344,6 +352,8 @@ impl NodeServices {
                 .run_until_cancelled_owned(transport.serve(listener, handlers))
                 .map_unit(),
         );
+        routes = routes.merge(https::routes(https_keeper.clone(), admin.clone()));
+        tasks.spawn(https_keeper.keep());
         if let Some(https) = https {
             tasks.spawn(https.serve(slot.clone(), access.clone(), genesis.digest(), listeners.clone()));
         }
