@@ -537,6 +537,10 @@ pub const KUBERNETES_CONNECTIONS_MAX: usize = 4_096;
 pub const KUBERNETES_CONNECT_MAX: Duration = Duration::from_millis(500);
 /// The longest time that a client waits for an API server while none is ready.
 pub const KUBERNETES_PATIENCE: Duration = Duration::from_secs(10);
+/// The longest wait for the TLS server name of a connection, which tells whether it is a user's connection to Kubernetes.
+pub const KUBERNETES_HELLO_MAX: Duration = Duration::from_secs(2);
+/// The longest wait for a majority before a user's watch or other stream in Kubernetes begins.
+pub const KUBERNETES_REVIEW_MAX: Duration = Duration::from_secs(3);
 /// Time for which a node that is about to be paused accepts no connections to the Kubernetes API.
 pub const KUBERNETES_ASIDE: Duration = Duration::from_secs(1);
 /// Validity of the certificates of the control-plane components.

@@ -37,6 +37,7 @@ use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
 use crate::boot::BootError;
+use crate::kubernetes::KubernetesEntrance;
 use credentials::ConnectionCredentials;
 pub(crate) use etcd::EtcdListener;
 #[cfg(feature = "kubernetes")]
@@ -188,12 +189,23 @@ impl HttpsListener {
     }
 
     /// Serves the users of the cluster with this digest until `stop`.
-    pub async fn serve(self, slot: ServiceSlot, access: AccessControl, cluster: Digest, stop: CancellationToken) {
+    pub async fn serve(
+        self,
+        slot: ServiceSlot,
+        access: AccessControl,
+        cluster: Digest,
+        kubernetes: KubernetesEntrance,
+        stop: CancellationToken,
+    ) {
         let mut connections = Connections::new(self.listener, limits::CONNECTIONS_MAX, stop.clone());
         while let Some(((stream, client), place)) = connections.next().await {
             let (acceptor, access) = (self.acceptor.clone(), access.clone());
             let (slot, origins, stop) = (slot.clone(), self.origins.clone(), stop.clone());
+            let kubernetes = kubernetes.clone();
             tokio::spawn(async move {
+                let Some(stream) = kubernetes.divert(stream).await else {
+                    return;
+                };
                 if let Some(tls) = handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {
                     let credentials = ConnectionCredentials::of(access, cluster, client, tls.get_ref().1);
                     let service = answer(slot, origins, ListenerCaller::Remote(Arc::new(credentials)));

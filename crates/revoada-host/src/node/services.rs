@@ -344,8 +344,15 @@ impl NodeServices {
                 .run_until_cancelled_owned(transport.serve(listener, handlers))
                 .map_unit(),
         );
+        let entrance = kubernetes::KubernetesEntrance::default();
         if let Some(https) = https {
-            tasks.spawn(https.serve(slot.clone(), access.clone(), genesis.digest(), listeners.clone()));
+            tasks.spawn(https.serve(
+                slot.clone(),
+                access.clone(),
+                genesis.digest(),
+                entrance.clone(),
+                listeners.clone(),
+            ));
         }
         let mut its_kubernetes = None;
         if serves_etcd {
@@ -393,6 +400,7 @@ impl NodeServices {
                     passed_on,
                     access: access.clone(),
                     audit,
+                    entrance,
                 };
                 let (started, its_routes) = kubernetes::start(settings, surroundings);
                 routes = routes.merge(its_routes);

@@ -122,6 +122,11 @@ impl AccessState {
         &self.policy
     }
 
+    /// Derives a key for one purpose from the secret that all nodes share. It stays the same from the first object on.
+    pub fn derive_key(&self, purpose: &str) -> [u8; blake3::KEY_LEN] {
+        blake3::derive_key(purpose, &self.secret)
+    }
+
     /// Returns the documents.
     pub fn objects(&self) -> &BTreeMap<ResourceRef, StoredResource> {
         &self.objects
