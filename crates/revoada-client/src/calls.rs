@@ -10,8 +10,8 @@ use revoada_core::resource::ResourceFormat;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use revoada_store::admin::kubernetes::{
-    CERTS_PATH, CertsStatus, CertsWanted, KUBECONFIG_PATH, KUBERNETES_ASIDE_PATH, KUBERNETES_NODES_PATH,
-    KubeconfigWanted, PodsLeft,
+    CERTS_PATH, CertsStatus, CertsWanted, KUBECONFIG_CREDENTIAL_PATH, KUBECONFIG_PATH, KUBERNETES_ASIDE_PATH,
+    KUBERNETES_NODES_PATH, KubeconfigWanted, PodsLeft, USER_KUBECONFIG_PATH, UserKubeconfigWanted,
 };
 use revoada_store::admin::{
     ApiTokenRenewal, ClusterEvents, ClusterStatus, ContactRequest, ContactedNode, GrantedRoleRequest, HealthReport,
@@ -98,6 +98,22 @@ impl Client {
             .parameter("valid_s", Some(wanted.valid_s))
             .parameter("outside", Some(wanted.outside));
         self.text(&path.build()).await
+    }
+
+    /// Creates a kubeconfig with the permissions of one of the cluster's users, which ends with the credential behind it.
+    pub async fn user_kubeconfig(&self, wanted: &UserKubeconfigWanted) -> Result<String, ClientError> {
+        let path = PathBuilder::new(USER_KUBECONFIG_PATH)
+            .parameter("user", wanted.user.as_ref())
+            .parameter("valid_s", Some(wanted.valid_s))
+            .parameter("outside", Some(wanted.outside));
+        self.text(&path.build()).await
+    }
+
+    /// Reads the state of the CAs for the user's kubeconfig with this `tls-server-name`. Fails with a conflict if the
+    /// credential behind it was removed.
+    pub async fn certs_for_kubeconfig(&self, server_name: &str) -> Result<CertsStatus, ClientError> {
+        let path = PathBuilder::new(KUBECONFIG_CREDENTIAL_PATH).parameter("name", Some(server_name));
+        self.json(self.read(path.build())).await
     }
 
     /// Reads the state of the CAs of the cluster's Kubernetes.

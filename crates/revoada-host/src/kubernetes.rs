@@ -11,6 +11,7 @@ mod present;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
+use futures::future::BoxFuture;
 use revoada_core::fencing::FenceTiming;
 use revoada_core::genesis::Genesis;
 use revoada_mesh::keyspace::WallClock;
@@ -20,6 +21,7 @@ use revoada_node::fencing::{Fencing, FencingOptions};
 use revoada_node::member::{ClusterMember, RunsPrograms};
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 #[cfg(not(feature = "kubernetes"))]
@@ -33,6 +35,23 @@ use crate::listen::EtcdRequestHandler;
 
 /// The file in a node's folder that exists while the node is fenced.
 pub(crate) const FENCE_FILE: &str = "fence.json";
+
+/// Serves a connection to its end if it is for Kubernetes, and returns any other one unread.
+type ConnectionDiversion = Arc<dyn Fn(TcpStream) -> BoxFuture<'static, Option<TcpStream>> + Send + Sync>;
+
+/// The way from the port of the HTTPS API to Kubernetes, for its users. It is empty on a node without Kubernetes.
+#[derive(Clone, Default)]
+pub(crate) struct KubernetesEntrance(Arc<OnceLock<ConnectionDiversion>>);
+
+impl KubernetesEntrance {
+    /// Forwards a user's connection to Kubernetes until it ends. Returns any other connection unread.
+    pub async fn divert(&self, stream: TcpStream) -> Option<TcpStream> {
+        match self.0.get() {
+            Some(proxy) => proxy(stream).await,
+            None => Some(stream),
+        }
+    }
+}
 
 /// Opens the fencing of a node. The file with its session is in the node's folder.
 pub(crate) fn fencing(
@@ -74,4 +93,6 @@ pub(crate) struct KubernetesSurroundings<'a> {
     /// The users and their permissions.
     pub access: AccessControl,
     pub audit: AuditTrail,
+    /// Receives the proxy for users.
+    pub entrance: KubernetesEntrance,
 }

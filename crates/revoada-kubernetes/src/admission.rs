@@ -41,8 +41,8 @@ const LISTENER: &str = "fence-address";
 /// Serves the routes of a webhook over TLS until the token is cancelled, with the limits of the node's other listeners.
 pub type ServeWebhook = fn(TcpListener, TlsAcceptor, Router, CancellationToken) -> BoxFuture<'static, ()>;
 
-/// Answers this machine's API server until `stop`.
-pub(super) async fn serve(host: Arc<KubernetesHost>, serve_https: ServeWebhook, stop: CancellationToken) {
+/// Waits for the certificate of this node's API server, which its webhooks show too.
+pub(super) async fn acceptor(host: &KubernetesHost) -> TlsAcceptor {
     let keys = host.folder.join(flags::KEYS);
     let tls = ServerTls {
         shown: CertificateFiles {
@@ -54,12 +54,17 @@ pub(super) async fn serve(host: Arc<KubernetesHost>, serve_https: ServeWebhook, 
         rules: TlsRules::default(),
     };
     // The certificate exists once this node is in the control plane. It is read again whenever it changes.
-    let config = loop {
+    loop {
         match tls.config(&[]) {
-            Ok(config) => break config,
+            Ok(config) => return TlsAcceptor::from(config),
             Err(_) => sleep(limits::PROGRAMS_LOOK).await,
         }
-    };
+    }
+}
+
+/// Answers this machine's API server until `stop`.
+pub(super) async fn serve(host: Arc<KubernetesHost>, serve_https: ServeWebhook, stop: CancellationToken) {
+    let acceptor = acceptor(&host).await;
     let listener = doors::open(&host, LISTENER, || {
         let bound = std::net::TcpListener::bind(ADDRESS).and_then(|listener| {
             listener.set_nonblocking(true)?;
@@ -78,7 +83,7 @@ pub(super) async fn serve(host: Arc<KubernetesHost>, serve_https: ServeWebhook, 
             host,
             client: Mutex::default(),
         }));
-    serve_https(listener, TlsAcceptor::from(config), router, stop).await;
+    serve_https(listener, acceptor, router, stop).await;
 }
 
 /// Decides about the bindings of one API server.

@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::KubernetesHost;
 use super::keeper::{self, BeginError, KeepError};
-use super::keys::{CertificateAuthority, KeysError, KubernetesKeys};
+use super::keys::{CertificateAuthority, KeysError, KubernetesKeySet, KubernetesKeys};
 use super::routes::refused;
 
 pub(super) fn routes() -> Router<Arc<KubernetesHost>> {
@@ -112,6 +112,12 @@ impl KubernetesHost {
         let is_first_half = keys.change.as_ref().is_some_and(|change| !change.is_signed_by_next);
         let age_ms = (self.clock_ms)().saturating_sub(keys.changed_ms);
         is_first_half && age_ms >= limits::KUBERNETES_OVERLAP_MIN.as_millis() as u64 / 2 && self.has_nothing_outdated()
+    }
+
+    /// Returns the keys that sign a new kubeconfig. One that is created during a rotation of the CAs has to outlast that.
+    pub(super) fn lasting_signers<'a>(&self, keys: &'a KubernetesKeys) -> &'a KubernetesKeySet {
+        let next = keys.change.as_ref().filter(|_| self.is_next_believed(keys));
+        next.map_or(&keys.signers, |change| &change.others)
     }
 
     /// Returns the components that wait for a restart, as `NODE/COMPONENT`.

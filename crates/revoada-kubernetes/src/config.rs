@@ -1,6 +1,6 @@
 //! The part of a node's configuration that concerns Kubernetes.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use revoada_store::KubernetesConfig;
@@ -14,6 +14,8 @@ pub struct KubernetesPlace {
     pub folder: PathBuf,
     /// Address under which other nodes reach its machine.
     pub address: IpAddr,
+    /// Address on which its HTTPS API listens.
+    pub https: Option<SocketAddr>,
     /// The watchdog device of its machine.
     pub watchdog: Option<PathBuf>,
     /// The section of its configuration.

@@ -17,8 +17,9 @@ use rustls::ClientConfig;
 use tokio::time::Instant;
 
 use super::files::{self, KubernetesKeyFiles, KubernetesKeyFilesError};
-use super::keys::KeysError;
+use super::keys::{KeysError, KubernetesKeys};
 use super::programs::KubernetesBinaries;
+use super::users::webhook::UserWebhook;
 use super::{KubernetesHost, RunningComponents, flags, in_full, keeper};
 
 /// Names of the conditions about these files: a problem with them, and a change by somebody else.
@@ -125,12 +126,20 @@ impl KubernetesHost {
     fn write(&self, supplies: &mut ControlPlaneFiles) -> Result<Arc<ClientConfig>, ComponentStartError> {
         let keys = keeper::keys(self)?;
         supplies.may_lie = true;
-        let files = KubernetesKeyFiles::write(&self.folder, keys, &self.place, self.now())?;
+        let settings = self.webhook.as_ref().map(UserWebhook::files).unwrap_or_default();
+        let files = KubernetesKeyFiles::write(&self.folder, keys, &self.place, settings, self.now())?;
         let tls = self.trusting()?;
+        self.trust_tokens(Some(files.keys()));
         supplies.files = Some((files, tls.clone()));
         // Keys that were stored since then are read at the next tick.
         supplies.keys_at = None;
         Ok(tls)
+    }
+
+    fn trust_tokens(&self, keys: Option<&KubernetesKeys>) {
+        if let Some(webhook) = &self.webhook {
+            webhook.trust(keys);
+        }
     }
 
     /// Deletes the files on a node outside of the control plane.
@@ -139,6 +148,7 @@ impl KubernetesHost {
         if !supplies.may_lie || !were_used && !supplies.retry.is_due() {
             return;
         }
+        self.trust_tokens(None);
         match files::remove(&self.folder) {
             Ok(()) => {
                 supplies.may_lie = false;
@@ -190,6 +200,7 @@ impl KubernetesHost {
             // The keys are no longer sealed to this node when it is about to leave the control plane.
             if let Ok(keys) = keeper::keys(self) {
                 files.change(keys, self.now())?;
+                self.trust_tokens(Some(files.keys()));
                 *tls = self.trusting()?;
             }
             supplies.keys_at = written_at;
@@ -214,7 +225,7 @@ impl KubernetesHost {
         let patience = self.genesis.declaration().strategy().consensus.election_timeout;
         let (arguments, address, path, address_from) = match name {
             KUBE_APISERVER => (
-                flags::api_server(place),
+                flags::api_server(place, self.webhook.is_some() && self.users_unserved().is_none()),
                 place.api_server,
                 "/readyz",
                 "kubernetes.api_server",

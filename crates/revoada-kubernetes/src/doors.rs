@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::flags::ETCD_SOCKET;
 use super::proxy::{self, ApiServerAddresses};
-use super::{KubernetesHost, in_full};
+use super::{KubernetesHost, KubernetesUserProxy, in_full};
 
 /// Names of the conditions that report them while they are not open.
 const API_ADDRESS: &str = "api-address";
@@ -53,12 +53,13 @@ pub(super) async fn serve_etcd(host: Arc<KubernetesHost>, etcd: EtcdSocket, stop
 pub(super) async fn serve_api(
     host: Arc<KubernetesHost>,
     servers: watch::Receiver<ApiServerAddresses>,
+    for_users: KubernetesUserProxy,
     stop: CancellationToken,
 ) {
     loop {
         let listener = open(&host, API_ADDRESS, || bind_api(host.place.api)).await;
         tokio::select! {
-            () = proxy::serve(listener, servers.clone(), stop.clone()) => return,
+            () = proxy::serve(listener, servers.clone(), for_users.clone(), stop.clone()) => return,
             () = host.aside.asked.notified() => {}
         }
         host.aside.done.notify_one();

@@ -47,6 +47,8 @@ pub(super) struct KubernetesKeyFiles {
     folder: PathBuf,
     keys: KubernetesKeys,
     leaves: Vec<ComponentCertificate>,
+    /// Names and contents of further files, which depend on no key.
+    settings: Vec<(&'static str, String)>,
     issued: SystemTime,
     /// Hashes of the contents, by file name.
     written: Mutex<BTreeMap<String, blake3::Hash>>,
@@ -58,6 +60,7 @@ impl KubernetesKeyFiles {
         folder: &Path,
         keys: KubernetesKeys,
         place: &KubernetesAddresses,
+        settings: Vec<(&'static str, String)>,
         now: SystemTime,
     ) -> Result<Self, KubernetesKeyFilesError> {
         let folder = folder.join(KEYS);
@@ -97,6 +100,7 @@ impl KubernetesKeyFiles {
             folder,
             keys,
             leaves,
+            settings,
             issued: now,
             written: Mutex::default(),
         };
@@ -117,7 +121,15 @@ impl KubernetesKeyFiles {
             let text = kubeconfig::render("kubernetes", name, place.api, &credentials);
             self.put(&format!("{name}.kubeconfig"), &text)?;
         }
+        for (name, text) in &self.settings {
+            self.put(name, text)?;
+        }
         self.sign(&self.keys, now)
+    }
+
+    /// Returns the keys that are in the files.
+    pub const fn keys(&self) -> &KubernetesKeys {
+        &self.keys
     }
 
     /// Writes all files again if one has changed, and returns the path of that one. An API server that reads a foreign
@@ -217,6 +229,7 @@ mod tests {
             name: "a".to_owned(),
             folder: "f".into(),
             address: [127, 0, 0, 1].into(),
+            https: None,
             watchdog: None,
             config: None,
         };
@@ -224,7 +237,7 @@ mod tests {
     }
 
     fn written(folder: &Path, now: SystemTime) -> KubernetesKeyFiles {
-        KubernetesKeyFiles::write(folder, KubernetesKeys::mint(now).unwrap(), &place(), now).unwrap()
+        KubernetesKeyFiles::write(folder, KubernetesKeys::mint(now).unwrap(), &place(), Vec::new(), now).unwrap()
     }
 
     #[test]

@@ -9,6 +9,8 @@ use std::time::Duration;
 use revoada_core::declaration::{AddressRange, FaceSpec};
 
 use crate::config::KubernetesPlace;
+use crate::users::connections::USERS_DOMAIN;
+use crate::users::webhook::UserWebhook;
 
 /// The folder of keys and certificates.
 pub(super) const KEYS: &str = "keys";
@@ -48,6 +50,8 @@ pub(super) struct KubernetesAddresses {
     pub api: SocketAddr,
     /// Address under which others reach the node's API server.
     pub api_server: SocketAddr,
+    /// Address under which others reach the node's HTTPS API, which also forwards the connections of users.
+    pub https: Option<SocketAddr>,
     /// Address of its controller manager.
     pub controller_manager: SocketAddr,
     /// Address of its scheduler.
@@ -68,7 +72,12 @@ impl KubernetesAddresses {
         let kubernetes = here.config.clone().unwrap_or_default();
         let node = here.address;
         let [pods, services] = FaceSpec::PureRaft.addresses();
+        let reachable = |listen: SocketAddr| match listen.ip().is_unspecified() {
+            true => SocketAddr::new(node, listen.port()),
+            false => listen,
+        };
         let place = Self {
+            https: here.https.map(reachable),
             name: here.name.clone(),
             node,
             api: kubernetes.address,
@@ -165,6 +174,7 @@ pub(super) fn api_hosts(place: &KubernetesAddresses) -> Vec<String> {
         "kubernetes.default.svc",
         "kubernetes.default.svc.cluster.local",
         "127.0.0.1",
+        &format!("*{USERS_DOMAIN}"),
         // The first of the Services is the API.
         &place.services.nth(1).to_string(),
     ]
@@ -182,7 +192,8 @@ pub(super) fn api_hosts(place: &KubernetesAddresses) -> Vec<String> {
     hosts
 }
 
-pub(super) fn api_server(place: &KubernetesAddresses) -> Vec<String> {
+/// Returns the flags of an API server, which asks its node about the cluster's users if `serves_users` is set.
+pub(super) fn api_server(place: &KubernetesAddresses, serves_users: bool) -> Vec<String> {
     let address = place.api_server;
     let of_machines = [
         format!("--kubelet-certificate-authority={KEYS}/ca.crt"),
@@ -220,7 +231,6 @@ pub(super) fn api_server(place: &KubernetesAddresses) -> Vec<String> {
         format!("--service-account-key-file={KEYS}/accounts.pub"),
         format!("--service-account-signing-key-file={KEYS}/accounts.key"),
         format!("--service-cluster-ip-range={}", place.services),
-        "--authorization-mode=Node,RBAC".to_owned(),
         "--enable-admission-plugins=NodeRestriction".to_owned(),
         "--allow-privileged=true".to_owned(),
         "--profiling=false".to_owned(),
@@ -231,6 +241,11 @@ pub(super) fn api_server(place: &KubernetesAddresses) -> Vec<String> {
         "--shutdown-delay-duration=1s".to_owned(),
         "--shutdown-send-retry-after=true".to_owned(),
     ]);
+    if serves_users {
+        flags.extend(UserWebhook::flags());
+    } else {
+        flags.push("--authorization-mode=Node,RBAC".to_owned());
+    }
     flags
 }
 
@@ -294,6 +309,7 @@ mod tests {
             name: name.to_owned(),
             folder: PathBuf::new(),
             address: listen.parse::<SocketAddr>().unwrap().ip(),
+            https: None,
             watchdog: None,
             config: Some(serde_saphyr::from_str(&format!("{{{kubernetes}}}")).unwrap()),
         })
@@ -327,7 +343,7 @@ mod tests {
         let place = place("a", "10.0.0.1:7100", "").unwrap();
         let patience = Duration::from_secs(1);
         for (program, flags) in [
-            ("kube-apiserver", api_server(&place)),
+            ("kube-apiserver", api_server(&place, false)),
             ("kube-controller-manager", controller_manager(&place, patience)),
             ("kube-scheduler", scheduler(&place, patience)),
         ] {

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// Certificates in a kubeconfig, or the names of the files that they are in, beside it.
+/// Credentials in a kubeconfig, or the names of the files that they are in, beside it.
 pub(super) enum KubeconfigCredentials<'a> {
     /// Files that are read again when they change.
     Files {
@@ -20,6 +20,14 @@ pub(super) enum KubeconfigCredentials<'a> {
         authority: &'a str,
         cert: &'a str,
         key: &'a str,
+    },
+    /// The file of the CAs, and a bearer token.
+    Webhook { authority: &'a str, token: &'a str },
+    /// The CAs in PEM, a bearer token, and the TLS server name that tells a proxy whose connection it forwards.
+    User {
+        authority: &'a str,
+        token: &'a str,
+        server_name: &'a str,
     },
 }
 
@@ -36,7 +44,7 @@ pub struct KubeconfigMade {
     pub group: String,
     /// End of its validity, in RFC 3339.
     pub valid_until: String,
-    /// The SHA-256 of the CA that signed the user's certificate, as in `certs status`.
+    /// The SHA-256 of the CA that signed the user's certificate, or whose keys signed its token, as in `certs status`.
     pub signed_by: String,
 }
 
@@ -68,6 +76,18 @@ pub(super) fn render_with(
         KubeconfigCredentials::Texts { authority, cert, key } => (
             json!({"server": server, "certificate-authority-data": encoded(authority)}),
             json!({"client-certificate-data": encoded(cert), "client-key-data": encoded(key)}),
+        ),
+        KubeconfigCredentials::Webhook { authority, token } => (
+            json!({"server": server, "certificate-authority": authority}),
+            json!({"token": token}),
+        ),
+        KubeconfigCredentials::User {
+            authority,
+            token,
+            server_name,
+        } => (
+            json!({"server": server, "certificate-authority-data": encoded(authority), "tls-server-name": server_name}),
+            json!({"token": token}),
         ),
     };
     let context = format!("{user}@{cluster}");

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! A node that is alone on its machine also runs Pods, whatever its role ([`machine`]), and the leader updates the Node
-//! objects ([`nodes`]).
+//! objects ([`nodes`]). The cluster's users have the same permissions here as in the native API ([`users`]).
 //!
 //! Rejected: an API server of our own. Software for Kubernetes relies on the behaviour of upstream's, documented or
 //! not.
@@ -48,6 +48,7 @@ mod proxy;
 mod remarks;
 mod requests;
 mod routes;
+mod users;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -89,6 +90,7 @@ pub use kubeconfig::{KUBECONFIG_EXTENSION, KubeconfigMade};
 pub use logs::programs_with_logs;
 pub use passed::ForwardedCallRoutes;
 pub use programs::{look as look_for_programs, version_found as kubernetes_version_found};
+pub use users::connections::KubernetesUserProxy;
 
 use control_plane::{ControlPlaneFiles, find};
 use doors::EndpointHandover;
@@ -103,6 +105,10 @@ use revoada_node::fencing::Fencing;
 use revoada_node::member::RunsPrograms;
 use revoada_node::tasks::panicked;
 use revoada_store::Quota;
+use revoada_store::access::AccessControl;
+use revoada_store::audit::AuditTrail;
+use users::credentials::LabelledCredentials;
+use users::webhook::UserWebhook;
 
 /// The Kubernetes of a node cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -207,10 +213,14 @@ pub struct KubernetesContext {
     pub fencing: Arc<Fencing>,
     /// The etcd API of the node.
     pub etcd: EtcdSocket,
-    /// Its HTTP server, for the admission webhook.
+    /// Its HTTP server, for the webhooks.
     pub serve_webhook: ServeWebhook,
     /// Receives the routes for calls that other nodes forward to this one.
     pub passed_on: ForwardedCallRoutes,
+    /// The users and their permissions.
+    pub access: AccessControl,
+    /// Its audit log.
+    pub audit: AuditTrail,
 }
 
 /// The Kubernetes of a running node.
@@ -219,6 +229,8 @@ pub struct Kubernetes {
     tasks: JoinSet<()>,
     /// Routes for operators.
     pub routes: Router,
+    /// Takes the connections of users from the listener of the HTTPS API.
+    pub user_proxy: KubernetesUserProxy,
 }
 
 impl Kubernetes {
@@ -230,7 +242,18 @@ impl Kubernetes {
         let (tell_heard, heard) = watch::channel(KubernetesNodeState::default());
         let face = parts.genesis.declaration().face();
         let programs = KubernetesBinaries::of(&face.spec).map(Arc::new);
+        let credentials = Arc::new(LabelledCredentials::new(parts.access));
+        let user_proxy = users::connections::user_proxy(credentials.clone(), servers.clone());
+        let remarks = ComponentConditions::new(parts.clock_ms.clone());
+        let bound = UserWebhook::bind(&settings.folder).inspect_err(|error| {
+            let why = format!("this node's API server refuses the cluster's users until the node restarts: {error}");
+            remarks.fails("user-webhook", &why);
+        });
+        let (webhook, webhook_listener) = bound.ok().unzip();
         let host = Arc::new(KubernetesHost {
+            credentials,
+            webhook,
+            audit: parts.audit,
             kubelet: Arc::new(OwnKubelet::new(
                 programs.clone(),
                 &settings.place.name,
@@ -250,14 +273,14 @@ impl Kubernetes {
             view: parts.view,
             fencing: parts.fencing,
             told: parts.told,
-            remarks: ComponentConditions::new(parts.clock_ms.clone()),
+            remarks,
             clock_ms: parts.clock_ms,
             genesis: parts.genesis,
             stopping: stop.clone(),
         });
         // Nobody else sets it.
         drop(parts.passed_on.set(passed::for_nodes(&host)));
-        let (running, until) = (host.clone(), stop.clone());
+        let (running, until, for_users) = (host.clone(), stop.clone(), user_proxy.clone());
         let task = async move {
             // The listeners outlast the components, which need them until they exit.
             let ended = CancellationToken::new();
@@ -267,7 +290,15 @@ impl Kubernetes {
             if running.place.has_own_machine() {
                 beside.spawn(admission::serve(running.clone(), parts.serve_webhook, ended.clone()));
             }
-            beside.spawn(doors::serve_api(running.clone(), servers, ended));
+            if let Some(listener) = webhook_listener {
+                beside.spawn(users::webhook::serve(
+                    running.clone(),
+                    listener,
+                    parts.serve_webhook,
+                    ended.clone(),
+                ));
+            }
+            beside.spawn(doors::serve_api(running.clone(), servers, for_users, ended));
             beside.spawn(learn(running.consensus.clone(), tell_knowledge));
             beside.spawn(keeper::keep(running.clone()));
             if running.place.has_own_machine() {
@@ -288,6 +319,7 @@ impl Kubernetes {
         tasks.spawn(task);
         Self {
             routes: passed::for_operators(&host),
+            user_proxy,
             tasks,
             stop,
         }
@@ -323,6 +355,12 @@ struct KubernetesHost {
     told: RunsPrograms,
     /// Problems on this node that concern no running component.
     remarks: ComponentConditions,
+    /// The users and their credentials.
+    credentials: Arc<LabelledCredentials>,
+    /// Answers the API server's questions about users; none if its listener could not be opened.
+    webhook: Option<UserWebhook>,
+    #[expect(dead_code, reason = "the audit log has no line for a decision")]
+    audit: AuditTrail,
     /// The kubelet of this machine.
     kubelet: Arc<OwnKubelet>,
     /// The API servers of the cluster.
@@ -407,7 +445,7 @@ impl KubernetesHost {
             match (wanted, runs.programs.get(name)) {
                 (ComponentAction::Runs, None) => self.start(runs, name),
                 (ComponentAction::Stops, Some(program)) => program.stop(),
-                (ComponentAction::Restarts, Some(program)) if program.may_restart() => {
+                (ComponentAction::Restarts, Some(program)) if program.may_restart() && !program.is_stopping() => {
                     tracing::info!(program = name, "restarting an outdated component");
                     program.stop();
                 }

@@ -84,7 +84,7 @@ impl PodComponents {
         let control_plane: Vec<_> = host.payloads.iter().map(|payload| payload.program).collect();
         for program in &self.programs {
             let seen = program.seen();
-            if program.may_restart() && sight.is_next(&seen.name, &control_plane) {
+            if program.may_restart() && !program.is_stopping() && sight.is_next(&seen.name, &control_plane) {
                 tracing::info!(
                     program = seen.name,
                     next = seen.next,

@@ -29,7 +29,7 @@ use tower::ServiceExt as _;
 
 use super::keys::KeysError;
 use super::routes::{self, refused};
-use super::{KubernetesHost, doors, keeper, logs};
+use super::{KubernetesHost, doors, keeper, logs, users};
 use revoada_node::FEATURE_VERBS;
 
 /// Number of the request that forwards a call.
@@ -56,14 +56,19 @@ struct ForwardedResponseHead {
 /// Returns the routes for operators.
 pub(super) fn for_operators(host: &Arc<KubernetesHost>) -> Router {
     let with_keys = middleware::from_fn_with_state(host.clone(), by_whoever_has_keys);
-    let own = logs::routes().merge(doors::routes()).with_state(host.clone());
+    let own = logs::routes()
+        .merge(doors::routes())
+        .merge(users::kubeconfig::routes())
+        .with_state(host.clone());
     routes::routes(host.clone()).route_layer(with_keys).merge(own)
 }
 
 /// Returns the routes for other nodes.
 pub(super) fn for_nodes(host: &Arc<KubernetesHost>) -> Router {
-    let logs = logs::parts().with_state(host.clone());
-    routes::routes(host.clone()).merge(logs)
+    let own = logs::parts()
+        .merge(users::kubeconfig::signing())
+        .with_state(host.clone());
+    routes::routes(host.clone()).merge(own)
 }
 
 /// Answers a call that another node has forwarded.
@@ -72,7 +77,7 @@ pub(super) fn answer(passed_on: &ForwardedCallRoutes, call: &[u8]) -> BoxFuture<
     let call = serde_json::from_slice(call).ok();
     async move {
         let (head, body) = match (router, call) {
-            (Some(router), Some(call)) => carry_out(router, call).await,
+            (Some(router), Some(call)) => apart(route(router, call).await).await,
             _ => {
                 apart(refused(
                     ErrorKind::Unavailable,
@@ -87,16 +92,15 @@ pub(super) fn answer(passed_on: &ForwardedCallRoutes, call: &[u8]) -> BoxFuture<
     .boxed()
 }
 
-async fn carry_out(router: Router, call: ForwardedCall) -> (ForwardedResponseHead, Bytes) {
+async fn route(router: Router, call: ForwardedCall) -> Response {
     let request = Request::builder()
         .method(call.method.as_str())
         .uri(call.uri)
         .body(Body::empty());
-    let answer = match request {
+    match request {
         Ok(request) => router.oneshot(request).await.unwrap_or_else(|never| match never {}),
         Err(error) => refused(ErrorKind::Invalid, &error.to_string()),
-    };
-    apart(answer).await
+    }
 }
 
 async fn apart(answer: Response) -> (ForwardedResponseHead, Bytes) {
@@ -112,18 +116,37 @@ async fn apart(answer: Response) -> (ForwardedResponseHead, Bytes) {
 
 /// Answers calls that need the keys of Kubernetes, or forwards them to the leader if this node cannot open the keys.
 async fn by_whoever_has_keys(State(host): State<Arc<KubernetesHost>>, request: Request, next: Next) -> Response {
-    let leader = host.consensus.leader().filter(|leader| *leader != host.me);
-    match (keeper::keys(&host), leader) {
-        (Err(KeysError::NotForMe | KeysError::NotMade), Some(leader)) => {
+    match host.holder_of_keys() {
+        Some(leader) => {
             let uri = request.uri().to_string();
             host.pass_on(leader, request.method(), &uri, limits::PASSED_ON_MAX)
                 .await
         }
-        _ => next.run(request).await,
+        None => next.run(request).await,
     }
 }
 
 impl KubernetesHost {
+    /// Returns the leader, if this node cannot open the keys and another one leads.
+    fn holder_of_keys(&self) -> Option<NodeId> {
+        let lacks_keys = matches!(keeper::keys(self), Err(KeysError::NotForMe | KeysError::NotMade));
+        self.consensus
+            .leader()
+            .filter(|leader| lacks_keys && *leader != self.me)
+    }
+
+    /// Reads one of the routes for other nodes, on a node that has the keys.
+    pub(super) async fn ask_with_keys(self: &Arc<Self>, uri: &str) -> Response {
+        if let Some(leader) = self.holder_of_keys() {
+            return self.pass_on(leader, &Method::GET, uri, limits::PASSED_ON_MAX).await;
+        }
+        let call = ForwardedCall {
+            method: Method::GET.to_string(),
+            uri: uri.to_owned(),
+        };
+        route(for_nodes(self), call).await
+    }
+
     /// Forwards a call to another node.
     pub(super) async fn pass_on(&self, node: NodeId, method: &Method, uri: &str, limit: Duration) -> Response {
         let call = ForwardedCall {

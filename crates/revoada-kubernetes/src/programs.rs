@@ -30,6 +30,9 @@ const PATH: &str = "face.programs";
 pub(super) struct KubernetesMinorVersion(u32);
 
 impl KubernetesMinorVersion {
+    /// The first version whose `--authorization-config` is stable.
+    pub const WITH_AUTHORIZATION_CONFIG: Self = Self(32);
+
     /// Reads the minor version of `1.36` or `1.36.3`.
     pub fn of(version: &str) -> Option<Self> {
         let minor = version.strip_prefix("1.")?.split(['.', '-', '+']).next()?;

@@ -2,8 +2,9 @@
 //!
 //! Clients do not have to know the control-plane nodes. The proxy does not look into the connections, so a client uses
 //! TLS with the API server itself, which also sends it elsewhere, in order, when it stops. The proxy closes a
-//! connection only if the server cannot do that any more, because its node is down or it was killed. Rejected: an HTTP
-//! proxy. It would need keys that clients trust, and would have to know whose credentials it may forward.
+//! connection only if the server cannot do that any more, because its node is down or it was killed, and if
+//! its user loses a permission ([`crate::users::connections`]). Rejected: an HTTP proxy. It would need keys that clients
+//! trust, and would have to know whose credentials it may forward.
 //!
 //! Nodes on the same machine share the address (`SO_REUSEPORT`, socket(7)): the kernel gives each connection to a live
 //! one.
@@ -20,6 +21,8 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+
+use super::KubernetesUserProxy;
 
 /// Maximum number of connections that wait to be accepted.
 const BACKLOG: u32 = 1_024;
@@ -60,14 +63,18 @@ pub(super) fn bind_shared(address: SocketAddr) -> io::Result<TcpListener> {
 pub(super) async fn serve(
     listener: TcpListener,
     servers: watch::Receiver<ApiServerAddresses>,
+    for_users: KubernetesUserProxy,
     stop: CancellationToken,
 ) {
     let mut connections = Connections::new(listener, limits::KUBERNETES_CONNECTIONS_MAX, stop.clone());
     let mut turn = 0_usize;
     while let Some(((client, _), place)) = connections.next().await {
-        let passing = stop
-            .clone()
-            .run_until_cancelled_owned(pass(client, servers.clone(), turn));
+        let (other, servers) = (for_users(client), servers.clone());
+        let passing = stop.clone().run_until_cancelled_owned(async move {
+            if let Some(client) = other.await {
+                pass(client, servers, turn).await;
+            }
+        });
         tokio::spawn(async move {
             let _place = place;
             passing.await;
@@ -76,7 +83,8 @@ pub(super) async fn serve(
     }
 }
 
-async fn pass(mut client: TcpStream, mut servers: watch::Receiver<ApiServerAddresses>, turn: usize) {
+/// Forwards one connection to its end.
+pub(super) async fn pass(mut client: TcpStream, mut servers: watch::Receiver<ApiServerAddresses>, turn: usize) {
     let found = timeout(limits::KUBERNETES_PATIENCE, connect(&mut servers, turn)).await;
     // If there is no server in time, the connection is closed.
     let Ok(Some((mut server, address))) = found else {
@@ -151,7 +159,8 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let (tell, servers) = watch::channel(ApiServerAddresses::default());
         let stop = CancellationToken::new();
-        let serving = tokio::spawn(serve(listener, servers, stop.clone()));
+        let no_users: KubernetesUserProxy = std::sync::Arc::new(|client| Box::pin(async { Some(client) }));
+        let serving = tokio::spawn(serve(listener, servers, no_users, stop.clone()));
 
         // One that comes too early waits.
         let early = tokio::spawn(greeting(address));

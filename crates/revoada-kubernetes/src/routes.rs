@@ -76,11 +76,8 @@ async fn kubeconfig(State(host): State<Arc<KubernetesHost>>, Query(wanted): Quer
             "the names of user and group must not be empty or contain control characters",
         );
     }
-    if valid.is_zero() || valid > limits::KUBERNETES_USER_VALID_MAX {
-        return refused(
-            ErrorKind::Invalid,
-            "the validity of a kubeconfig must be between a second and a year",
-        );
+    if let Some(refusal) = refuse_validity(valid) {
+        return refusal;
     }
     if wanted.outside && host.place.outside.is_none() {
         let message = "the declaration has no address for clients outside of the cluster: that would be \
@@ -93,6 +90,12 @@ async fn kubeconfig(State(host): State<Arc<KubernetesHost>>, Query(wanted): Quer
     }
 }
 
+/// Returns the refusal of a validity that no kubeconfig may have.
+pub(super) fn refuse_validity(valid: Duration) -> Option<Response> {
+    let message = "the validity of a kubeconfig must be between a second and a year";
+    (valid.is_zero() || valid > limits::KUBERNETES_USER_VALID_MAX).then(|| refused(ErrorKind::Invalid, message))
+}
+
 fn made(host: &KubernetesHost, wanted: &KubeconfigWanted, valid: Duration) -> Result<String, KeysError> {
     let keys = keeper::keys(host)?;
     let subject = CertificateSubject {
@@ -101,9 +104,7 @@ fn made(host: &KubernetesHost, wanted: &KubeconfigWanted, valid: Duration) -> Re
         hosts: Vec::new(),
     };
     let key = KeyPair::generate()?;
-    // A kubeconfig that is created during a rotation of the CAs has to outlast that.
-    let next = keys.change.as_ref().filter(|_| host.is_next_believed(&keys));
-    let signers = next.map_or(&keys.signers, |change| &change.others);
+    let signers = host.lasting_signers(&keys);
     let credentials = KubeconfigCredentials::Texts {
         authority: &keys.authorities(),
         cert: &signers.cluster.certify(&subject, &key, host.now(), valid)?,

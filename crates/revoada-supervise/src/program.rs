@@ -137,6 +137,11 @@ impl SupervisedComponent {
         self.stop.cancel();
     }
 
+    /// Returns true if it was asked to stop.
+    pub fn is_stopping(&self) -> bool {
+        self.stop.is_cancelled()
+    }
+
     /// Returns true if it has exited because it was asked to stop.
     pub fn has_stopped(&self) -> bool {
         self.task.is_finished()

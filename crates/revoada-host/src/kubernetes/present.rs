@@ -42,6 +42,7 @@ pub(crate) fn settings(
         name: config.name.clone(),
         folder: config.folder.clone(),
         address,
+        https: config.http.as_ref().map(|http| http.listen),
         watchdog: config.watchdog.clone(),
         config: config.kubernetes.clone(),
     };
@@ -83,8 +84,12 @@ pub(crate) fn start(settings: KubernetesSettings, node: KubernetesSurroundings<'
             },
             serve_webhook: listen::serve_webhook,
             passed_on: node.passed_on,
+            access: node.access,
+            audit: node.audit,
         },
     );
+    // Nobody else sets it.
+    drop(node.entrance.0.set(started.user_proxy.clone()));
     let routes = started.routes.clone();
     (started, routes)
 }

@@ -6,6 +6,11 @@ use serde::{Deserialize, Serialize};
 
 /// Path at which a kubeconfig is requested.
 pub const KUBECONFIG_PATH: &str = "/v1/kubernetes/kubeconfig";
+/// Path at which the kubeconfig of a user is requested. Root and `operator` get `not-found` unless they name a user.
+pub const USER_KUBECONFIG_PATH: &str = "/v1/kubernetes/user-kubeconfig";
+/// Path at which such a kubeconfig is checked, by its `tls-server-name` as the parameter `name`. The answer is a
+/// [`CertsStatus`], or `conflict` if the credential behind it was removed.
+pub const KUBECONFIG_CREDENTIAL_PATH: &str = "/v1/kubernetes/credential";
 /// Path of the nodes: `NODE/empty` below it evicts the Pods of a node, and `NODE/open` makes it schedulable again.
 pub const KUBERNETES_NODES_PATH: &str = "/v1/kubernetes/nodes";
 /// Path at which the CAs are listed (`GET`) and rotated (`POST`).
@@ -24,6 +29,20 @@ pub struct KubeconfigWanted {
     /// Duration of its validity, in seconds.
     pub valid_s: u64,
     /// The kubeconfig is for a machine outside of the cluster.
+    #[serde(default)]
+    pub outside: bool,
+}
+
+/// Parameters of the kubeconfig of one of the cluster's users.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UserKubeconfigWanted {
+    /// The user; none for the caller. Only administrators may name another one.
+    #[serde(default)]
+    pub user: Option<String>,
+    /// Duration of its validity, in seconds.
+    pub valid_s: u64,
+    /// The kubeconfig names the host of `face.outside`.
     #[serde(default)]
     pub outside: bool,
 }

@@ -35,6 +35,8 @@ pub struct Api {
     address: SocketAddr,
     /// None where a certificate says who calls.
     token: Option<String>,
+    /// The TLS server name, if it is not the address.
+    name: Option<ServerName<'static>>,
     tls: TlsConnector,
     connection: tokio::sync::Mutex<Option<SendRequest<Full<Bytes>>>>,
 }
@@ -59,6 +61,7 @@ impl Api {
             from: Arc::new(std::net::TcpStream::connect),
             address: SocketAddr::from(([127, 0, 0, 1], port)),
             token: Some(token.to_owned()),
+            name: None,
             tls: TlsConnector::from(Arc::new(config)),
             connection: tokio::sync::Mutex::default(),
         }
@@ -75,20 +78,26 @@ impl Api {
         for authority in CertificateDer::pem_slice_iter(&authority) {
             roots.add(authority.unwrap()).unwrap();
         }
-        let shown = CertificateDer::from_pem_slice(&pem(&user["client-certificate-data"])).unwrap();
-        let key = PrivateKeyDer::from_pem_slice(&pem(&user["client-key-data"])).unwrap();
+        let token = user["token"].as_str().map(str::to_owned);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
-            .with_root_certificates(roots)
-            .with_client_auth_cert(vec![shown], key)
-            .unwrap();
+            .with_root_certificates(roots);
+        let tls = if token.is_some() {
+            tls.with_no_client_auth()
+        } else {
+            let shown = CertificateDer::from_pem_slice(&pem(&user["client-certificate-data"])).unwrap();
+            let key = PrivateKeyDer::from_pem_slice(&pem(&user["client-key-data"])).unwrap();
+            tls.with_client_auth_cert(vec![shown], key).unwrap()
+        };
+        let name = cluster["tls-server-name"].as_str();
         let address = cluster["server"].as_str().unwrap().strip_prefix("https://").unwrap();
         Self {
             from: Arc::new(std::net::TcpStream::connect),
             address: address.parse().unwrap(),
-            token: None,
+            token,
+            name: name.map(|name| name.to_owned().try_into().unwrap()),
             tls: TlsConnector::from(Arc::new(tls)),
             connection: tokio::sync::Mutex::default(),
         }
@@ -177,7 +186,8 @@ impl Api {
         Ok(Watched { told, task })
     }
 
-    async fn call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(StatusCode, String), String> {
+    /// Makes one request, and returns the status and the body of its answer.
+    pub async fn call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(StatusCode, String), String> {
         let mut kept = self.connection.lock().await;
         let mut connection = match kept.take() {
             Some(connection) if !connection.is_closed() => connection,
@@ -226,7 +236,7 @@ impl Api {
         let stream = connected.await.unwrap().and_then(TcpStream::from_std);
         let stream = stream.map_err(|error| error.to_string())?;
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
-        let name = ServerName::from(self.address.ip());
+        let name = self.name.clone().unwrap_or_else(|| self.address.ip().into());
         let stream = self
             .tls
             .connect(name, stream)

@@ -15,6 +15,7 @@ mod passed;
 mod power;
 mod replaced;
 mod traffic;
+mod users;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

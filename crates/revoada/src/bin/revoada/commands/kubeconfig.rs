@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use revoada::node::{CertsStatus, KUBECONFIG_EXTENSION, KubeconfigMade, KubeconfigWanted};
+use revoada::store::admin::kubernetes::UserKubeconfigWanted;
 use revoada_core::error::ErrorKind;
 use serde_json::{Value, json};
 
@@ -20,19 +21,24 @@ use crate::local::folder::write_atomically;
 Examples:
   revoada kubeconfig --out kubeconfig && export KUBECONFIG=$PWD/kubeconfig
   kubectl get namespaces
+  revoada kubeconfig --as ada --out ada.kubeconfig
   revoada kubeconfig --user ada --group readers --ttl 8h
   revoada kubeconfig check kubeconfig      shows its user, and if it is valid
 
-The file contains a client certificate and its key. The certificate cannot be
-revoked before it expires.")]
+A user gets a token with the user's own roles. It ends with the key or token
+that requested it. Root, operator, --user and --group get a client certificate,
+which cannot be revoked before it expires.")]
 pub struct KubeconfigArguments {
-    /// Name of the user
-    #[arg(long, value_name = "U", default_value = "operator")]
-    pub user: String,
-    /// Group of the user: system:masters may do everything, other groups need RBAC
-    #[arg(long, value_name = "G", default_value = "system:masters")]
-    pub group: String,
-    /// Validity of the certificate, at most a year
+    /// Creates it for this user of the cluster, until the user is removed; for administrators
+    #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["user", "group"])]
+    pub as_user: Option<String>,
+    /// Name in a client certificate; for administrators [default: operator]
+    #[arg(long, value_name = "U")]
+    pub user: Option<String>,
+    /// Group in a client certificate: system:masters may do everything, other groups need RBAC [default: system:masters]
+    #[arg(long, value_name = "G")]
+    pub group: Option<String>,
+    /// Validity of the kubeconfig, at most a year
     #[arg(long, value_name = "D", default_value = "30d", value_parser = humantime::parse_duration)]
     pub ttl: Duration,
     /// Uses the address that the declaration names as face.outside, for clients outside of the cluster's machines
@@ -60,13 +66,27 @@ pub async fn run(context: &CommandContext, arguments: &KubeconfigArguments) -> C
         return check(context, file).await;
     }
     let wanted = KubeconfigWanted {
-        user: arguments.user.clone(),
-        group: arguments.group.clone(),
+        user: arguments.user.as_deref().unwrap_or("operator").to_owned(),
+        group: arguments.group.as_deref().unwrap_or("system:masters").to_owned(),
         valid_s: arguments.ttl.as_secs(),
         outside: arguments.outside,
     };
-    let text = context.call(async |client| client.kubeconfig(&wanted).await).await;
-    let text = text.map_err(no_kubernetes)?;
+    let of_user = UserKubeconfigWanted {
+        user: arguments.as_user.clone(),
+        valid_s: wanted.valid_s,
+        outside: wanted.outside,
+    };
+    let text = context.call(async |client| {
+        if arguments.user.is_none() && arguments.group.is_none() {
+            match client.user_kubeconfig(&of_user).await {
+                // The caller is root or operator, or the node has a version without users.
+                Err(error) if error.kind() == ErrorKind::NotFound && of_user.user.is_none() => {}
+                answer => return answer,
+            }
+        }
+        client.kubeconfig(&wanted).await
+    });
+    let text = text.await.map_err(no_kubernetes)?;
     let Some(file) = &arguments.out else {
         match context.out.is_json().then(|| serde_saphyr::from_str::<Value>(&text)) {
             Some(Ok(config)) => context.out.json(&config)?,
@@ -85,13 +105,21 @@ pub async fn run(context: &CommandContext, arguments: &KubeconfigArguments) -> C
 }
 
 async fn check(context: &CommandContext, file: &Path) -> CommandOutcome {
-    let made = made(&files::read(file)?).ok_or_else(|| {
+    let (made, server_name) = made(&files::read(file)?).ok_or_else(|| {
         CliError::invalid(format!("{} was not created by `revoada kubeconfig`", file.display()))
             .hint("`kubectl auth whoami` shows its user")
     })?;
-    let certs = context.call(async |client| client.certs().await).await;
-    let certs = certs.map_err(no_kubernetes)?;
-    let problem = problem(&made, &certs, SystemTime::now());
+    let certs = context.call(async |client| match &server_name {
+        Some(name) => client.certs_for_kubeconfig(name).await,
+        None => client.certs().await,
+    });
+    let problem = match certs.await {
+        Ok(certs) => problem(&made, &certs, SystemTime::now()),
+        Err(error) if error.kind() == ErrorKind::Conflict => {
+            Some("its user, key or token was removed or has expired, or it belongs to another cluster")
+        }
+        Err(error) => return Err(no_kubernetes(error)),
+    };
     let value = json!({"good": problem.is_none(), "problem": problem, "made": made});
     context.out.value(&value, || {
         let whose = format!("user {}, group {}, until {}", made.user, made.group, made.valid_until);
@@ -103,8 +131,9 @@ async fn check(context: &CommandContext, file: &Path) -> CommandOutcome {
     Ok(CommandExit::of_answer(problem.is_none()))
 }
 
-/// Reads the record that `revoada kubeconfig` leaves in the file's current context.
-fn made(text: &[u8]) -> Option<KubeconfigMade> {
+/// Reads the record that `revoada kubeconfig` leaves in the file's current context, and the TLS server name if the file
+/// has a user's token.
+fn made(text: &[u8]) -> Option<(KubeconfigMade, Option<String>)> {
     let config: Value = serde_saphyr::from_str(std::str::from_utf8(text).ok()?).ok()?;
     let current = config["current-context"].as_str()?;
     let contexts = config["contexts"].as_array()?;
@@ -113,7 +142,14 @@ fn made(text: &[u8]) -> Option<KubeconfigMade> {
     let ours = extensions
         .iter()
         .find(|extension| extension["name"] == KUBECONFIG_EXTENSION)?;
-    serde_json::from_value(ours["extension"].clone()).ok()
+    let entry = |list: &str, kind: &str| {
+        let mut entries = config[list].as_array()?.iter();
+        Some(&entries.find(|entry| entry["name"] == context["context"][kind])?[kind])
+    };
+    let has_token = entry("users", "user").is_some_and(|user| user["token"].is_string());
+    let server_name = entry("clusters", "cluster").and_then(|cluster| cluster["tls-server-name"].as_str());
+    let server_name = has_token.then(|| server_name.unwrap_or_default().to_owned());
+    Some((serde_json::from_value(ours["extension"].clone()).ok()?, server_name))
 }
 
 /// Returns the reason for which a cluster with these CAs rejects the kubeconfig; none if it is valid.
@@ -159,7 +195,8 @@ contexts:
     - name: revoada.dev/kubeconfig
       extension: {user: ada, group: readers, validUntil: "2026-12-24T00:00:00Z", signedBy: aa}
 "#;
-        let made = made(text.as_bytes()).unwrap();
+        let (made, server_name) = made(text.as_bytes()).unwrap();
+        assert_eq!(server_name, None);
         assert_eq!((&*made.user, &*made.group), ("ada", "readers"));
         let certs = |sha256: &str| CertsStatus {
             authorities: vec![AuthorityStatus {
