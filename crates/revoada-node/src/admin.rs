@@ -63,7 +63,7 @@ const STATUS: u8 = EXTRA_VERBS + 1;
 const SHAPE: u8 = EXTRA_VERBS + 2;
 pub(crate) const ROSTER: u8 = EXTRA_VERBS + 3;
 /// Numbers of the requests that features answer.
-pub const FEATURE_VERBS: [u8; 4] = [EXTRA_VERBS + 4, EXTRA_VERBS + 5, EXTRA_VERBS + 14, EXTRA_VERBS + 20];
+pub const FEATURE_VERBS: [u8; 4] = [EXTRA_VERBS + 4, EXTRA_VERBS + 5, EXTRA_VERBS + 14, EXTRA_VERBS + 15];
 const FINISH_UPGRADE: u8 = EXTRA_VERBS + 6;
 pub(crate) const JOIN: u8 = EXTRA_VERBS + 7;
 const PERMIT: u8 = EXTRA_VERBS + 8;
@@ -71,7 +71,7 @@ pub(crate) const MEMBERS: u8 = EXTRA_VERBS + 9;
 const EVENTS: u8 = EXTRA_VERBS + 10;
 const DECLARE: u8 = EXTRA_VERBS + 11;
 pub(crate) const RESTART: u8 = EXTRA_VERBS + 12;
-const AUDIT: u8 = EXTRA_VERBS + 20;
+const AUDIT: u8 = EXTRA_VERBS + 16;
 
 pub use audit::AuditPages;
 pub(crate) use problems::lacks_quorum;

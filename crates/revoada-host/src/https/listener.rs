@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::names::CertificateNames;
 use super::{HttpsCertificateError, NodeCertificates};
 use crate::boot::BootError;
+use crate::kubernetes::KubernetesEntrance;
 use crate::listen::{
     ConnectionCredentials, HANDSHAKE_MAX, ListenerCaller, ListenerOrigins, ServiceSlot, answer, http_server,
 };
@@ -57,13 +58,15 @@ impl HttpsListener {
         }))
     }
 
-    /// Serves the users of the cluster with this digest until `stop`.
-    pub async fn serve(self, slot: ServiceSlot, access: AccessControl, cluster: Digest, stop: CancellationToken) {
+    /// Serves the users of the cluster with this digest until `stop`. Connections for the cluster's Kubernetes go to `kubernetes`.
+    pub async fn serve(self, slot: ServiceSlot, access: AccessControl, cluster: Digest, kubernetes: KubernetesEntrance, stop: CancellationToken) {
         let mut connections = Connections::new(self.listener, limits::CONNECTIONS_MAX, stop.clone());
         while let Some(((stream, client), place)) = connections.next().await {
             let (acceptor, access) = (self.acceptor.clone(), access.clone());
             let (slot, origins, stop) = (slot.clone(), self.origins.clone(), stop.clone());
+            let kubernetes = kubernetes.clone();
             tokio::spawn(async move {
+ let Some(stream) = kubernetes.divert(stream).await else { return };
                 if let Some(tls) = handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {
                     let credentials = ConnectionCredentials::of(access, cluster, client, tls.get_ref().1);
                     let service = answer(slot, origins, ListenerCaller::Remote(Arc::new(credentials)));

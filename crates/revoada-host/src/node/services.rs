@@ -354,8 +354,15 @@ impl NodeServices {
         );
         routes = routes.merge(https::routes(https_keeper.clone(), admin.clone()));
         tasks.spawn(https_keeper.keep());
+        let entrance = kubernetes::KubernetesEntrance::default();
         if let Some(https) = https {
-            tasks.spawn(https.serve(slot.clone(), access.clone(), genesis.digest(), listeners.clone()));
+            tasks.spawn(https.serve(
+                slot.clone(),
+                access.clone(),
+                genesis.digest(),
+                entrance.clone(),
+                listeners.clone(),
+            ));
         }
         let mut its_kubernetes = None;
         if serves_etcd {
@@ -403,6 +410,7 @@ impl NodeServices {
                     passed_on,
                     access: access.clone(),
                     audit,
+                    entrance,
                 };
                 let (started, its_routes) = kubernetes::start(settings, surroundings);
                 routes = routes.merge(its_routes);
