@@ -11,7 +11,7 @@
 //! | 1 | 0.2.0 | the log entry that raises the level; checkpoints of format 2; snapshots without the secret that signs etcd logins; values up to 32 MiB, and more operations in a transaction |
 //! | 2 | 0.3.0 | machines join with a permit, and nodes are removed; cluster files of clusters that start with one node |
 //! | 3 | 0.4.0 | the declaration can be changed |
-//! | 4 | 0.5.0 | users, roles and tokens; the authors and last versions of resources; one CA for the HTTPS API |
+//! | 4 | 0.5.0 | users, roles and tokens; the authors and last versions of resources; one CA for the HTTPS API; the requesters of role changes and permits; addresses in `audit.log` |
 
 use std::fmt;
 

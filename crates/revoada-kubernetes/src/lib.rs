@@ -359,7 +359,6 @@ struct KubernetesHost {
     credentials: Arc<LabelledCredentials>,
     /// Answers the API server's questions about users; none if its listener could not be opened.
     webhook: Option<UserWebhook>,
-    #[expect(dead_code, reason = "the audit log has no line for a decision")]
     audit: AuditTrail,
     /// The kubelet of this machine.
     kubelet: Arc<OwnKubelet>,

@@ -229,7 +229,10 @@ async fn authorize(host: &KubernetesHost, spec: &Value) -> Result<(), StoreError
              kubeconfig` with this token, and use that file",
         ));
     }
-    tracing::debug!(user, %permission, allowed = decision.is_ok(), "decided a request to Kubernetes");
+    // Without a label, somebody else asks about this user.
+    if spec["extra"][LABEL][0].is_string() {
+        host.audit.record_decision(user, &permission, decision.is_ok());
+    }
     decision
 }
 

@@ -5,10 +5,11 @@
 //! a guard would need a feature level.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use revoada_core::FeatureLevel;
-use revoada_core::access::{AccessChange, AccessEdit, AccessObject, AccessRefused};
+use revoada_core::access::{AccessChange, AccessEdit, AccessObject, AccessRefused, AccessRequest};
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, Txn, TxnOp, space};
 use revoada_core::limits::{ACCESS_BYTES_MAX, ACCESS_CHANGE_ATTEMPTS_MAX, ACCESS_EDITS_MAX};
@@ -124,7 +125,7 @@ impl AccessControl {
     fn prepare(
         &self,
         caller: &AuthenticatedCaller,
-        state: &AccessState,
+        state: &Arc<AccessState>,
         planned: &PlannedAccessChange,
     ) -> Result<(Vec<ApplyResult>, Vec<TxnOp>), StoreError> {
         if planned.writes.len() > ACCESS_EDITS_MAX {
@@ -137,6 +138,9 @@ impl AccessControl {
                 "this cluster cannot have users before its upgrade is finished, because older nodes would ignore them: \
                  run `revoada upgrade finish`",
             ));
+        }
+        if planned.revokes_operator.is_some() {
+            caller.standing_in(state)?.require(&AccessRequest::EVERYTHING)?;
         }
         let edits: Vec<AccessEdit> = planned.writes.iter().map(AccessWrite::edit).collect::<Result<_, _>>()?;
         let change = AccessChange {

@@ -135,8 +135,9 @@ impl AccessControl {
         let restored = backend.restore(source).await?;
         let replace = async {
             for _ in 0..ACCESS_CHANGE_ATTEMPTS_MAX {
-                let txn = self.replacement(caller, &self.newest().await?, users, &policy)?;
-                if self.keyspace().txn(txn).await?.1.succeeded {
+                let state = self.newest().await?;
+                let txn = self.replacement(caller, &state, users, &policy)?;
+                if self.commit_recorded(caller, &state, txn).await?.1.succeeded {
                     drop(self.newest().await);
                     return Ok(restored);
                 }
