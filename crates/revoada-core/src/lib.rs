@@ -28,6 +28,7 @@ pub mod snapshot;
 #[cfg(test)]
 mod testing;
 pub mod topology;
+pub mod versions;
 
 pub use feature_level::FeatureLevel;
 // The types that core shares with the chain, so that crates above need only core.

@@ -337,6 +337,15 @@ pub const LEASES_ENDED_PER_TICK_MAX: usize = 1_024;
 pub const HISTORY_BYTES_MAX: u64 = 64 << 20;
 /// Number of events in the keyspace above which the leader compacts.
 pub const HISTORY_EVENTS_MAX: usize = 200_000;
+/// Number of versions that are kept of each resource, the present one included. It decides the replicated state, so
+/// another value needs a feature level.
+pub const RESOURCE_VERSIONS_MAX: usize = 10;
+/// Size of the earlier versions of all resources, in bytes. Another value needs a feature level too.
+pub const RESOURCE_VERSIONS_BYTES_MAX: u64 = 64 << 20;
+/// Number of fields that the difference between two versions of a resource shows.
+pub const DIFFERENCES_MAX: usize = 100;
+/// Length at which a text in such a difference is cut, in bytes.
+pub const DIFFERENCE_TEXT_BYTES_MAX: usize = 4_096;
 /// Time without a message from a quorum, or from a leader, after which a node reports that there is none, in
 /// milliseconds.
 pub const QUORUM_SILENCE_MS_MAX: u64 = 2_000;

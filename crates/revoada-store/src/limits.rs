@@ -28,6 +28,11 @@ pub const WATCH_BOOKMARK_REVISIONS: u64 = 1_000;
 pub const HISTORY_EVENTS_MAX: usize = 100_000;
 /// The largest history of a backend that lives in one process, in bytes.
 pub const HISTORY_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// Time that a write outside the cluster's keyspace waits for the versions that it replaces, and again for their record.
+pub const VERSION_REPORT_DURATION_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+/// Number of resources of one apply that are read, or recorded, within that time.
+pub const VERSION_REPORTS_AT_ONCE: usize = 32;
 /// The most leases that one operation expires.
 pub const LEASES_EXPIRED_MAX: usize = 1_000;
 /// The most entries that a full scan reads at once, before it yields to other tasks.

@@ -329,7 +329,7 @@ impl NodeServices {
         let metrics: Arc<dyn Fn() -> String + Send + Sync> = Arc::new(move || process_metrics::text() + &metrics());
         let access = access::open(options, member.consensus(), keyspace.clone(), api_token);
         let backends = CallerBackends {
-            versions: versions::of(options, &genesis, member.consensus(), keyspace.clone(), plain),
+            versions: versions::of(options, &genesis, &access, keyspace.clone(), plain),
             access: access.clone(),
             audit: audit.clone(),
         };

@@ -50,6 +50,7 @@ impl CallerBackends {
         CallerBackend {
             audited: self.audit.backend(Arc::clone(&guarded) as _, caller, &self.access),
             guarded,
+            versions: Arc::clone(&self.versions),
         }
     }
 }
@@ -59,12 +60,18 @@ impl CallerBackends {
 pub struct CallerBackend {
     audited: Arc<dyn StoreBackend>,
     guarded: Arc<GuardedBackend>,
+    versions: Arc<dyn ResourceVersions>,
 }
 
 impl CallerBackend {
     /// Returns the backend, which checks and records every operation.
     pub fn store(&self) -> &Arc<dyn StoreBackend> {
         &self.audited
+    }
+
+    /// Returns the authors and versions of all resources, without a check.
+    pub fn versions(&self) -> &Arc<dyn ResourceVersions> {
+        &self.versions
     }
 
     /// Returns the caller.
