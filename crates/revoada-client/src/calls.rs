@@ -27,6 +27,7 @@ use super::message::{
     Target, VERSION_HEADER, WatchResources,
 };
 use super::path::PathBuilder;
+use super::versions::ChangedBy;
 use super::watch::Watch;
 
 impl Client {
@@ -164,6 +165,7 @@ impl Client {
             create_revision: self.number(&headers, CREATE_REVISION_HEADER)?,
             revision: self.number(&headers, REVISION_HEADER)?,
             version: self.number(&headers, VERSION_HEADER)?,
+            changed: ChangedBy::of_headers(&headers),
         })
     }
 
@@ -175,6 +177,10 @@ impl Client {
 
     /// Reads one page of resources.
     pub async fn list(&self, request: &ListResources) -> Result<ListedResources, ClientError> {
+        self.page(request, false).await
+    }
+
+    async fn page(&self, request: &ListResources, authors: bool) -> Result<ListedResources, ClientError> {
         let ListResources {
             group,
             kind,
@@ -197,7 +203,8 @@ impl Client {
             .parameter("limit", *limit)
             .parameter("continue", continue_token.as_ref())
             .parameter("revision", *revision)
-            .flag("stale", *stale);
+            .flag("stale", *stale)
+            .flag("authors", authors);
         self.json(self.read(path.build())).await
     }
 
@@ -211,13 +218,23 @@ impl Client {
 
     /// Reads all pages of a list, at the revision of the first.
     pub async fn list_all(&self, request: &ListResources) -> Result<ListedResources, ClientError> {
-        let mut listed = self.list(request).await?;
+        self.pages(request, false).await
+    }
+
+    /// As [`Self::list_all`], with the last change of each item. Nodes of versions before 0.5.0 answer `invalid`.
+    pub async fn list_all_with_authors(&self, request: &ListResources) -> Result<ListedResources, ClientError> {
+        self.pages(request, true).await
+    }
+
+    async fn pages(&self, request: &ListResources, authors: bool) -> Result<ListedResources, ClientError> {
+        let mut listed = self.page(request, authors).await?;
         while let Some(continue_token) = listed.continue_token.take() {
             let next = ListResources {
                 continue_token: Some(continue_token),
                 ..request.clone()
             };
-            let page = self.list(&next).await?;
+            let page = self.page(&next, authors).await?;
+            listed.changed.extend(page.changed);
             listed.items.extend(page.items);
             listed.continue_token = page.continue_token;
         }

@@ -14,6 +14,8 @@ use revoada_core::resource::{ResourceFormat, ResourceRef};
 use revoada_store::{ApplyAction, ApplyResult, WatchEvent};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use crate::versions::ChangedBy;
+
 /// The header that carries the revision of an answer whose body is a document.
 pub const REVISION_HEADER: &str = "revoada-revision";
 /// The header that carries the revision at which the document's resource was created.
@@ -155,6 +157,9 @@ pub struct GotResource {
     pub revision: u64,
     /// Number of changes since its creation, which counts as 1.
     pub version: u64,
+    /// The author and the time of its last change, if they were recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed: Option<ChangedBy>,
 }
 
 /// Deletes one resource.
@@ -215,6 +220,9 @@ pub struct ListedResources<Item = serde_json::Value> {
     /// Number of items behind this page, where known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining: Option<u64>,
+    /// The last change of each item, in their order, if the request asked for authors.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changed: Vec<Option<ChangedBy>>,
 }
 
 /// The kinds of which a cluster has resources.

@@ -49,7 +49,7 @@ impl PathBuilder {
 }
 
 /// Escapes everything but RFC 3986's unreserved characters.
-fn escape(into: &mut String, text: &str) {
+pub fn escape(into: &mut String, text: &str) {
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
             into.push(char::from(byte));
@@ -57,6 +57,18 @@ fn escape(into: &mut String, text: &str) {
             write!(into, "%{byte:02X}").expect("a String takes everything");
         }
     }
+}
+
+/// Reverses [`escape`]; none for text that it cannot have written.
+pub fn unescape(text: &str) -> Option<String> {
+    let mut parts = text.split('%');
+    let mut bytes = Vec::from(parts.next()?);
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend_from_slice(rest.as_bytes());
+    }
+    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]

@@ -40,6 +40,7 @@ fn the_messages_over_http_are_pinned() {
     };
     let failure = Failure::new(revoada_core::error::ErrorKind::NotFound, "message");
     let listed = ListedResources {
+        changed: Vec::new(),
         revision: 300,
         items: vec![json!({"kind": "A"})],
         continue_token: Some("token".to_owned()),

@@ -253,6 +253,7 @@ async fn a_peer_that_takes_no_answers_is_given_up() {
                 create_revision: 1,
                 revision: 1,
                 version: 1,
+                changed: None,
             })
         }
         .boxed()

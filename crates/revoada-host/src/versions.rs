@@ -1,22 +1,80 @@
 //! The authors and last versions of a node's resources.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use async_trait::async_trait;
+use revoada_core::FeatureLevel;
+use revoada_core::declaration::BackendKind;
 use revoada_core::genesis::Genesis;
-use revoada_mesh::consensus::Consensus;
-use revoada_mesh::keyspace::RaftKeyspace;
-use revoada_store::StoreBackend;
-use revoada_store::versions::{ResourceVersions, WithoutVersions};
+use revoada_core::keyspace::{Revision, Txn, TxnAnswer};
+use revoada_core::versions::{Authorship, ReportedChange, VersionTrails};
+use revoada_mesh::keyspace::{RaftKeyspace, WallClock};
+use revoada_store::access::AccessControl;
+use revoada_store::versions::{ClusterVersions, ResourceHome, ResourceVersions, VersionLog};
+use revoada_store::{Consistency, Keyspace as _, KeyspaceError, StoreBackend};
 
 use crate::node::NodeOptions;
 
+struct NodeVersionLog {
+    keyspace: Arc<RaftKeyspace>,
+    access: AccessControl,
+    clock_ms: WallClock,
+    /// The cluster was seen at [`FeatureLevel::USERS`].
+    records: AtomicBool,
+}
+
 /// Returns `store`, the declared backend, with its versions.
 pub(crate) fn of(
-    _: &NodeOptions,
-    _: &Genesis,
-    _: &Consensus,
-    _: Arc<RaftKeyspace>,
+    options: &NodeOptions,
+    genesis: &Genesis,
+    access: &AccessControl,
+    keyspace: Arc<RaftKeyspace>,
     store: Arc<dyn StoreBackend>,
 ) -> Arc<dyn ResourceVersions> {
-    Arc::new(WithoutVersions(store))
+    let home = match genesis.declaration().backend().kind() {
+        _ if options.store.is_some() => ResourceHome::Shared,
+        BackendKind::Openraft => ResourceHome::Keyspace,
+        kind if kind.is_of_a_machine() => ResourceHome::Machine(options.config.name.as_str().into()),
+        _ => ResourceHome::Shared,
+    };
+    let log = Arc::new(NodeVersionLog {
+        keyspace,
+        access: access.clone(),
+        clock_ms: options.clock_ms.clone(),
+        records: AtomicBool::new(false),
+    });
+    Arc::new(ClusterVersions { store, home, log })
+}
+
+#[async_trait]
+impl VersionLog for NodeVersionLog {
+    fn records(&self) -> bool {
+        self.records.load(Ordering::Relaxed) || {
+            // A worker that receives no log does not see the level rise, but it fetches the users, which prove it.
+            let records = self.keyspace.feature_level() >= FeatureLevel::USERS || self.access.at_hand().has_users();
+            self.records.fetch_or(records, Ordering::Relaxed);
+            records
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        (self.clock_ms)()
+    }
+
+    async fn txn(&self, txn: Txn, by: Authorship) -> Result<(Revision, TxnAnswer), KeyspaceError> {
+        self.keyspace.authored_txn(txn, by).await
+    }
+
+    async fn report(&self, change: ReportedChange) -> Result<(), KeyspaceError> {
+        self.keyspace.report(change).await
+    }
+
+    async fn confirm(&self) -> Result<(), KeyspaceError> {
+        self.keyspace.view(Consistency::Linearizable).await.map(drop)
+    }
+
+    fn look(&self, look: &mut dyn FnMut(&VersionTrails)) {
+        self.keyspace.look_at_versions(look);
+    }
 }

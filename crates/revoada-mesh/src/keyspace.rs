@@ -15,11 +15,13 @@ use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{
-    KeyspaceOperation, KeyspaceOutcome, KeyspaceRestore, KeyspaceView, LeaseId, RestoredLease, Revision,
+    KeyspaceOperation, KeyspaceOutcome, KeyspaceRestore, KeyspaceView, LeaseId, OperationAnswer, RestoredLease,
+    Revision, Txn, TxnAnswer,
 };
 use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandResult};
 use revoada_core::snapshot::section;
+use revoada_core::versions::{Authorship, ReportedChange, VersionTrails};
 use revoada_store::{
     Capabilities, Capability, Consistency, Exhausted, HealthCheck, Keyspace, KeyspaceBackend, KeyspaceError,
     LoginSecret, OutcomeUnknown, SnapshotExtras, SnapshotSection, Unavailable,
@@ -110,6 +112,32 @@ impl<R: Runtime> RaftKeyspace<R> {
             entropy,
             freshness: StateFreshness::new(),
         }
+    }
+
+    /// Returns the feature level in the state at hand.
+    pub fn feature_level(&self) -> FeatureLevel {
+        self.consensus.read(|state| state.feature_level())
+    }
+
+    /// As [`Keyspace::txn`], and records the author of the resource that it writes. Needs [`FeatureLevel::USERS`].
+    pub async fn authored_txn(&self, txn: Txn, by: Authorship) -> Result<(Revision, TxnAnswer), KeyspaceError> {
+        if let CommandResult::Keyspace(outcome) = self.run(ClusterCommand::Authored { txn, by }).await?
+            && let OperationAnswer::Txn(answer) = outcome.answer
+        {
+            self.freshness.report(outcome.revision);
+            return Ok((outcome.revision, answer));
+        }
+        Err(OutcomeUnknown::new("a transaction got the answer of another operation").into())
+    }
+
+    /// Records a change of a resource in another backend. Needs [`FeatureLevel::USERS`].
+    pub async fn report(&self, change: ReportedChange) -> Result<(), KeyspaceError> {
+        self.run(ClusterCommand::Reported(Box::new(change))).await.map(drop)
+    }
+
+    /// Passes the versions of resources at hand to `look`. Writers wait meanwhile, so it has to be short.
+    pub fn look_at_versions(&self, look: &mut dyn FnMut(&VersionTrails)) {
+        self.consensus.read(|state| look(state.versions()));
     }
 
     /// Returns the time since this node heard from the leader or, if it leads, from a quorum; none if it never did.

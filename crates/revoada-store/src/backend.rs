@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use revoada_core::resource::{KindSelector, LabelSelector, Resource, ResourceRef};
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::capability::Capabilities;
 use crate::error::StoreError;
+use crate::versions::ResourceAuthor;
 use crate::watch::{WatchRequest, WatchStream};
 
 /// Resources to apply, and the conditions for it.
@@ -353,4 +355,11 @@ pub trait StoreBackend: Send + Sync {
 
     /// Returns the health of the backend. Never fails: a problem is a check that is not ok.
     async fn health(&self) -> BackendHealth;
+
+    /// Returns this backend with its transactions sent to the log of `author`, if it is on a keyspace. A node calls it
+    /// for the backend on its own keyspace; other implementations keep the default.
+    #[doc(hidden)]
+    fn authored_by(&self, _author: &ResourceAuthor) -> Option<Arc<dyn StoreBackend>> {
+        None
+    }
 }

@@ -1,13 +1,64 @@
 //! The authors and the last versions of resources.
+//!
+//! The cluster's replicated state keeps them for every backend (`revoada_core::versions`). A write to the cluster's own
+//! keyspace carries its author, so both are committed together. A write to another backend is reported afterwards.
+//! Rejected: annotations in the documents, which `get` returns byte for byte, and which their author could forge.
+
+mod history;
+mod reporting;
 
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
-use crate::backend::StoreBackend;
+use async_trait::async_trait;
+use bytes::Bytes;
+use revoada_core::keyspace::{Revision, Txn, TxnAnswer};
+use revoada_core::resource::{ResourceRef, key};
+use revoada_core::versions::{Authorship, RecordedVersion, ReportedChange, VersionTrails, fingerprint};
 
-/// A backend that records who changes its resources.
+use crate::backend::{StoreBackend, StoredResource};
+use crate::error::StoreError;
+use crate::keyspace::KeyspaceError;
+
+pub use history::{ResourceHistory, ResourceVersion, UndoPlan};
+use reporting::ReportingBackend;
+
+/// Returns the time of a change in RFC 3339.
+pub fn time_of(by: &Authorship) -> String {
+    /// The end of the year 9999, after which the format has no times.
+    const TIME_MS_MAX: u64 = 253_402_300_799_999;
+    let time = UNIX_EPOCH + Duration::from_millis(by.time_ms.min(TIME_MS_MAX));
+    humantime::format_rfc3339_millis(time).to_string()
+}
+
+/// A backend that records who changes its resources. It checks no permissions.
+#[async_trait]
 pub trait ResourceVersions: Send + Sync {
     /// Returns the backend whose changes are recorded as those of `author`.
     fn backend_of(&self, author: &Arc<str>) -> Arc<dyn StoreBackend>;
+
+    /// Returns the author of a resource that was read, by the state at hand.
+    fn author_of(&self, _stored: &StoredResource) -> Option<Authorship> {
+        None
+    }
+
+    /// Waits until the state at hand has every change that was recorded before the call.
+    ///
+    /// # Errors
+    /// `Unavailable`; `Invalid` if the cluster records no versions.
+    async fn confirm(&self) -> Result<(), StoreError> {
+        Err(StoreError::invalid("this node records no versions of resources"))
+    }
+
+    /// Returns the recorded versions of a resource, oldest first, by the state at hand.
+    fn versions_of(&self, _reference: &ResourceRef) -> Vec<RecordedVersion> {
+        Vec::new()
+    }
+
+    /// Returns the resources with versions whose address is `reference` but for the group, in the order of their groups.
+    fn in_any_group(&self, _reference: &ResourceRef) -> Vec<ResourceRef> {
+        Vec::new()
+    }
 }
 
 /// A backend that records nothing.
@@ -16,5 +67,148 @@ pub struct WithoutVersions(pub Arc<dyn StoreBackend>);
 impl ResourceVersions for WithoutVersions {
     fn backend_of(&self, _: &Arc<str>) -> Arc<dyn StoreBackend> {
         Arc::clone(&self.0)
+    }
+}
+
+/// The replicated state and the log of a cluster, as far as they concern versions.
+#[async_trait]
+pub trait VersionLog: Send + Sync {
+    /// Returns true if every member can read the log entries that record a change.
+    fn records(&self) -> bool;
+
+    /// Returns the time, in milliseconds since 1970.
+    fn now_ms(&self) -> u64;
+
+    /// Executes a transaction that writes one resource in the cluster's keyspace, and records its author.
+    async fn txn(&self, txn: Txn, by: Authorship) -> Result<(Revision, TxnAnswer), KeyspaceError>;
+
+    /// Records a change in another backend.
+    async fn report(&self, change: ReportedChange) -> Result<(), KeyspaceError>;
+
+    /// Waits until the state at hand has every entry that was committed before the call.
+    async fn confirm(&self) -> Result<(), KeyspaceError>;
+
+    /// Passes the trails at hand to `look`. Writers wait meanwhile, so it has to be short.
+    fn look(&self, look: &mut dyn FnMut(&VersionTrails));
+}
+
+/// A user who writes, and the log that records it.
+#[derive(Clone)]
+pub struct ResourceAuthor {
+    name: Arc<str>,
+    pub(crate) log: Arc<dyn VersionLog>,
+}
+
+impl ResourceAuthor {
+    /// Returns the authorship of a change that happens now; none while the cluster records nothing.
+    pub(crate) fn now(&self) -> Option<Authorship> {
+        self.log.records().then(|| Authorship {
+            author: Arc::clone(&self.name),
+            time_ms: self.log.now_ms(),
+        })
+    }
+}
+
+/// The place where a backend stores its resources.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ResourceHome {
+    /// The keyspace of the cluster that records the versions.
+    Keyspace,
+    /// Another store, the same for all nodes.
+    Shared,
+    /// A store that belongs to the machine of the node with this name.
+    Machine(Arc<str>),
+}
+
+impl ResourceHome {
+    /// Returns the key of a resource's trail.
+    fn key(&self, reference: &ResourceRef) -> Option<Bytes> {
+        reference.check().ok()?;
+        Some(match self {
+            Self::Keyspace | Self::Shared => key(reference),
+            Self::Machine(node) => [&key(reference), node.as_bytes()].concat().into(),
+        })
+    }
+}
+
+/// A backend whose versions a cluster records.
+pub struct ClusterVersions {
+    /// The backend.
+    pub store: Arc<dyn StoreBackend>,
+    /// The place of its resources.
+    pub home: ResourceHome,
+    /// The cluster.
+    pub log: Arc<dyn VersionLog>,
+}
+
+#[async_trait]
+impl ResourceVersions for ClusterVersions {
+    fn backend_of(&self, author: &Arc<str>) -> Arc<dyn StoreBackend> {
+        let author = ResourceAuthor {
+            name: Arc::clone(author),
+            log: Arc::clone(&self.log),
+        };
+        if self.home == ResourceHome::Keyspace
+            && let Some(authored) = self.store.authored_by(&author)
+        {
+            return authored;
+        }
+        Arc::new(ReportingBackend {
+            inner: Arc::clone(&self.store),
+            home: self.home.clone(),
+            author,
+        })
+    }
+
+    fn author_of(&self, stored: &StoredResource) -> Option<Authorship> {
+        let key = self.home.key(&stored.resource.reference)?;
+        let look_up = |fingerprint: &mut dyn FnMut() -> u64| {
+            let mut found = None;
+            self.log
+                .look(&mut |trails| found = trails.author_of(&key, stored.revision, &mut *fingerprint));
+            found
+        };
+        // A fingerprint is rarely needed, and takes too long to keep writers waiting.
+        let mut needs_fingerprint = false;
+        let found = look_up(&mut || {
+            needs_fingerprint = true;
+            0
+        });
+        if !needs_fingerprint {
+            return found;
+        }
+        let fingerprint = fingerprint(&stored.resource);
+        look_up(&mut || fingerprint)
+    }
+
+    async fn confirm(&self) -> Result<(), StoreError> {
+        self.log.confirm().await?;
+        match self.log.records() {
+            true => Ok(()),
+            false => Err(StoreError::invalid(
+                "this cluster records no versions of resources yet: upgrade every node, then run `revoada upgrade finish`",
+            )),
+        }
+    }
+
+    fn versions_of(&self, reference: &ResourceRef) -> Vec<RecordedVersion> {
+        let mut versions = Vec::new();
+        if let Some(key) = self.home.key(reference) {
+            self.log.look(&mut |trails| versions = trails.versions_of(&key));
+        }
+        versions
+    }
+
+    fn in_any_group(&self, reference: &ResourceRef) -> Vec<ResourceRef> {
+        let mut found = Vec::new();
+        self.log.look(&mut |trails| {
+            let in_group = |group| ResourceRef {
+                group,
+                ..reference.clone()
+            };
+            let has_trail = |one: &ResourceRef| self.home.key(one).is_some_and(|key| trails.has(&key));
+            found = trails.groups().into_iter().map(in_group).filter(has_trail).collect();
+        });
+        found
     }
 }

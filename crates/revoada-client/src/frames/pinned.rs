@@ -126,6 +126,7 @@ fn the_answers_in_frames_are_pinned() {
                 create_revision: 2,
                 revision: 300,
                 version: 4,
+                changed: None,
             }),
         ),
         ("deleted", Answer::Deleted(DeletedResource { revision: 300 })),

@@ -25,7 +25,7 @@ use arrayvec::ArrayVec;
 use hipstr::HipByt;
 
 /// A stored key: up to 23 bytes lie in the node itself, a longer one is shared by all its holders.
-pub(super) type MapKey = HipByt<'static>;
+pub(crate) type MapKey = HipByt<'static>;
 
 /// Maximum number of entries of a leaf: with room for one more it takes 888 bytes, which an allocator rounds up to 896.
 const LEAF_MAX: usize = 26;
@@ -49,7 +49,7 @@ type NodeSlots<T> = ArrayVec<T, ROOM>;
 
 /// An ordered, persistent map that counts; see the module.
 #[derive(Debug, Clone)]
-pub(super) struct CountedMap<V> {
+pub(crate) struct CountedMap<V> {
     root: CountedMapNode<V>,
     len: usize,
 }
@@ -95,24 +95,24 @@ impl<V: Clone + PartialEq> PartialEq for CountedMap<V> {
 impl<V: Clone + Eq> Eq for CountedMap<V> {}
 
 impl<V: Clone> CountedMap<V> {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<&V> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
         self.get_key_value(key).map(|(_, value)| value)
     }
 
-    pub(super) fn contains_key(&self, key: &[u8]) -> bool {
+    pub(crate) fn contains_key(&self, key: &[u8]) -> bool {
         self.get(key).is_some()
     }
 
     /// Returns the value of a key, with the stored key.
-    pub(super) fn get_key_value(&self, key: &[u8]) -> Option<(&MapKey, &V)> {
+    pub(crate) fn get_key_value(&self, key: &[u8]) -> Option<(&MapKey, &V)> {
         let mut node = &self.root;
         loop {
             match node {
@@ -127,7 +127,7 @@ impl<V: Clone> CountedMap<V> {
     }
 
     /// As [`Self::get_key_value`], but mutable: shared nodes are copied on the way, whether or not the key exists.
-    pub(super) fn get_key_value_mut(&mut self, key: &[u8]) -> Option<(&MapKey, &mut V)> {
+    pub(crate) fn get_key_value_mut(&mut self, key: &[u8]) -> Option<(&MapKey, &mut V)> {
         let mut node = &mut self.root;
         loop {
             match node {
@@ -147,7 +147,7 @@ impl<V: Clone> CountedMap<V> {
     }
 
     /// Sets the value of a key, and returns the previous one.
-    pub(super) fn insert(&mut self, key: MapKey, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: MapKey, value: V) -> Option<V> {
         let put = self.root.insert(key, value, true);
         if let Some((bound, upper)) = put.split {
             let lower = mem::replace(&mut self.root, CountedMapNode::Leaf(Arc::default()));
@@ -162,7 +162,7 @@ impl<V: Clone> CountedMap<V> {
     }
 
     /// Removes a key, and returns its value.
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
         // Nothing is copied for a missing key.
         self.get(key)?;
         let before = self.root.remove(key)?;
@@ -198,7 +198,7 @@ impl<V: Clone> CountedMap<V> {
     }
 
     /// Returns the ranks of the keys within these bounds. Empty if the bounds cross.
-    pub(super) fn span(&self, (start, end): (Bound<&[u8]>, Bound<&[u8]>)) -> Range<usize> {
+    pub(crate) fn span(&self, (start, end): (Bound<&[u8]>, Bound<&[u8]>)) -> Range<usize> {
         let first = match start {
             Bound::Included(key) => self.rank(key, false),
             Bound::Excluded(key) => self.rank(key, true),
@@ -213,17 +213,17 @@ impl<V: Clone> CountedMap<V> {
     }
 
     /// All entries, in order.
-    pub(super) fn iter(&self) -> CountedMapIter<'_, V> {
+    pub(crate) fn iter(&self) -> CountedMapIter<'_, V> {
         self.iter_at(0..self.len)
     }
 
     /// The entries within these bounds, in order.
-    pub(super) fn range(&self, bounds: (Bound<&[u8]>, Bound<&[u8]>)) -> CountedMapIter<'_, V> {
+    pub(crate) fn range(&self, bounds: (Bound<&[u8]>, Bound<&[u8]>)) -> CountedMapIter<'_, V> {
         self.iter_at(self.span(bounds))
     }
 
     /// Returns the entries with these ranks, in order.
-    pub(super) fn iter_at(&self, places: Range<usize>) -> CountedMapIter<'_, V> {
+    pub(crate) fn iter_at(&self, places: Range<usize>) -> CountedMapIter<'_, V> {
         let mut iter = CountedMapIter {
             left: places.len(),
             above: Vec::new(),
@@ -413,7 +413,7 @@ impl<V: Clone> InnerMapNode<V> {
 }
 
 /// Entries in order.
-pub(super) struct CountedMapIter<'a, V> {
+pub(crate) struct CountedMapIter<'a, V> {
     left: usize,
     above: Vec<(&'a InnerMapNode<V>, usize)>,
     leaf: std::slice::Iter<'a, (MapKey, V)>,

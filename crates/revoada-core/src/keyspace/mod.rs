@@ -23,7 +23,7 @@ mod entry;
 mod history;
 mod lease;
 mod load;
-mod map;
+pub(crate) mod map;
 mod observe;
 mod operation;
 mod read;

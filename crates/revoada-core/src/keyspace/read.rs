@@ -19,6 +19,16 @@ impl KeyspaceView {
         self.current.get(key).map(Arc::as_ref)
     }
 
+    /// Returns a key for another map: the stored one if there is one, so that its bytes exist once.
+    pub(crate) fn shared_key(&self, key: &[u8]) -> MapKey {
+        self.entry(key).map_or_else(|| key.into(), |(stored, _)| stored.clone())
+    }
+
+    /// Returns the stored key with its newest version.
+    pub(crate) fn entry(&self, key: &[u8]) -> Option<(&MapKey, &KeyVersion)> {
+        self.current.get_key_value(key).map(|(key, version)| (key, &**version))
+    }
+
     /// Returns the version of a key at a revision.
     ///
     /// # Errors

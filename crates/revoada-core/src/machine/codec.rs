@@ -1,4 +1,5 @@
-//! Encodes the state for a checkpoint: the keyspace in its own format, then roles, chain and staged entries as CBOR.
+//! Encodes the state for a checkpoint: roles, chain and staged entries as CBOR, then the keyspace and the versions of
+//! resources in their own formats.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use crate::keyspace::KeyspaceView;
 use crate::limits;
 use crate::roles::Roles;
 use crate::roster::Roster;
+use crate::versions::VersionTrails;
 
 #[derive(Serialize)]
 struct CheckpointMetadataRef<'a> {
@@ -31,6 +33,9 @@ struct CheckpointMetadataRef<'a> {
     /// Absent while the declaration of the cluster file is in force.
     #[serde(skip_serializing_if = "Option::is_none")]
     declared: Option<&'a CommittedDeclaration>,
+    /// The versions of resources follow the keyspace. Absent if false, as it is below feature level 4.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_versions: bool,
 }
 
 #[derive(Deserialize)]
@@ -46,11 +51,14 @@ struct CheckpointMetadata {
     permits: JoinPermits,
     #[serde(default)]
     declared: Option<CommittedDeclaration>,
+    #[serde(default)]
+    has_versions: bool,
 }
 
 impl ReplicatedState {
     /// Writes the state and frees it as it does; see [`KeyspaceView::write_checkpoint`]. Equal states write equal bytes.
     pub fn write_checkpoint(self, out: &mut impl Write) -> io::Result<()> {
+        let has_versions = !self.versions.is_unused();
         let rest = CheckpointMetadataRef {
             roles: &self.roles,
             chain: &self.chain,
@@ -59,11 +67,16 @@ impl ReplicatedState {
             feature_level: (self.feature_level != FeatureLevel::FIRST).then_some(self.feature_level),
             permits: (!self.roles.permits.is_empty()).then_some(&self.roles.permits),
             declared: self.declared.as_deref(),
+            has_versions,
         };
         let rest = cbor4ii::serde::to_vec(Vec::new(), &rest).map_err(io::Error::other)?;
         out.write_all(&(rest.len() as u64).to_le_bytes())?;
         out.write_all(&rest)?;
-        self.keyspace.write_checkpoint(out)
+        self.keyspace.write_checkpoint(out)?;
+        if has_versions {
+            self.versions.write_checkpoint(out)?;
+        }
+        Ok(())
     }
 
     /// Reads what [`ReplicatedState::write_checkpoint`] wrote. Invalid data gives the error `InvalidData`, an early end
@@ -84,7 +97,7 @@ impl ReplicatedState {
         }
         let rest: CheckpointMetadata =
             cbor4ii::serde::from_slice(&bytes).map_err(|error| invalid(error.to_string()))?;
-        let keyspace = KeyspaceView::read_checkpoint(input).map_err(|error| invalid(error.to_string()))?;
+        let keyspace = KeyspaceView::read_checkpoint(&mut *input).map_err(|error| invalid(error.to_string()))?;
         let mut state = Self::new(genesis);
         state.roles = Arc::new(Roles {
             roster: rest.roster,
@@ -93,6 +106,9 @@ impl ReplicatedState {
         });
         state.chain = rest.chain;
         state.staged = rest.staged.map(Arc::new);
+        if rest.has_versions {
+            state.versions = VersionTrails::read_checkpoint(input, &keyspace)?;
+        }
         state.keyspace = keyspace;
         state.feature_level = rest.feature_level;
         state.declared = rest.declared.map(Arc::new);

@@ -13,6 +13,7 @@ use crate::keyspace::{
 };
 use crate::roles::RoleNote;
 use crate::roster::RosterChange;
+use crate::versions::{Authorship, ReportedChange};
 
 /// One change of the replicated state. One log entry carries several commands; each has its own result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +74,18 @@ pub enum ClusterCommand {
     Join(NodeJoin),
     /// A change of the declaration. Versions below feature level 3 stop at this entry.
     Declare(DeclarationChange),
+    /// A transaction that writes or deletes one resource, with its author. Versions below feature level 4 stop at this
+    /// entry.
+    Authored {
+        /// The transaction; its result is that of the command.
+        #[serde(rename = "t")]
+        txn: Txn,
+        /// The author and the time.
+        #[serde(rename = "b")]
+        by: Authorship,
+    },
+    /// A change of a resource in another backend. Versions below feature level 4 stop at this entry.
+    Reported(Box<ReportedChange>),
 }
 
 /// The result of a command.
@@ -168,7 +181,9 @@ impl ClusterCommand {
             | Self::RaiseLevel(_)
             | Self::Permit(_)
             | Self::Join(_)
-            | Self::Declare(_) => None,
+            | Self::Declare(_)
+            | Self::Authored { .. }
+            | Self::Reported(_) => None,
         }
     }
 
@@ -193,6 +208,11 @@ impl ClusterCommand {
             | Self::Permit(_) => 4 * FRAME,
             Self::Join(join) => (join.blocks.len() + 1) * 4 * FRAME,
             Self::Declare(change) => FRAME + change.text.len(),
+            Self::Authored { txn, by } => FRAME + bytes_of_txn(txn) + by.author.len(),
+            Self::Reported(change) => {
+                let content = change.replaced.as_ref().and_then(|replaced| replaced.content.as_ref());
+                2 * FRAME + change.key.len() + change.by.author.len() + content.map_or(0, Bytes::len)
+            }
         }
     }
 }

@@ -7,6 +7,7 @@ mod codec;
 mod command;
 #[cfg(test)]
 mod pinned;
+mod recording;
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -25,6 +26,7 @@ use crate::keyspace::{EntryNumbers, KeyspaceOperation, KeyspaceRestore, Keyspace
 use crate::limits;
 use crate::roles::{RoleNote, Roles, TransitionRefused};
 use crate::roster::RosterRefused;
+use crate::versions::VersionTrails;
 
 pub use command::{ClusterCommand, CommandRefused, CommandReply, CommandResult, DecodeError};
 
@@ -61,6 +63,7 @@ pub struct ReplicatedState {
     first_declaration: Digest,
     /// The newest change of the declaration.
     declared: Option<Arc<CommittedDeclaration>>,
+    versions: VersionTrails,
 }
 
 impl ReplicatedState {
@@ -75,12 +78,18 @@ impl ReplicatedState {
             feature_level: genesis.feature_level(),
             first_declaration: genesis.first_declaration().digest(),
             declared: None,
+            versions: VersionTrails::default(),
         }
     }
 
     /// The stored keys.
     pub fn keyspace(&self) -> &KeyspaceView {
         &self.keyspace
+    }
+
+    /// The authors and the last versions of resources.
+    pub fn versions(&self) -> &VersionTrails {
+        &self.versions
     }
 
     /// The members: the nodes with their roles, those that were added by name, and the permits to join.
@@ -120,7 +129,14 @@ impl ReplicatedState {
     /// Applies one command of an entry.
     pub fn apply(&mut self, command: ClusterCommand, context: CommandPosition) -> CommandReply {
         match command {
+            ClusterCommand::Keyspace(KeyspaceOperation::Txn(txn)) => self.write(txn, None),
+            ClusterCommand::Keyspace(KeyspaceOperation::Restore(restore)) => self.restore(restore),
             ClusterCommand::Keyspace(operation) => self.change(operation),
+            ClusterCommand::Authored { txn, by } => self.write(txn, Some(by)),
+            ClusterCommand::Reported(change) => {
+                self.record_reported(*change);
+                Ok(CommandResult::Noted)
+            }
             ClusterCommand::Transit(block) => self.transit(block, context),
             ClusterCommand::Note(note) => {
                 self.change_roles(|roles| roles.apply_note(&note), TransitionRefused::kind)?;
@@ -148,7 +164,7 @@ impl ReplicatedState {
                         leases,
                         ..
                     } = Arc::unwrap_or_clone(staged);
-                    self.change(KeyspaceOperation::Restore(KeyspaceRestore {
+                    self.restore(KeyspaceRestore {
                         prefix,
                         also,
                         revision,
@@ -156,7 +172,7 @@ impl ReplicatedState {
                         numbers,
                         leases,
                         now_ms,
-                    }))
+                    })
                 }
                 other => {
                     self.staged = other;

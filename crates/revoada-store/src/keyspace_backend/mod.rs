@@ -31,8 +31,9 @@ use crate::backend::{
 };
 use crate::capability::{Capabilities, Capability};
 use crate::error::{AlreadyExists, NotFound, PartlyApplied, RevisionCompacted, RevisionConflict, StoreError};
-use crate::keyspace::{Consistency, Keyspace};
+use crate::keyspace::{Consistency, Keyspace, KeyspaceError};
 use crate::limits::{APPLY_RESOURCES_MAX, WATCHES_MAX};
+use crate::versions::ResourceAuthor;
 use crate::watch::{WatchRequest, WatchStream};
 
 pub use login_secret::{LOGIN_SECRET_BYTES, LoginSecret, renew_login_secret};
@@ -48,6 +49,8 @@ pub struct KeyspaceBackend<K: ?Sized> {
     keyspace: Arc<K>,
     default_namespace: Option<String>,
     watches: Arc<AtomicU64>,
+    /// The author of all writes, if they are recorded.
+    author: Option<ResourceAuthor>,
 }
 
 impl<K: Keyspace + ?Sized> KeyspaceBackend<K> {
@@ -59,6 +62,7 @@ impl<K: Keyspace + ?Sized> KeyspaceBackend<K> {
             keyspace,
             default_namespace: None,
             watches: Arc::default(),
+            author: None,
         }
     }
 
@@ -108,6 +112,18 @@ impl<K: Keyspace + ?Sized> KeyspaceBackend<K> {
         }
     }
 
+    /// Executes a transaction that writes or deletes one resource.
+    async fn write(&self, txn: Txn) -> Result<(Revision, TxnAnswer), KeyspaceError> {
+        match self
+            .author
+            .as_ref()
+            .and_then(|author| Some((&author.log, author.now()?)))
+        {
+            Some((log, by)) => log.txn(txn, by).await,
+            None => self.keyspace.txn(txn).await,
+        }
+    }
+
     async fn apply_one(&self, resource: &Resource, if_revision: Option<u64>) -> Result<ApplyResult, StoreError> {
         let reference = &resource.reference;
         let txn = Txn {
@@ -126,7 +142,7 @@ impl<K: Keyspace + ?Sized> KeyspaceBackend<K> {
             }],
             otherwise: vec![read_numbers(reference)],
         };
-        let (revision, answer) = self.keyspace.txn(txn).await?;
+        let (revision, answer) = self.write(txn).await?;
         let (action, revision) = match first(&answer) {
             Some(OpResult::Put { created: true, .. }) => (ApplyAction::Created, revision),
             Some(OpResult::Put { created: false, .. }) => (ApplyAction::Updated, revision),
@@ -356,7 +372,7 @@ impl<K: Keyspace + ?Sized + 'static> StoreBackend for KeyspaceBackend<K> {
             then: vec![TxnOp::delete(KeyRange::One(key(reference)))],
             otherwise: vec![read_numbers(reference)],
         };
-        let (revision, answer) = self.keyspace.txn(txn).await?;
+        let (revision, answer) = self.write(txn).await?;
         match first(&answer) {
             Some(OpResult::Deleted { count: 0, .. }) => Err(NotFound {
                 reference: reference.clone(),
@@ -417,6 +433,17 @@ impl<K: Keyspace + ?Sized + 'static> StoreBackend for KeyspaceBackend<K> {
             subscriber_count: self.watches(),
             freshness_ms: self.keyspace.freshness_ms(),
         }
+    }
+
+    fn authored_by(&self, author: &ResourceAuthor) -> Option<Arc<dyn StoreBackend>> {
+        Some(Arc::new(Self {
+            name: self.name,
+            capabilities: self.capabilities,
+            keyspace: Arc::clone(&self.keyspace),
+            default_namespace: self.default_namespace.clone(),
+            watches: Arc::clone(&self.watches),
+            author: Some(author.clone()),
+        }))
     }
 }
 

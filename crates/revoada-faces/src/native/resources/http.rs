@@ -125,6 +125,9 @@ pub struct ListParameters {
     revision: Option<u64>,
     #[serde(default)]
     stale: QueryFlag,
+    /// Adds the last change of each item.
+    #[serde(default)]
+    authors: QueryFlag,
 }
 
 pub async fn list(
@@ -158,6 +161,7 @@ async fn list_kind(
         continue_token,
         revision,
         stale: QueryFlag(stale),
+        authors: QueryFlag(authors),
     } = parameters;
     let request = ListResources {
         group,
@@ -169,7 +173,7 @@ async fn list_kind(
         revision,
         stale,
     };
-    let page = face.resources(caller).list(request).await?;
+    let page = face.resources(caller).list_page(request, authors).await?;
     Ok(([(header::CONTENT_TYPE, "application/json")], page).into_response())
 }
 
@@ -213,7 +217,7 @@ pub struct GetParameters {
     format: Option<ResourceFormat>,
 }
 
-/// Returns the document, with its revisions in headers.
+/// Returns the document, with its revisions and its last author in headers.
 pub async fn get(
     State(face): State<NativeFace>,
     caller: NativeCaller,
@@ -249,8 +253,9 @@ pub async fn get(
         create_revision,
         revision,
         version,
+        changed,
     } = got;
-    Ok(document_response(
+    let mut response = document_response(
         format,
         document,
         [
@@ -258,7 +263,11 @@ pub async fn get(
             (CREATE_REVISION_HEADER, create_revision),
             (VERSION_HEADER, version),
         ],
-    ))
+    );
+    if let Some(changed) = changed {
+        changed.add_to(response.headers_mut());
+    }
+    Ok(response)
 }
 
 fn document_response(format: ResourceFormat, document: Bytes, numbers: [(&'static str, u64); 3]) -> Response {

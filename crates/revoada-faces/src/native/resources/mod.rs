@@ -5,6 +5,7 @@
 //! once, because changing the thread would cost more.
 
 mod documents;
+mod history;
 pub mod http;
 
 use std::sync::Arc;
@@ -15,12 +16,14 @@ use revoada_core::error::ErrorKind;
 use revoada_core::limits::{APPLY_CONTENT_BYTES_MAX, APPLY_DOCUMENTS_MAX};
 use revoada_core::resource::{ContentBudget, Resource, ResourceFormat, ResourceRef};
 use revoada_store::access::CallerBackend;
+use revoada_store::versions::ResourceVersions;
 use revoada_store::{
     ApplyRequest, KindFilter, ListRequest, ReadOptions, ResourcePage, StoreBackend, StoreError, StoredResource,
     WatchRequest, WatchStream,
 };
 
 use self::documents::{parse, parse_selector, render};
+use self::history::changed_by;
 use super::Failure;
 use super::message::{
     AppliedDocuments, AppliedResource, ApplyDocuments, DeleteResource, DeletedResource, Document, GetResource,
@@ -82,6 +85,7 @@ impl ResourceOperations {
             format,
         } = request;
         let got = self.find(target, ReadOptions { revision, stale }).await?;
+        let changed = self.resources.versions().author_of(&got).as_ref().map(changed_by);
         let StoredResource {
             resource,
             create_revision,
@@ -98,6 +102,7 @@ impl ResourceOperations {
             create_revision,
             revision,
             version,
+            changed,
         })
     }
 
@@ -114,6 +119,11 @@ impl ResourceOperations {
 
     /// Reads one page of resources: the JSON text of a [`ListedResources`].
     pub async fn list(&self, request: ListResources) -> Result<Bytes, Failure> {
+        self.list_page(request, false).await
+    }
+
+    /// As [`Self::list`], with the last change of each item if `authors` is true.
+    async fn list_page(&self, request: ListResources, authors: bool) -> Result<Bytes, Failure> {
         let ListResources {
             group,
             kind,
@@ -142,7 +152,11 @@ impl ResourceOperations {
                 read,
             })
             .await?;
-        away_if(listing.items.len() > INLINE_ITEMS_MAX, move || page(&listing)).await
+        let versions = authors.then(|| Arc::clone(self.resources.versions()));
+        away_if(listing.items.len() > INLINE_ITEMS_MAX, move || {
+            page(&listing, versions.as_deref())
+        })
+        .await
     }
 
     /// Opens a watch.
@@ -231,13 +245,18 @@ fn parse_all(documents: &[Document]) -> Result<Vec<Resource>, Failure> {
     Ok(resources)
 }
 
-fn page(listing: &ResourcePage) -> Result<Bytes, Failure> {
+fn page(listing: &ResourcePage, versions: Option<&dyn ResourceVersions>) -> Result<Bytes, Failure> {
+    let changed = versions.into_iter().flat_map(|versions| {
+        let authors = listing.items.iter().map(move |got| versions.author_of(got));
+        authors.map(|by| by.as_ref().map(changed_by))
+    });
     let items: Vec<_> = listing.items.iter().map(|got| got.resource.stated_content()).collect();
     let page = ListedResources {
         revision: listing.revision,
         items: items.iter().map(|content| &**content).collect(),
         continue_token: listing.continue_token.clone(),
         remaining: listing.remaining,
+        changed: changed.collect(),
     };
     let text = serde_json::to_vec(&page)
         .map_err(|error| Failure::because(ErrorKind::Invalid, "the list cannot be written as JSON", &error))?;

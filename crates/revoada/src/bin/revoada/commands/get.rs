@@ -1,5 +1,7 @@
 //! `get`: reads one resource.
 
+use std::io::{self, IsTerminal as _};
+
 use bytes::Bytes;
 use clap::Args;
 use revoada::client::message::GetResource;
@@ -9,12 +11,13 @@ use revoada_core::resource::{Resource, ResourceFormat};
 use serde_json::Value;
 
 use super::declare;
+use super::history::changed_by;
 use super::kinds::KindArgument;
 use super::list::{row, table};
 use super::target::{self, NamespaceArguments};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::OutputFormat;
+use crate::output::{OutputFormat, note};
 
 /// Reads one resource
 #[derive(Debug, Args)]
@@ -23,6 +26,7 @@ Examples:
   revoada get ConfigMap hello                   in YAML
   revoada get cm/hello                          the same
   revoada get Deployment.apps web -n prod -o json
+  revoada get cm/hello -o wide                  who changed it last, and when
   revoada get Service web -o unit               the unit file of a systemd unit
   revoada get Job web -o job                    as `nomad job run` accepts it
   revoada get ConfigMap hello --revision 42     as it was at revision 42
@@ -79,6 +83,9 @@ pub async fn run(context: &CommandContext, arguments: GetArguments) -> CommandOu
         (ErrorKind::NotFound, None) if namespace.namespace.is_none() => error.hint("-n NS selects a namespace"),
         _ => error,
     })?;
+    if got.changed.is_some() && format != OutputFormat::Table && io::stderr().is_terminal() {
+        note(changed_by(got.changed.as_ref()));
+    }
     if format.document().is_some() {
         let mut document = Vec::from(got.document);
         if document.last() != Some(&b'\n') {
@@ -106,8 +113,8 @@ pub async fn run(context: &CommandContext, arguments: GetArguments) -> CommandOu
             .out
             .line(&target::short_name(&address.group, &address.kind, &address.name))?;
     } else {
-        let mut table = table();
-        row(&mut table, &content);
+        let mut table = table(true);
+        row(&mut table, &content, got.changed.as_ref());
         context.out.text(&table.render(context.out.colour()))?;
     }
     Ok(CommandExit::Done)

@@ -1,27 +1,115 @@
-//! `history`: every change of a role, oldest first.
+//! `history`: every change of a role, or the last versions of a resource; oldest first.
 
+use revoada::client::message::Target;
+use revoada::client::versions::{ChangedBy, ListedVersions};
 use revoada_core::Role;
+use revoada_core::error::ErrorKind;
 use revoada_store::admin::{HistoryItem, TransitionHistory};
 
+use super::kinds::KindArgument;
+use super::target;
 use crate::connect::CommandContext;
-use crate::failure::{CommandExit, CommandOutcome};
-use crate::output::TextTable;
+use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::{TextStyle, TextTable, paint, printable, render_differences};
+
+/// The text in place of the author of a change that was not recorded.
+pub const UNKNOWN_AUTHOR: &str = "(unknown)";
 
 /// Shows the changes of roles, or the last versions of a resource
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  revoada history
+  revoada history                       the changes of the nodes' roles
   revoada history -o json
+  revoada history ConfigMap/web         who changed it, when, and what
+  revoada history deploy web -n prod -o json
 
-`revoada chain --help` explains how somebody else can verify the history.")]
-pub struct HistoryArguments {}
+`revoada chain --help` explains how somebody else can verify the changes of
+roles. `revoada undo` returns a resource to its version before.")]
+pub struct HistoryArguments {
+    /// Kind of a resource: KIND or KIND.GROUP, also in the spelling of kubectl
+    pub kind: Option<KindArgument>,
+    /// Name of the resource, unless the kind is KIND/NAME
+    pub name: Option<String>,
+    /// The namespace; without it, resources that name none
+    #[arg(short = 'n', long, value_name = "NS", requires = "kind")]
+    pub namespace: Option<String>,
+}
 
-pub async fn run(context: &CommandContext, _: HistoryArguments) -> CommandOutcome {
+pub async fn run(context: &CommandContext, arguments: HistoryArguments) -> CommandOutcome {
+    if let Some(kind) = &arguments.kind {
+        let namespace = arguments.namespace.as_deref();
+        let target = versioned_target(context, kind, arguments.name.as_ref(), namespace).await?;
+        let versions = context.call(async |client| client.versions(&target).await).await;
+        let versions = versions.map_err(|error| explain_absence(error, namespace))?;
+        context
+            .out
+            .value(&versions, || render_versions(&versions, context.out.colour()))?;
+        return Ok(CommandExit::Done);
+    }
     let history = context.call(async |client| client.history().await).await?;
     let colour = context.out.colour();
     context.out.value(&history, || render(&history, colour))?;
     Ok(CommandExit::Done)
+}
+
+/// Returns the address of a resource that may be deleted.
+pub async fn versioned_target(
+    context: &CommandContext,
+    kind: &KindArgument,
+    name: Option<&String>,
+    namespace: Option<&str>,
+) -> Result<Target, CliError> {
+    let name = kind.needs_name(name)?;
+    target::check(&kind.typed, namespace, Some(&name))?;
+    let resolved = kind.resolve(context, None, false).await?;
+    target::one(&resolved.kind, namespace, &name)
+}
+
+/// Adds the next step to an error that says that a resource, or the route for its versions, was not found.
+pub fn explain_absence(error: CliError, namespace: Option<&str>) -> CliError {
+    match error.kind() {
+        ErrorKind::NotFound if error.failure.message.starts_with("there is no route") => {
+            error.hint("this node is older than 0.5.0, and records no versions")
+        }
+        ErrorKind::NotFound if namespace.is_none() => error.hint("-n NS selects a namespace"),
+        _ => error,
+    }
+}
+
+/// Returns `changed by alice at …`.
+pub fn changed_by(changed: Option<&ChangedBy>) -> String {
+    printable(&match changed {
+        Some(ChangedBy { author, time }) => format!("changed by {author} at {}", whole_seconds(time)),
+        None => format!("changed by {UNKNOWN_AUTHOR}"),
+    })
+}
+
+fn render_versions(versions: &ListedVersions, colour: bool) -> String {
+    let mut text = printable(&versions.resource.to_string()) + "\n";
+    for version in &versions.items {
+        let revision = match version.revision {
+            0 => "unknown revision".to_owned(),
+            revision => format!("revision {revision}"),
+        };
+        let (action, author) = (
+            version.action.name(),
+            version.author.as_deref().unwrap_or(UNKNOWN_AUTHOR),
+        );
+        let time = version.time.as_ref().map(|time| format!(" at {}", whole_seconds(time)));
+        let heading = format!("{revision}: {action} by {author}{}", time.unwrap_or_default());
+        let differences = match &version.differences {
+            Some(differences) => render_differences(differences, colour),
+            None => "    the difference is not kept\n".to_owned(),
+        };
+        text.extend([
+            "\n",
+            &paint(&printable(&heading), TextStyle::Bold, colour),
+            "\n",
+            &differences,
+        ]);
+    }
+    text
 }
 
 fn render(history: &TransitionHistory, colour: bool) -> String {

@@ -2,14 +2,17 @@
 
 use clap::Args;
 use revoada::client::message::{ListResources, ListedResources};
+use revoada::client::versions::ChangedBy;
+use revoada_core::error::ErrorKind;
 use revoada_core::resource::{LabelSelector, ResourceFormat, render_contents};
 use serde_json::Value;
 
+use super::history::{UNKNOWN_AUTHOR, whole_seconds};
 use super::kinds::{ALL, KindArgument};
 use super::target::{self, NamespaceFilterArguments};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, TextTable, note};
+use crate::output::{OutputFormat, TableCell, TextTable, note};
 
 /// Page size of the requests.
 const PAGE_ITEMS: usize = 1_000;
@@ -20,6 +23,7 @@ const PAGE_ITEMS: usize = 1_000;
 Examples:
   revoada list ConfigMap                resources without a namespace
   revoada list cm -n prod
+  revoada list cm -o wide               with who changed each last, and when
   revoada list all                      every kind in every namespace
   revoada list ConfigMap -A -l app=web,tier!=test
   revoada list Deployment.apps -A -o yaml > all.yaml")]
@@ -77,7 +81,17 @@ pub async fn run(context: &CommandContext, arguments: ListArguments) -> CommandO
         revision,
         stale,
     };
-    let listed = context.call(async |client| client.list_all(&request).await).await?;
+    let listed = context.call(async |client| {
+        if context.out.is_wide() {
+            match client.list_all_with_authors(&request).await {
+                // An older node knows no authors.
+                Err(error) if error.kind() == ErrorKind::Invalid => {}
+                listed => return listed,
+            }
+        }
+        client.list_all(&request).await
+    });
+    let listed = listed.await?;
     print(context, &listed)?;
     if listed.items.is_empty() && context.out.format(OutputFormat::Table) == OutputFormat::Table {
         let elsewhere = if let Some(others) = kind.others().filter(|_| !is_all) {
@@ -99,12 +113,14 @@ fn print(context: &CommandContext, listed: &ListedResources) -> Result<(), CliEr
     let out = &context.out;
     match out.format(OutputFormat::Table) {
         OutputFormat::Json => out.json(listed),
-        OutputFormat::Table => {
+        OutputFormat::Table | OutputFormat::Wide => {
             if listed.items.is_empty() {
                 return Ok(());
             }
-            let mut table = table();
-            listed.items.iter().for_each(|item| row(&mut table, item));
+            let mut table = table(out.is_wide());
+            for (index, item) in listed.items.iter().enumerate() {
+                row(&mut table, item, listed.changed.get(index).and_then(Option::as_ref));
+            }
             out.text(&table.render(out.colour()))
         }
         OutputFormat::Name => {
@@ -124,13 +140,14 @@ fn print(context: &CommandContext, listed: &ListedResources) -> Result<(), CliEr
     }
 }
 
-/// The table of resources.
-pub fn table() -> TextTable {
-    TextTable::new(&["NAMESPACE", "NAME", "KIND", "LABELS"])
+/// The table of resources; a wide one also has their last changes.
+pub fn table(is_wide: bool) -> TextTable {
+    let headings = ["NAMESPACE", "NAME", "KIND", "LABELS", "CHANGED BY", "CHANGED AT"];
+    TextTable::new(if is_wide { &headings } else { &headings[..4] })
 }
 
 /// Adds a resource to it.
-pub fn row(table: &mut TextTable, content: &Value) {
+pub fn row(table: &mut TextTable, content: &Value, changed: Option<&ChangedBy>) {
     let address = target::address(content);
     let kind = if address.group.is_empty() {
         address.kind
@@ -147,6 +164,10 @@ pub fn row(table: &mut TextTable, content: &Value) {
         address.name.into(),
         kind.into(),
         target::labels(content).into(),
+        TableCell::from(changed.map_or(UNKNOWN_AUTHOR, |changed| &changed.author)),
+        changed
+            .map_or_else(|| "-".to_owned(), |changed| whole_seconds(&changed.time))
+            .into(),
     ]);
 }
 
@@ -161,10 +182,11 @@ mod tests {
     fn the_table_of_usual_resources_fits_a_terminal() {
         let labels = json!({"app": "storefront", "tier": "web"});
         let metadata = json!({"namespace": "kube-system", "name": "storefront-web", "labels": labels});
-        let mut table = table();
+        let mut table = table(false);
         row(
             &mut table,
             &json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata}),
+            None,
         );
         assert_fits(&table.render(false));
     }

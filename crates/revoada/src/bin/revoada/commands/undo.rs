@@ -1,14 +1,91 @@
-//! `undo`.
+//! `undo`: returns a resource to its version before.
+
+use std::io::{self, IsTerminal as _};
 
 use clap::Args;
+use revoada::client::versions::{UndoChange, UndoneChange};
 
+use super::confirm::confirm;
+use super::history::{changed_by, explain_absence, versioned_target};
+use super::kinds::KindArgument;
+use super::target::NamespaceArguments;
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
+use crate::output::{OutputFormat, note, printable, render_differences};
 
 /// Returns a resource to its version before
 #[derive(Debug, Args)]
-pub struct UndoArguments {}
+#[command(after_help = "\
+Examples:
+  revoada undo ConfigMap/web              shows the difference, and asks
+  revoada undo deploy web -n prod --dry-run
+  revoada undo ConfigMap/web --if-revision 42 --yes -o json
 
-pub async fn run(_: &CommandContext, _: UndoArguments) -> CommandOutcome {
+An undo is a change too: a second one returns to where you were. It brings a
+deleted resource back, but deletes none that was just created. It does not
+change users, roles, bindings and tokens.")]
+pub struct UndoArguments {
+    /// Kind of the resource: KIND or KIND.GROUP, also in the spelling of kubectl
+    pub kind: KindArgument,
+    /// Name of the resource, unless the kind is KIND/NAME
+    pub name: Option<String>,
+    #[command(flatten)]
+    pub namespace: NamespaceArguments,
+    /// Undoes the last change only if it has this revision, as `history` shows it
+    #[arg(long, value_name = "R")]
+    pub if_revision: Option<u64>,
+    /// Shows the difference, and changes nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Does not ask for a confirmation
+    #[arg(long)]
+    pub yes: bool,
+}
+
+pub async fn run(context: &CommandContext, arguments: UndoArguments) -> CommandOutcome {
+    let out = &context.out;
+    let format = out.format(OutputFormat::Table);
+    if !matches!(format, OutputFormat::Table | OutputFormat::Json | OutputFormat::Yaml) {
+        return Err(out.unsupported(format));
+    }
+    let namespace = arguments.namespace.namespace.as_deref();
+    let mut request = UndoChange {
+        target: versioned_target(context, &arguments.kind, arguments.name.as_ref(), namespace).await?,
+        if_revision: arguments.if_revision,
+        dry_run: true,
+    };
+    let planned = context.call(async |client| client.undo(&request).await).await;
+    let planned = planned.map_err(|error| explain_absence(error, namespace))?;
+    if arguments.dry_run {
+        out.value(&planned, || render_plan(&planned, out.colour()))?;
+        return Ok(CommandExit::Done);
+    }
+    // JSON has the difference too, and with it stderr has nothing but an error in JSON.
+    if format == OutputFormat::Table || !arguments.yes && io::stderr().is_terminal() {
+        note(render_plan(&planned, false).trim_end());
+    }
+    if !arguments.yes {
+        let cluster = context.find().await?.status.cluster.name;
+        let question = format!("This changes {} in the cluster {cluster}", planned.resource);
+        confirm(&printable(&question), false).await?;
+    }
+    request = UndoChange {
+        target: planned.resource.into(),
+        if_revision: Some(planned.undone_revision),
+        dry_run: false,
+    };
+    let undone = context.call(async |client| client.undo(&request).await).await?;
+    out.value(&undone, || {
+        let (resource, revision) = (&undone.resource, undone.restored_revision);
+        printable(&format!("{resource} is as it was at revision {revision}")) + "\n"
+    })?;
     Ok(CommandExit::Done)
+}
+
+fn render_plan(planned: &UndoneChange, colour: bool) -> String {
+    let resource = printable(&planned.resource.to_string());
+    let changed = changed_by(planned.changed.as_ref());
+    let (undone, restored) = (planned.undone_revision, planned.restored_revision);
+    let differences = render_differences(&planned.differences, colour);
+    format!("{resource}, revision {undone}, {changed}\nthe return to revision {restored} changes:\n{differences}")
 }

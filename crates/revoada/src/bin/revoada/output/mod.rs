@@ -3,6 +3,7 @@
 //! All of stdout passes through [`FormattedOutput`]: it is the one place that knows the format, that writes whole documents,
 //! and that notices a reader who went away. Rejected: `println!`, which panics on a closed pipe and on a full disk.
 
+mod differences;
 mod style;
 mod table;
 
@@ -14,10 +15,11 @@ use revoada_core::resource::{ResourceFormat, render_content};
 use serde::Serialize;
 use serde_json::Value;
 
+pub use differences::render_differences;
 pub use style::{TextStyle, paint};
 #[cfg(test)]
 pub use table::tests::assert_fits;
-pub use table::{TableCell, TextTable};
+pub use table::{TableCell, TextTable, printable};
 
 use crate::failure::CliError;
 
@@ -38,6 +40,8 @@ pub enum OutputFormat {
     Unit,
     /// The job file of a Nomad job.
     Job,
+    /// The table, and for resources who changed each last and when.
+    Wide,
 }
 
 impl OutputFormat {
@@ -51,6 +55,7 @@ impl OutputFormat {
             Self::Name => "name",
             Self::Unit => "unit",
             Self::Job => "job",
+            Self::Wide => "wide",
         }
     }
 
@@ -60,7 +65,7 @@ impl OutputFormat {
             Self::Json => Some(ResourceFormat::Json),
             Self::Yaml => Some(ResourceFormat::Yaml),
             Self::Hcl => Some(ResourceFormat::Hcl),
-            Self::Table | Self::Name | Self::Unit | Self::Job => None,
+            Self::Table | Self::Name | Self::Unit | Self::Job | Self::Wide => None,
         }
     }
 }
@@ -83,9 +88,17 @@ impl FormattedOutput {
         }
     }
 
-    /// The format that was asked for, or else `otherwise`.
+    /// The format that was asked for, or else `otherwise`. A wide table is a table; see [`Self::is_wide`].
     pub fn format(&self, otherwise: OutputFormat) -> OutputFormat {
-        self.asked.unwrap_or(otherwise)
+        match self.asked {
+            Some(OutputFormat::Wide) => OutputFormat::Table,
+            asked => asked.unwrap_or(otherwise),
+        }
+    }
+
+    /// Returns true if a table with further columns was requested.
+    pub fn is_wide(&self) -> bool {
+        self.asked == Some(OutputFormat::Wide)
     }
 
     /// Returns true if JSON was requested.
@@ -127,7 +140,7 @@ impl FormattedOutput {
     /// Writes the result of a command: as JSON or YAML if that was requested, and otherwise as `table`, for people.
     pub fn value(&self, value: &impl Serialize, table: impl FnOnce() -> String) -> Result<(), CliError> {
         match self.format(OutputFormat::Table) {
-            OutputFormat::Table => self.text(&table()),
+            OutputFormat::Table | OutputFormat::Wide => self.text(&table()),
             OutputFormat::Json => self.json(value),
             OutputFormat::Yaml => {
                 let value = serde_json::to_value(value).map_err(|error| unwritable(&error))?;

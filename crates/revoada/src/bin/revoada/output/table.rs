@@ -151,7 +151,10 @@ fn push_row(text: &mut String, cells: &[TableCell], widths: &[usize], colour: bo
 
 /// `text` on one line, without what a terminal would obey.
 pub fn printable(text: &str) -> String {
-    let obeyed = |c: char| c.is_control();
+    // The marks, embeddings, overrides and isolates of Unicode's bidirectional algorithm reorder the text around them.
+    let reorders =
+        |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let obeyed = |c: char| c.is_control() || reorders(c);
     if !text.contains(obeyed) {
         return text.to_owned();
     }

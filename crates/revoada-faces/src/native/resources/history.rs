@@ -1,0 +1,139 @@
+//! The last versions of a resource, and the undo of its last change.
+//!
+//! The caller's own backend reads the present resource first and makes the write, so it checks and audits both as it does
+//! for `get` and `apply`.
+
+use std::sync::Arc;
+
+use revoada_client::versions::{ChangedBy, ListedVersion, ListedVersions, UndoChange, UndoneChange};
+use revoada_core::access::{AccessKind, AccessVerb};
+use revoada_core::error::ErrorKind;
+use revoada_core::resource::ResourceRef;
+use revoada_core::versions::Authorship;
+use revoada_store::access::CallerStanding;
+use revoada_store::versions::{ResourceHistory, time_of};
+use revoada_store::{ApplyRequest, NotFound, ReadOptions, StoreError, StoredResource};
+
+use super::{ResourceOperations, away_if, exact, to_its_end};
+use crate::native::Failure;
+use crate::native::message::{AppliedResource, Target};
+
+/// Converts an authorship for an answer.
+pub(super) fn changed_by(by: &Authorship) -> ChangedBy {
+    ChangedBy {
+        author: by.author.to_string(),
+        time: time_of(by),
+    }
+}
+
+impl ResourceOperations {
+    /// Reads the last versions of a resource, which may be deleted.
+    pub(in crate::native) async fn versions(&self, target: Target) -> Result<ListedVersions, Failure> {
+        let history = self.history(target).await?;
+        away_if(true, move || {
+            let items = history.versions.iter().enumerate().map(|(index, version)| {
+                let (author, time) = version
+                    .by
+                    .as_ref()
+                    .map(|by| (by.author.to_string(), time_of(by)))
+                    .unzip();
+                ListedVersion {
+                    revision: version.revision,
+                    action: version.action,
+                    author,
+                    time,
+                    differences: history.differences(index),
+                }
+            });
+            Ok(ListedVersions {
+                items: items.collect(),
+                resource: history.reference,
+            })
+        })
+        .await
+    }
+
+    /// Returns a resource to its version before.
+    pub(in crate::native) async fn undo(&self, request: UndoChange) -> Result<UndoneChange, Failure> {
+        let (if_revision, dry_run) = (request.if_revision, request.dry_run);
+        let history = self.history(request.target).await?;
+        let resource = history.reference.clone();
+        let plan = away_if(true, move || Ok(history.plan_undo(if_revision)?)).await?;
+        let apply = ApplyRequest {
+            resources: vec![plan.resource],
+            if_revision: Some(plan.if_revision),
+            dry_run,
+        };
+        let backend = Arc::clone(self.backend());
+        let applied = to_its_end(async move { backend.apply(apply).await }).await?;
+        Ok(UndoneChange {
+            resource,
+            undone_revision: plan.undone.revision,
+            changed: plan.undone.by.as_ref().map(changed_by),
+            restored_revision: plan.restored_revision,
+            differences: plan.differences,
+            applied: applied.first().filter(|_| !dry_run).map(AppliedResource::from),
+        })
+    }
+
+    async fn history(&self, target: Target) -> Result<ResourceHistory, Failure> {
+        let versions = self.resources.versions();
+        versions.confirm().await?;
+        let (reference, present) = match target.group {
+            Some(_) => self.present(exact(target)).await?,
+            None => Box::pin(self.present_in_any_group(target)).await?,
+        };
+        if AccessKind::of(&reference).is_some() {
+            return Err(Failure::invalid(format!(
+                "{reference} has no versions and no undo, like all users, roles, bindings and tokens; `revoada audit` \
+                 shows who changed them"
+            )));
+        }
+        let recorded = versions.versions_of(&reference);
+        if present.is_none() && recorded.is_empty() {
+            return Err(StoreError::from(NotFound { reference }).into());
+        }
+        let capabilities = self.backend().capabilities();
+        away_if(true, move || {
+            Ok(ResourceHistory::new(reference, present, recorded, capabilities))
+        })
+        .await
+    }
+
+    /// Returns the address as the backend completes it, and the resource if it exists. The caller may get it.
+    async fn present(&self, reference: ResourceRef) -> Result<(ResourceRef, Option<StoredResource>), Failure> {
+        match self.backend().get(&reference, ReadOptions::LINEARIZABLE).await {
+            Ok(there) => Ok((there.resource.reference.clone(), Some(there))),
+            Err(StoreError::NotFound(_)) => Ok((reference, None)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// As [`Self::present`], for an address without a group: that of the core group if it has versions, else the one that
+    /// `get` finds, else the only deleted one. Resources that the caller may not get do not count.
+    async fn present_in_any_group(&self, target: Target) -> Result<(ResourceRef, Option<StoredResource>), Failure> {
+        let mut recorded = self.resources.versions().in_any_group(&exact(target.clone()));
+        let standing = |standing: &CallerStanding| Ok(standing.clone());
+        let standing = self.resources.caller().check(standing).await?;
+        recorded.retain(|one| standing.require_on(AccessVerb::Get, one).is_ok());
+        if let Some(core) = recorded.iter().find(|one| one.group.is_empty()) {
+            return self.present(core.clone()).await;
+        }
+        let absent = match self.find(target, ReadOptions::LINEARIZABLE).await {
+            Ok(there) => return Ok((there.resource.reference.clone(), Some(there))),
+            Err(absent) if matches!(absent.kind, ErrorKind::NotFound | ErrorKind::Invalid) => absent,
+            Err(error) => return Err(error),
+        };
+        match recorded.as_slice() {
+            [] => Err(absent),
+            [one] => match self.present(one.clone()).await? {
+                // It is one of several that exist.
+                (_, Some(_)) if absent.kind == ErrorKind::Invalid => Err(absent),
+                found => Ok(found),
+            },
+            [one, other, ..] => Err(Failure::invalid(format!(
+                "both {one} and {other} match; specify the group"
+            ))),
+        }
+    }
+}
