@@ -8,6 +8,7 @@ mod command;
 mod https_authority;
 #[cfg(test)]
 mod pinned;
+mod recording;
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -26,6 +27,7 @@ use crate::keyspace::{EntryNumbers, KeyspaceOperation, KeyspaceRestore, Keyspace
 use crate::limits;
 use crate::roles::{RoleNote, Roles, TransitionRefused};
 use crate::roster::RosterRefused;
+use crate::versions::VersionTrails;
 
 pub use command::{ClusterCommand, CommandRefused, CommandReply, CommandResult, DecodeError};
 pub use https_authority::CommittedHttpsAuthority;
@@ -64,6 +66,7 @@ pub struct ReplicatedState {
     first_declaration: Digest,
     /// The newest change of the declaration.
     declared: Option<Arc<CommittedDeclaration>>,
+    versions: VersionTrails,
 }
 
 impl ReplicatedState {
@@ -79,12 +82,18 @@ impl ReplicatedState {
             https_authority: None,
             first_declaration: genesis.first_declaration().digest(),
             declared: None,
+            versions: VersionTrails::default(),
         }
     }
 
     /// The stored keys.
     pub fn keyspace(&self) -> &KeyspaceView {
         &self.keyspace
+    }
+
+    /// The authors and the last versions of resources.
+    pub fn versions(&self) -> &VersionTrails {
+        &self.versions
     }
 
     /// The members: the nodes with their roles, those that were added by name, and the permits to join.
@@ -124,7 +133,14 @@ impl ReplicatedState {
     /// Applies one command of an entry.
     pub fn apply(&mut self, command: ClusterCommand, context: CommandPosition) -> CommandReply {
         match command {
+            ClusterCommand::Keyspace(KeyspaceOperation::Txn(txn)) => self.write(txn, None),
+            ClusterCommand::Keyspace(KeyspaceOperation::Restore(restore)) => self.restore(restore),
             ClusterCommand::Keyspace(operation) => self.change(operation),
+            ClusterCommand::Authored { txn, by } => self.write(txn, Some(by)),
+            ClusterCommand::Reported(change) => {
+                self.record_reported(*change);
+                Ok(CommandResult::Noted)
+            }
             ClusterCommand::Transit(block) => self.transit(block, context),
             ClusterCommand::Note(note) => {
                 self.change_roles(|roles| roles.apply_note(&note), TransitionRefused::kind)?;
@@ -152,7 +168,7 @@ impl ReplicatedState {
                         leases,
                         ..
                     } = Arc::unwrap_or_clone(staged);
-                    self.change(KeyspaceOperation::Restore(KeyspaceRestore {
+                    self.restore(KeyspaceRestore {
                         prefix,
                         also,
                         revision,
@@ -160,7 +176,7 @@ impl ReplicatedState {
                         numbers,
                         leases,
                         now_ms,
-                    }))
+                    })
                 }
                 other => {
                     self.staged = other;

@@ -337,7 +337,7 @@ impl NodeServices {
         let audit = AuditTrail::new(audit, &access);
         let store = access.in_snapshots_of(store);
         let backends = CallerBackends {
-            versions: versions::of(options, &genesis, member.consensus(), keyspace.clone(), plain),
+            versions: versions::of(options, &genesis, &access, keyspace.clone(), plain),
             access: access.clone(),
             audit: audit.clone(),
         };
