@@ -19,8 +19,6 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use axum::{Json, Router};
-use crypto_box::SecretKey;
-use crypto_box::aead::OsRng;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorKind;
 use revoada_core::{Digest, limits};
@@ -70,9 +68,11 @@ impl UserWebhook {
         let kubeconfig = kubeconfig.map_err(|_| io::Error::other("the path of the node's folder is not UTF-8"))?;
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
+        let mut secret = [0; blake3::OUT_LEN];
+        getrandom::fill(&mut secret).map_err(|error| std::io::Error::other(error.to_string()))?;
         let webhook = Self {
             address: listener.local_addr()?,
-            secret: blake3::hash(&SecretKey::generate(&mut OsRng).to_bytes()).to_string(),
+            secret: blake3::Hash::from_bytes(secret).to_string(),
             kubeconfig,
             token_keys: Mutex::default(),
             supplied: Notify::new(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use revoada_core::Digest;
 use revoada_core::access::{AccessRequest, AccessSubject, OPERATOR};
-use revoada_core::limits::{ACCESS_CONFIRMED_FOR, ACCESS_UNCONFIRMED_MAX};
+use revoada_core::limits::ACCESS_UNCONFIRMED_MAX;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
