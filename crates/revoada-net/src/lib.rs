@@ -8,5 +8,6 @@ pub mod durable_file;
 pub mod handshake;
 pub mod http_client;
 pub mod listener;
+pub mod ssh;
 pub mod tls;
 pub mod unix_socket;

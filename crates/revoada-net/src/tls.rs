@@ -104,6 +104,8 @@ pub struct ServerTls {
 pub enum ServerTrust {
     /// Servers with a certificate of these CAs.
     Roots(PathBuf),
+    /// Servers with a certificate of the CAs in this PEM text.
+    Pem(String),
     /// Servers with a certificate of a CA that the system trusts.
     System,
     /// All servers.
@@ -152,6 +154,19 @@ pub fn certificates_in(pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsErr
         return Err(TlsError::Pem("it contains no certificate".into()));
     }
     Ok(certificates)
+}
+
+/// Returns the common name of a certificate's subject.
+pub fn common_name(shown: &CertificateDer<'_>) -> Option<String> {
+    certificate::CertificateFields::read(&readable(shown))
+        .ok()?
+        .common_name()
+}
+
+/// Returns the SHA-256 of a certificate, in lower-case hex.
+pub fn fingerprint(shown: &CertificateDer<'_>) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, shown);
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Returns a store of trusted CAs with these certificates.
@@ -394,6 +409,7 @@ impl ClientTls {
             ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(self.rules.versions())?;
         let trusted = match &self.trust {
             ServerTrust::Roots(path) => Some(trusted(path)?),
+            ServerTrust::Pem(pem) => Some(TrustedCertificates::new(certificates_in(pem)?)?),
             ServerTrust::System => Some(trusted_by_system()?),
             ServerTrust::Anyone => None,
         };

@@ -34,12 +34,19 @@ Examples:
 The command writes the new token into the file of the former one, which only its
 owner can read. Whoever has it may do everything over HTTPS. After the removal
 of a node that may have the token, the cluster refuses it until it is renewed.")]
-    Renew,
+    Renew {
+        /// Does not ask if the cluster is that of the current context
+        #[arg(long)]
+        yes: bool,
+    },
 }
 
 pub async fn run(context: &CommandContext, arguments: &ApiTokenArguments) -> CommandOutcome {
-    let ApiTokenCommand::Renew = arguments.what;
+    let ApiTokenCommand::Renew { yes } = arguments.what;
     let path = file(context)?;
+    context
+        .confirm_target("the operator's token will be replaced", yes)
+        .await?;
     renew(context, &path).await?;
     context.out.value(&json!({"file": path}), || {
         format!("{} has the new token\n", path.display())
@@ -68,7 +75,7 @@ fn file(context: &CommandContext) -> Result<PathBuf, CliError> {
     if let Some(path) = &context.token {
         return Ok(path.clone());
     }
-    if context.endpoint.is_some() {
+    if context.is_remote() {
         return Err(CliError::invalid("the command needs a file for the new token").hint("name it by --token FILE"));
     }
     let folder = context.folder()?;

@@ -6,7 +6,6 @@ use clap::{Args, Subcommand};
 use revoada::node::{CertsStatus, CertsWanted};
 use revoada_core::limits;
 
-use super::confirm::confirm;
 use super::kubeconfig::no_kubernetes;
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
@@ -65,7 +64,9 @@ pub async fn run(context: &CommandContext, arguments: &CertsArguments) -> Comman
             if *overlap < limits::KUBERNETES_OVERLAP {
                 let when = humantime::format_duration(*overlap);
                 let what = format!("in {when}, every existing kubeconfig stops working");
-                confirm(&what, *yes).await?;
+                context.confirm(&what, *yes).await?;
+            } else {
+                context.confirm_target("the CAs will be replaced", *yes).await?;
             }
             let wanted = CertsWanted {
                 overlap_s: overlap.as_secs(),

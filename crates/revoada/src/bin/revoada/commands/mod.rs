@@ -101,7 +101,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::History(arguments) => Box::pin(history::run(context, arguments)),
         CliCommand::Events(arguments) => Box::pin(async move { events::run(context, &arguments).await }),
         CliCommand::Login(arguments) => Box::pin(login::run(context, arguments)),
-        CliCommand::Context(arguments) => Box::pin(context::run(context, arguments)),
+        CliCommand::Context(arguments) => Box::pin(ready(context::run(context, &arguments))),
         CliCommand::User(arguments) => Box::pin(user::run(context, arguments)),
         CliCommand::Token(arguments) => Box::pin(token::run(context, arguments)),
         CliCommand::Can(arguments) => Box::pin(can::run(context, arguments)),

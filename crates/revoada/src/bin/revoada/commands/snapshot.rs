@@ -17,7 +17,6 @@ use revoada_store::{VerifiedSnapshot, describe_contents, verify_snapshot};
 use serde::Serialize;
 use serde_json::json;
 
-use super::confirm::confirm;
 use super::status::bytes;
 use crate::connect::{CommandContext, RespondingNode, knows_levels};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -210,7 +209,7 @@ async fn restore(context: &CommandContext, path: &Path, yes: bool) -> CommandOut
             describe_contents(&contents)
         ),
     };
-    confirm(&what, yes).await?;
+    context.confirm(&what, yes).await?;
     let restored = client.restore_file(file).await.map_err(|error| {
         let error = CliError::from(error);
         match is_foreign && error.kind() == ErrorKind::Invalid {
