@@ -3,12 +3,17 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr as _;
+use std::sync::Arc;
 
 use hyper::http::Uri;
 use revoada_core::error::ErrorKind;
 
+use super::login::{ClusterLogin, LoginCredential};
+
 /// The port of an https endpoint that names none.
 const PORT_DEFAULT: u16 = 443;
+/// The same for an endpoint with a login: the port at which a server's node listens by default.
+const LOGIN_PORT_DEFAULT: u16 = 7200;
 
 /// The address of a node, and the credentials for it.
 #[derive(Clone, PartialEq, Eq)]
@@ -25,6 +30,15 @@ pub enum Endpoint {
         token: String,
         /// The PEM file with the CAs that may sign the node's certificate.
         ca_file: PathBuf,
+    },
+    /// Its TLS listener, for a user with any kind of credential.
+    Login {
+        /// The host name or the IP address, without brackets.
+        host: String,
+        /// The TCP port.
+        port: u16,
+        /// The CAs and the credential.
+        login: Arc<ClusterLogin>,
     },
 }
 
@@ -67,24 +81,7 @@ impl Endpoint {
 
     /// The TLS listener at `https://HOST[:PORT]`.
     pub fn https(url: &str, token: impl Into<String>, ca_file: impl Into<PathBuf>) -> Result<Self, EndpointError> {
-        let not_a_url = || EndpointError::NotAUrl { url: url.to_owned() };
-        let uri = Uri::from_str(url).map_err(|_| not_a_url())?;
-        if uri.scheme_str() != Some("https") {
-            return Err(EndpointError::NotHttps { url: url.to_owned() });
-        }
-        let authority = uri.authority().ok_or_else(not_a_url)?;
-        if authority.as_str().contains('@') || !matches!(uri.path(), "" | "/") || uri.query().is_some() {
-            return Err(not_a_url());
-        }
-        let host = authority
-            .host()
-            .trim_start_matches('[')
-            .trim_end_matches(']')
-            .to_owned();
-        if host.is_empty() {
-            return Err(not_a_url());
-        }
-        let port = authority.port_u16().unwrap_or(PORT_DEFAULT);
+        let (host, port) = host_and_port(url, PORT_DEFAULT)?;
         Ok(Self::Https {
             host,
             port,
@@ -93,11 +90,29 @@ impl Endpoint {
         })
     }
 
+    /// The TLS listener at `https://HOST[:PORT]`, by default at port 7200, for a login.
+    pub fn with_login(url: &str, login: Arc<ClusterLogin>) -> Result<Self, EndpointError> {
+        let (host, port) = host_and_port(url, LOGIN_PORT_DEFAULT)?;
+        Ok(Self::Login { host, port, login })
+    }
+
+    /// Returns a URL as the endpoint of [`Self::with_login`] prints it: with its port, and without a path.
+    pub fn login_url(url: &str) -> Result<String, EndpointError> {
+        let (host, port) = host_and_port(url, LOGIN_PORT_DEFAULT)?;
+        Ok(Self::Https {
+            host,
+            port,
+            token: String::new(),
+            ca_file: PathBuf::new(),
+        }
+        .to_string())
+    }
+
     /// The socket's path, if it is one.
     pub fn socket_path(&self) -> Option<&Path> {
         match self {
             Self::Socket(path) => Some(path),
-            Self::Https { .. } => None,
+            Self::Https { .. } | Self::Login { .. } => None,
         }
     }
 
@@ -105,18 +120,51 @@ impl Endpoint {
     pub(super) fn host_header(&self) -> String {
         match self {
             Self::Socket(_) => "localhost".to_owned(),
-            Self::Https { host, port, .. } if host.contains(':') => format!("[{host}]:{port}"),
-            Self::Https { host, port, .. } => format!("{host}:{port}"),
+            Self::Https { host, port, .. } | Self::Login { host, port, .. } if host.contains(':') => {
+                format!("[{host}]:{port}")
+            }
+            Self::Https { host, port, .. } | Self::Login { host, port, .. } => format!("{host}:{port}"),
         }
     }
 
-    /// The value of the `authorization` header.
+    /// The value of the `authorization` header of every request.
     pub(super) fn authorization(&self) -> Option<String> {
         match self {
             Self::Socket(_) => None,
             Self::Https { token, .. } => Some(format!("Bearer {token}")),
+            Self::Login { login, .. } => match &login.credential {
+                LoginCredential::Token(token) => Some(format!("Bearer {token}")),
+                _ => None,
+            },
         }
     }
+}
+
+fn host_and_port(url: &str, port_default: u16) -> Result<(String, u16), EndpointError> {
+    let not_a_url = || EndpointError::NotAUrl { url: url.to_owned() };
+    let uri = Uri::from_str(url).map_err(|_| not_a_url())?;
+    if uri.scheme_str() != Some("https") {
+        return Err(EndpointError::NotHttps { url: url.to_owned() });
+    }
+    let authority = uri.authority().ok_or_else(not_a_url)?;
+    if authority.as_str().contains('@') || !matches!(uri.path(), "" | "/") || uri.query().is_some() {
+        return Err(not_a_url());
+    }
+    let host = authority
+        .host()
+        .trim_start_matches('[')
+        .trim_end_matches(']')
+        .to_owned();
+    if host.is_empty() {
+        return Err(not_a_url());
+    }
+    let has_port = authority.as_str().trim_end_matches(':') != authority.host();
+    let port = if has_port {
+        authority.port_u16()
+    } else {
+        Some(port_default)
+    };
+    Ok((host, port.ok_or_else(not_a_url)?))
 }
 
 /// The socket's path or the URL; never the token.
@@ -124,7 +172,7 @@ impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Socket(path) => write!(f, "{}", path.display()),
-            Self::Https { .. } => write!(f, "https://{}", self.host_header()),
+            Self::Https { .. } | Self::Login { .. } => write!(f, "https://{}", self.host_header()),
         }
     }
 }
@@ -150,6 +198,7 @@ mod tests {
             ("https://node-1:7070/v1", None),
             ("https://me@node-1", None),
             ("https://", None),
+            ("https://node-1:99999", None),
             ("node-1:7070", None),
         ];
         for (url, expected) in cases {
@@ -160,6 +209,12 @@ mod tests {
                 "{url}"
             );
         }
+    }
+
+    #[test]
+    fn the_url_of_a_login_has_the_port_of_a_node_by_default() {
+        assert_eq!(Endpoint::login_url("https://[::1]/").unwrap(), "https://[::1]:7200");
+        assert_eq!(Endpoint::login_url("https://db-1:443").unwrap(), "https://db-1:443");
     }
 
     #[test]

@@ -21,7 +21,7 @@ use tokio::time::error::Elapsed;
 use super::endpoint::Endpoint;
 use super::error::{Cause, ClientError};
 use super::failure::FailureBody;
-use super::transport::EndpointTransport;
+use super::transport::{EndpointTransport, refused_certificate};
 
 /// The most idle connections that a client keeps.
 const IDLE_CONNECTIONS_MAX: usize = 64;
@@ -208,7 +208,7 @@ impl Client {
             |request: &Request<SentBody>| (request.method() == Method::GET).then(|| copy_without_body(request));
         let connections = &self.shared.connections;
         let sent = connections
-            .send_within(request, timeout, repeat, || self.connect())
+            .send_authorized(request, timeout, repeat, || self.connect())
             .await;
         sent.map_err(|error| match error {
             SendError::Connect(error) => error,
@@ -276,18 +276,20 @@ impl Client {
     }
 
     pub(super) fn no_answer(&self, mutation: bool, source: impl Into<Cause>) -> ClientError {
-        ClientError::NoAnswer {
+        let source = source.into();
+        refused_certificate(&*source).unwrap_or_else(|| ClientError::NoAnswer {
             endpoint: self.endpoint().to_string(),
             mutation,
-            source: source.into(),
-        }
+            source,
+        })
     }
 
     fn not_sent(&self, source: impl Into<Cause>) -> ClientError {
-        ClientError::NotSent {
+        let source = source.into();
+        refused_certificate(&*source).unwrap_or_else(|| ClientError::NotSent {
             endpoint: self.endpoint().to_string(),
-            source: source.into(),
-        }
+            source,
+        })
     }
 
     fn too_late(&self, mutation: bool, after: Duration) -> ClientError {
@@ -298,10 +300,11 @@ impl Client {
         }
     }
 
-    async fn connect(&self) -> Result<SendRequest<SentBody>, SendError> {
-        let stream = self.transport().connect().await.map_err(SendError::Connect)?;
+    async fn connect(&self) -> Result<(SendRequest<SentBody>, Option<HeaderValue>), SendError> {
+        let mut stream = self.transport().connect().await.map_err(SendError::Connect)?;
+        let signature = self.transport().sign(&mut stream).await.map_err(SendError::Connect)?;
         let opened = http_client::open(stream, std::future::pending()).await;
-        opened.map_err(|error| {
+        opened.map(|connection| (connection, signature)).map_err(|error| {
             SendError::Connect(ClientError::Connect {
                 endpoint: self.endpoint().to_string(),
                 source: error.into(),

@@ -2,7 +2,7 @@
 
 use http_body_util::{BodyExt as _, Limited};
 use hyper::client::conn::http1;
-use hyper::header::{CONNECTION, HeaderValue, UPGRADE};
+use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, UPGRADE};
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -22,7 +22,8 @@ pub(super) async fn upgrade(
     protocol: &'static str,
     mutation: bool,
 ) -> Result<TokioIo<Upgraded>, ClientError> {
-    let stream = client.transport().connect().await?;
+    let mut stream = client.transport().connect().await?;
+    let signature = client.transport().sign(&mut stream).await?;
     let (mut sender, connection) = http1::handshake::<_, SentBody>(TokioIo::new(stream))
         .await
         .map_err(|error| ClientError::Connect {
@@ -37,6 +38,9 @@ pub(super) async fn upgrade(
         .body(empty())
         .map_err(|error| ClientError::Request(error.into()))?;
     client.sign(request.headers_mut())?;
+    if let Some(signature) = signature {
+        request.headers_mut().insert(AUTHORIZATION, signature);
+    }
     request
         .headers_mut()
         .insert(CONNECTION, HeaderValue::from_static("upgrade"));

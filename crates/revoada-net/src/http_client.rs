@@ -15,6 +15,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -170,7 +171,7 @@ impl<B: Body + 'static> KeptConnections<B> {
     /// time is over.
     pub async fn send_within<E, C>(
         &self,
-        mut request: Request<B>,
+        request: Request<B>,
         within: Duration,
         repeat: impl Fn(&Request<B>) -> Option<Request<B>>,
         connect: impl Fn() -> C,
@@ -179,12 +180,41 @@ impl<B: Body + 'static> KeptConnections<B> {
         E: From<HttpFailure>,
         C: Future<Output = Result<SendRequest<B>, E>>,
     {
+        let connect = || {
+            let connecting = connect();
+            async move { connecting.await.map(|connection| (connection, None)) }
+        };
+        self.send_authorized(request, within, repeat, connect).await
+    }
+
+    /// Does the same as [`Self::send_within`]. With a connection, `connect` may return the `Authorization` header for the
+    /// first request on it.
+    ///
+    /// # Errors
+    /// Those of [`Self::send_within`].
+    pub async fn send_authorized<E, C>(
+        &self,
+        mut request: Request<B>,
+        within: Duration,
+        repeat: impl Fn(&Request<B>) -> Option<Request<B>>,
+        connect: impl Fn() -> C,
+    ) -> Result<AnswerHead<B>, E>
+    where
+        E: From<HttpFailure>,
+        C: Future<Output = Result<(SendRequest<B>, Option<HeaderValue>), E>>,
+    {
         loop {
             let kept = self.take().await;
             let was_kept = kept.is_some();
             let mut connection = match kept {
                 Some(connection) => connection,
-                None => connect().await?,
+                None => {
+                    let (connection, authorization) = connect().await?;
+                    if let Some(authorization) = authorization {
+                        request.headers_mut().insert(AUTHORIZATION, authorization);
+                    }
+                    connection
+                }
             };
             // The server may close a kept connection at the moment it is used again.
             let again = if was_kept { repeat(&request) } else { None };

@@ -43,6 +43,9 @@ impl Cluster {
         command
             .args(arguments)
             .env("REVOADA_DIR", self.path("cluster"))
+            .env("XDG_CONFIG_HOME", self.path("config"))
+            .env_remove("REVOADA_ENDPOINT")
+            .env_remove("REVOADA_CONTEXT")
             .env_remove("RUST_LOG")
             .current_dir(self.0.path());
         command

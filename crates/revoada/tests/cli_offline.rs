@@ -51,6 +51,9 @@ fn command(dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_revoada"));
     command
         .env("REVOADA_DIR", dir.join("no-cluster"))
+        .env("XDG_CONFIG_HOME", dir.join("config"))
+        .env_remove("REVOADA_ENDPOINT")
+        .env_remove("REVOADA_CONTEXT")
         .env_remove("RUST_LOG");
     command
 }

@@ -32,7 +32,16 @@ const POLL: Duration = Duration::from_millis(100);
 /// Marks the processes of a page.
 const MARK: &str = "REVOADA_DOCS_PAGE";
 /// Beginnings of variables that would change what commands of a page do.
-const FOREIGN: [&str; 6] = ["REVOADA_", "ETCD", "KUBECONFIG", "NOMAD_", "RUST_LOG", "NO_COLOR"];
+const FOREIGN: [&str; 8] = [
+    "REVOADA_",
+    "XDG_CONFIG_HOME",
+    "SSH_AUTH_SOCK",
+    "ETCD",
+    "KUBECONFIG",
+    "NOMAD_",
+    "RUST_LOG",
+    "NO_COLOR",
+];
 /// Lines of output that a failure shows, and characters of each.
 const SHOWN: usize = 12;
 const SHOWN_CHARS: usize = 240;

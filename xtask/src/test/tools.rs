@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// A program, and the Debian package that brings it.
-const TOOLS: [(&str, &str); 16] = [
+const TOOLS: [(&str, &str); 17] = [
     ("strace", "strace"),
     ("nft", "nftables"),
     ("ip", "iproute2"),
@@ -22,6 +22,7 @@ const TOOLS: [(&str, &str); 16] = [
     ("dockerd", "docker.io"),
     ("iptables", "iptables"),
     ("host-local", "containernetworking-plugins"),
+    ("ssh-keygen", "openssh-client"),
     ("zstd", "zstd"),
     ("python3", "python3"),
 ];

@@ -250,6 +250,7 @@ fn command(folder: &Path, words: &[&str]) -> Command {
     command.args(words).args(["-o", "json"]).current_dir(folder);
     command.stdin(Stdio::null()).env_remove("RUST_LOG");
     command.env("KUBECONFIG", "kubeconfig");
+    command.env("XDG_CONFIG_HOME", folder.join("config"));
     command
 }
 

@@ -64,6 +64,9 @@ impl Shell {
         command
             .env("PATH", &self.path)
             .env_remove("RUST_LOG")
+            .env("XDG_CONFIG_HOME", self.folder.join("config"))
+            .env_remove("REVOADA_ENDPOINT")
+            .env_remove("REVOADA_CONTEXT")
             .env_remove("REVOADA_DIR");
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         command.output().unwrap()

@@ -25,6 +25,10 @@ Examples:
 
 `revoada COMMAND --help` has the options of a command, and more examples.
 
+The first of these chooses the cluster: --endpoint, --context, --dir, a cluster
+in ./.revoada, REVOADA_ENDPOINT, REVOADA_CONTEXT, the current context, the node
+of this machine. REVOADA_TOKEN_FILE and REVOADA_CA_FILE replace their options.
+
 Exit codes:
   0 done, or the answer is yes    1 the answer is no    2 wrong usage or input
   3 unavailable    4 outcome unknown    5 denied    6 conflict"
@@ -53,10 +57,13 @@ pub struct GlobalFlags {
     /// Node to talk to: its folder, its control socket, or https://HOST:PORT
     #[arg(long, global = true, value_name = "NODE")]
     pub endpoint: Option<OsString>,
-    /// File with the operator's token, for an https endpoint
+    /// Saved login to use instead of the current one
+    #[arg(long, global = true, value_name = "NAME")]
+    pub context: Option<String>,
+    /// File with a token, for an https endpoint
     #[arg(long, global = true, value_name = "FILE")]
     pub token: Option<PathBuf>,
-    /// CA file for an https endpoint: the http.crt in the node's folder
+    /// CA file for an https endpoint: the cluster's CA, or the node's http.crt
     #[arg(long, global = true, value_name = "FILE")]
     pub ca: Option<PathBuf>,
     /// Output format [default: table; for `get`: yaml]
@@ -229,6 +236,27 @@ Examples:
     Completions(commands::completions::CompletionsArguments),
     /// Writes the manual pages
     Man(commands::man::ManArguments),
+}
+
+impl CliCommand {
+    /// Returns true if the command acts on the processes or the node of this machine, whichever cluster is the current one.
+    pub const fn acts_on_this_machine(&self) -> bool {
+        matches!(
+            self,
+            Self::Up(_)
+                | Self::Down(_)
+                | Self::Init(_)
+                | Self::Join(_)
+                | Self::Leave(_)
+                | Self::Node(_)
+                | Self::Kill(_)
+                | Self::Pause(_)
+                | Self::Resume(_)
+                | Self::Start(_)
+                | Self::Drill(_)
+                | Self::Install(_)
+        )
+    }
 }
 
 #[cfg(test)]

@@ -1,27 +1,29 @@
 //! Finding a node to talk to.
 //!
 //! Any living node that replicates will do: followers forward what only the leader can do. So the nodes of the folder
-//! are asked for their status one after another, each a moment after the one before, and the first that answers from
+//! or the context are asked for their status one after another, each a moment after the one before, and the first that answers from
 //! inside a working cluster is taken; a node that hangs costs that moment, and a dead one nothing. A worker that is no
 //! standby, or a node that is drained, has no state to read from: it is taken only where no other answers. Rejected:
 //! remembering the leader in a file, which is wrong exactly when it matters.
 
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use revoada::client::{Client, ClientError, ClientOptions, Endpoint, EndpointError};
 use revoada_core::error::ErrorKind;
-use revoada_store::admin::{ClusterStatus, QuorumState};
+use revoada_store::admin::{ClusterStatus, NodeStatus, QuorumState};
 use tokio::time::Instant;
 
+use crate::commands::confirm::confirm;
 use crate::failure::CliError;
 use crate::local::folder::LocalClusterFolder;
 use crate::local::machine::MachineFolders;
 use crate::local::record::LocalClusterRecord;
+use crate::logins::{ActiveLogin, ClusterChoice, ClusterSource, ContextFolder, read_token};
 use crate::output::FormattedOutput;
 
 /// Time that a node has to answer before the next one is asked too.
@@ -35,6 +37,12 @@ const BETTER_LIMIT: Duration = Duration::from_millis(250);
 const NEXT_NODE_LIMIT: Duration = Duration::from_secs(5);
 /// Most attempts for a request that could not be sent.
 const ATTEMPTS: usize = 4;
+/// Time that the node which answered last has to answer again, before all nodes of a context are asked.
+const LAST_NODE_LIMIT: Duration = Duration::from_secs(1);
+/// Number of refusals of a credential after which no further node is asked. One node may not know a new user yet.
+const REFUSALS_MAX: usize = 3;
+/// The most nodes of a context whose errors are shown.
+const FAILURES_SHOWN_MAX: usize = 8;
 
 /// The folder of a cluster that `up` makes, unless the command line names another one.
 pub const DEFAULT_DIR: &str = "./.revoada";
@@ -48,7 +56,7 @@ const WITHOUT_QUORUM: &str = "the cluster has no quorum: start the voters that a
 pub struct CommandContext {
     /// The folder of the cluster.
     pub dir: PathBuf,
-    /// The node to talk to, if the command line names one.
+    /// The node to talk to, if the command line or the environment names one.
     pub endpoint: Option<OsString>,
     /// The file of the token for an https endpoint.
     pub token: Option<PathBuf>,
@@ -56,6 +64,10 @@ pub struct CommandContext {
     pub ca: Option<PathBuf>,
     /// Stdout.
     pub out: FormattedOutput,
+    /// The choice of the cluster.
+    pub choice: ClusterChoice,
+    /// The saved context that is in use, once it is read.
+    pub login: OnceLock<Arc<ActiveLogin>>,
 }
 
 /// A node that answered, and its status.
@@ -75,6 +87,103 @@ pub fn options() -> ClientOptions {
 }
 
 impl CommandContext {
+    /// Returns true if an endpoint or a context names the cluster, so that the files of this machine say nothing about it.
+    pub const fn is_remote(&self) -> bool {
+        self.endpoint.is_some() || self.choice.context.is_some()
+    }
+
+    /// Returns true if `--endpoint` or `--context` is given.
+    pub fn is_named_by_flag(&self) -> bool {
+        self.choice.source == ClusterSource::Flag
+    }
+
+    /// Returns the context of a command that acts on this machine. It ignores the environment's cluster and the current
+    /// context, and refuses `--context`.
+    pub fn on_this_machine(&self) -> Result<Self, CliError> {
+        if self.choice.is_context_flag {
+            return Err(
+                CliError::invalid("this command acts on this machine, and does not accept --context")
+                    .hint("run it on the machine of the node"),
+            );
+        }
+        Ok(Self {
+            endpoint: self.endpoint.clone().filter(|_| self.is_named_by_flag()),
+            choice: ClusterChoice::default(),
+            ..self.clone()
+        })
+    }
+
+    /// Returns the file of `--token`, or else that of the environment.
+    pub fn token_file(&self) -> Option<&Path> {
+        self.token.as_deref().or(self.choice.token.as_deref())
+    }
+
+    /// Returns the file of `--ca`, or else that of the environment.
+    pub fn ca_file(&self) -> Option<&Path> {
+        self.ca.as_deref().or(self.choice.ca.as_deref())
+    }
+
+    /// Asks before a command deletes or replaces something, if only the current context has chosen the cluster. `what`
+    /// is a sentence such as `ConfigMap/web will be deleted`.
+    pub async fn confirm_target(&self, what: &str, yes: bool) -> Result<(), CliError> {
+        if self.choice.source != ClusterSource::CurrentContext {
+            return Ok(());
+        }
+        let name = self.choice.context.as_deref().unwrap_or_default();
+        self.confirm(what, yes).await.map_err(|error| match error.hint {
+            Some(_) => error.hint(format!("pass --yes, or name the cluster by --context {name}")),
+            None => error,
+        })
+    }
+
+    /// Asks in any case, and names the cluster if a context or the environment has chosen it.
+    pub async fn confirm(&self, what: &str, yes: bool) -> Result<(), CliError> {
+        let question = match (&self.endpoint, &self.choice.context) {
+            (Some(endpoint), _) if self.choice.source == ClusterSource::Environment => {
+                format!("in the cluster at {endpoint:?}, {what}")
+            }
+            (None, Some(name)) => {
+                let cluster = ContextFolder::of_user()?.read(name)?.cluster;
+                format!("in the cluster {cluster:?} (context {name}), {what}")
+            }
+            _ => what.to_owned(),
+        };
+        confirm(&question, yes).await
+    }
+
+    /// Returns the login of a context. A command has at most one.
+    fn login(&self, name: &str) -> Result<&ActiveLogin, CliError> {
+        if let Some(login) = self.login.get() {
+            return Ok(login);
+        }
+        let login = ActiveLogin::open(ContextFolder::of_user()?, name, self.token_file(), self.ca_file())?;
+        Ok(self.login.get_or_init(|| Arc::new(login)))
+    }
+
+    /// Returns the login whose endpoints the command may all use.
+    fn chosen_login(&self) -> Result<Option<&ActiveLogin>, CliError> {
+        let name = self.choice.context.as_deref().filter(|_| self.endpoint.is_none());
+        name.map(|name| self.login(name)).transpose()
+    }
+
+    /// Returns the name of the context that supplies the credential and the CA for an endpoint.
+    fn context_for(&self, url: &str) -> Option<String> {
+        let named = self.choice.context.clone();
+        if self.choice.is_context_flag {
+            return named;
+        }
+        if self.token_file().is_some() && self.ca_file().is_some() {
+            return None;
+        }
+        let (folder, url) = (ContextFolder::of_user().ok()?, Endpoint::login_url(url).ok()?);
+        let mut knowing = folder.readable();
+        knowing.retain(|(_, saved)| saved.urls().contains(&url));
+        let current = folder.current();
+        let rank = |name: &String| (Some(name) != named.as_ref(), Some(name) != current.as_ref());
+        let best = knowing.into_iter().map(|(name, _)| name).min_by_key(rank);
+        best.or(named)
+    }
+
     /// The folder of the cluster.
     pub fn folder(&self) -> Result<LocalClusterFolder, CliError> {
         LocalClusterFolder::new(&self.dir)
@@ -82,9 +191,9 @@ impl CommandContext {
 
     /// The places of this machine's node: below DIR if the command line names one, otherwise those of the system.
     pub fn machine(&self) -> Result<MachineFolders, CliError> {
-        if self.endpoint.is_some() {
+        if self.is_remote() {
             return Err(CliError::invalid("this command acts on the node of this machine")
-                .hint("use --dir DIR instead of --endpoint"));
+                .hint("use --dir DIR instead of --endpoint or a context"));
         }
         MachineFolders::of(Some(&*self.dir).filter(|dir| *dir != Path::new(DEFAULT_DIR)))
     }
@@ -98,10 +207,10 @@ impl CommandContext {
 
     /// The cluster that `up` made; for commands that act on processes, which no endpoint can name.
     pub fn local(&self) -> Result<(LocalClusterFolder, LocalClusterRecord), CliError> {
-        if self.endpoint.is_some() {
+        if self.is_remote() {
             return Err(
                 CliError::invalid("this command acts on the processes that `up` started")
-                    .hint("use --dir DIR instead of --endpoint"),
+                    .hint("use --dir DIR instead of --endpoint or a context"),
             );
         }
         let folder = self.folder()?;
@@ -109,10 +218,14 @@ impl CommandContext {
         Ok((folder, record))
     }
 
-    /// The nodes that may be talked to, by name.
+    /// The nodes that may be talked to, by name; those of a context by URL.
     pub fn candidates(&self) -> Result<Vec<(String, Endpoint)>, CliError> {
         if let Some(endpoint) = &self.endpoint {
             return Ok(vec![("the endpoint".to_owned(), self.named_endpoint(endpoint)?)]);
+        }
+        if let Some(login) = self.chosen_login()? {
+            let named = |url: String| login.endpoint(&url).map(|endpoint| (url, endpoint));
+            return login.urls().into_iter().map(named).collect();
         }
         if let Some(control) = self.machine_control() {
             return Ok(vec![("the node of this machine".to_owned(), Endpoint::socket(control))]);
@@ -125,7 +238,16 @@ impl CommandContext {
     }
 
     /// The node called `name` itself, and no other.
-    pub fn node(&self, name: &str) -> Result<Client, CliError> {
+    pub async fn node(&self, name: &str) -> Result<Client, CliError> {
+        if let Some(login) = self.chosen_login()? {
+            let status = self.find().await?.status;
+            let url = status.nodes.iter().find(|node| node.name == name).and_then(https_url);
+            let url = url.ok_or_else(|| {
+                let message = format!("the cluster reports no HTTPS endpoint of a node {name:?}");
+                CliError::new(ErrorKind::NotFound, message).hint("run the command on the machine of that node")
+            })?;
+            return Ok(Client::new(login.endpoint(url)?, options())?);
+        }
         let endpoint = match &self.endpoint {
             Some(endpoint) => self.named_endpoint(endpoint)?,
             None => match self.machine_control() {
@@ -153,23 +275,26 @@ impl CommandContext {
         };
         // An invalid URL is refused before the flags that belong to one are required.
         Endpoint::https(url, "", "").map_err(invalid)?;
+        if let Some(name) = self.context_for(url) {
+            return self.login(&name)?.endpoint(url);
+        }
         let missing = |flag: &str, what: &str| {
-            CliError::invalid(format!("an https endpoint needs {flag}")).hint(format!("{flag} FILE names {what}"))
+            CliError::invalid(format!("an https endpoint needs {flag}")).hint(format!(
+                "{flag} FILE names {what}; after `revoada login URL` it needs no flags"
+            ))
         };
-        let token = self
-            .token
-            .as_ref()
-            .ok_or_else(|| missing("--token", "the operator's token"))?;
+        let token = self.token_file().ok_or_else(|| missing("--token", "a token"))?;
         let ca = self
-            .ca
-            .as_ref()
-            .ok_or_else(|| missing("--ca", "the node's certificate: its http.crt"))?;
-        let text = fs::read_to_string(token).map_err(|error| CliError::unreadable(token, &error))?;
-        Endpoint::https(url, text.trim(), ca).map_err(invalid)
+            .ca_file()
+            .ok_or_else(|| missing("--ca", "the cluster's CA, or the node's http.crt"))?;
+        Endpoint::https(url, read_token(token)?, ca).map_err(invalid)
     }
 
     /// Returns the first node that answers, with its status; a node of a working cluster, if there is any.
     pub async fn find(&self) -> Result<RespondingNode, CliError> {
+        if let Some(login) = self.chosen_login()? {
+            return Box::pin(self.find_by_login(login)).await;
+        }
         let candidates = self.candidates()?;
         match probe(&candidates).await {
             Ok(found) => Ok(found),
@@ -185,6 +310,24 @@ impl CommandContext {
                 })
             }
         }
+    }
+
+    /// Finds a node of a context, and keeps the context up to date.
+    async fn find_by_login(&self, login: &ActiveLogin) -> Result<RespondingNode, CliError> {
+        let last = login.last.lock().take();
+        let found = if let Some(client) = last
+            && let Ok(Ok(status)) = tokio::time::timeout(LAST_NODE_LIMIT, client.status()).await
+            && is_best(&status, &client.endpoint().to_string())
+        {
+            RespondingNode { client, status }
+        } else {
+            let probed = probe(&self.candidates()?).await;
+            probed.map_err(|failures| context_fails(&login.name, failures))?
+        };
+        *login.last.lock() = Some(found.client.clone());
+        let reported: Vec<&str> = found.status.nodes.iter().filter_map(https_url).collect();
+        login.refresh(&found.client, &reported).await;
+        Ok(found)
     }
 
     /// Calls some node. A request that was not sent is repeated at another node; one that was sent never is.
@@ -252,14 +395,7 @@ pub async fn probe(candidates: &[(String, Endpoint)]) -> Result<RespondingNode, 
             Some((name, answer)) = asked.next() => {
                 unanswered.retain(|waiting| *waiting != name);
                 match answer {
-                    Ok(found)
-                        if is_working(&found.status)
-                            && replicates(&found.status, &name)
-                            && reaches_resources(&found.status)
-                            && knows_levels(&found.status) =>
-                    {
-                        return Ok(found);
-                    }
+                    Ok(found) if is_best(&found.status, &name) => return Ok(found),
                     Ok(found) => {
                         deadline = deadline.min(Instant::now() + BETTER_LIMIT);
                         let rank = |found: &RespondingNode| {
@@ -271,7 +407,13 @@ pub async fn probe(candidates: &[(String, Endpoint)]) -> Result<RespondingNode, 
                             fallback = Some(found);
                         }
                     }
-                    Err(error) => failures.push((name, error)),
+                    Err(error) => {
+                        failures.push((name, error));
+                        let refused = |(_, error): &&(String, ClientError)| error.kind() == ErrorKind::Unauthenticated;
+                        if failures.iter().filter(refused).count() >= REFUSALS_MAX {
+                            break;
+                        }
+                    }
                 }
             }
             () = tokio::time::sleep(STAGGER), if waiting.len() > 0 => {}
@@ -304,6 +446,20 @@ fn socket_at(path: &Path) -> PathBuf {
     }
 }
 
+/// Returns true if no other node can be better than the candidate `name`, which has answered with this status.
+fn is_best(status: &ClusterStatus, name: &str) -> bool {
+    is_working(status) && replicates(status, name) && reaches_resources(status) && knows_levels(status)
+}
+
+/// Returns true if a node is the candidate called `name`.
+pub fn is_candidate(node: &NodeStatus, name: &str) -> bool {
+    node.name == name || https_url(node) == Some(name)
+}
+
+fn https_url(node: &NodeStatus) -> Option<&str> {
+    node.etcd.as_deref() // HTTPS
+}
+
 fn is_working(status: &ClusterStatus) -> bool {
     status.cluster.state == QuorumState::Formed && status.cluster.leader.is_some()
 }
@@ -311,7 +467,7 @@ fn is_working(status: &ClusterStatus) -> bool {
 /// Returns true if the node that answered stores the replicated state, which is assumed of an endpoint, whose name is
 /// not known.
 fn replicates(status: &ClusterStatus, name: &str) -> bool {
-    let node = status.nodes.iter().find(|node| node.name == name);
+    let node = status.nodes.iter().find(|node| is_candidate(node, name));
     node.is_none_or(|node| node.voter || node.learner)
 }
 
@@ -338,6 +494,20 @@ fn nobody_answers(failures: &[(String, ClientError)]) -> CliError {
     error
 }
 
+/// Returns the error if no node of a context serves: a refusal, or a fault on this side, before the silence of others.
+fn context_fails(name: &str, mut failures: Vec<(String, ClientError)>) -> CliError {
+    let is_answer = |(_, error): &(String, ClientError)| error.kind() != ErrorKind::Unavailable;
+    if let Some(at) = failures.iter().position(is_answer) {
+        let hint = format!("the command used the context {name}; `revoada login URL` saves another credential");
+        return CliError::from(failures.swap_remove(at).1).hint(hint);
+    }
+    failures.truncate(FAILURES_SHOWN_MAX);
+    let mut error = nobody_answers(&failures);
+    error.failure.message = format!("no node of the context {name} answers");
+    error
+        .hint("if its addresses or its CA have changed, run `revoada login URL` again; see also `revoada context list`")
+}
+
 /// Joins an error and its causes on one line, without repetitions.
 pub fn on_one_line(error: &ClientError) -> String {
     let mut parts = vec![error.to_string()];
@@ -358,6 +528,14 @@ mod tests {
         let socket = dir.path().join("control.sock");
         assert_eq!(socket_at(dir.path()), socket);
         assert_eq!(socket_at(&socket), socket);
+    }
+
+    #[test]
+    fn a_refusal_by_one_node_counts_more_than_the_silence_of_another() {
+        let failed = |kind| ("https://a:1".to_owned(), ClientError::Refused(Failure::new(kind, "no")));
+        let both = vec![failed(ErrorKind::Unavailable), failed(ErrorKind::Unauthenticated)];
+        assert_eq!(context_fails("lab", both).code(), 5);
+        assert_eq!(context_fails("lab", vec![failed(ErrorKind::Unavailable)]).code(), 3);
     }
 
     #[test]

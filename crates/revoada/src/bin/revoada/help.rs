@@ -163,8 +163,10 @@ fn without_globals(command: Command, globals: &[Arg], parent: &str) -> Command {
         .collect();
     let names: Vec<String> = globals
         .iter()
-        .filter_map(Arg::get_long)
-        .map(|name| format!("--{name}"))
+        .map(|global| match global.get_short() {
+            Some(letter) => format!("-{letter}"),
+            None => format!("--{}", global.get_long().unwrap_or_default()),
+        })
         .collect();
     let last = match command.is_disable_help_flag_set() {
         // The one command without this flag parses everything behind it itself.
@@ -276,6 +278,7 @@ mod tests {
         for option in [
             "--dir",
             "--endpoint",
+            "--context",
             "--token",
             "--ca",
             "--output",

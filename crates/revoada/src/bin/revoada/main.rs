@@ -14,21 +14,27 @@ mod connect;
 mod failure;
 mod help;
 mod local;
+mod logins;
 mod output;
 
 use std::io::Write as _;
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
-use clap::Parser as _;
+use clap::parser::ValueSource;
+use clap::{CommandFactory as _, FromArgMatches as _};
 use revoada::node::START_LOG_TARGET;
 use revoada_core::error::ErrorKind;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use arguments::{Arguments, CliCommand};
+use arguments::{Arguments, CliCommand, GlobalFlags};
 use connect::CommandContext;
 use failure::{CliError, CommandOutcome};
+use local::folder::LocalClusterFolder;
+use local::machine::MachineFolders;
+use logins::{ClusterChoice, ClusterVariables, ContextFolder, TargetFlags};
 use output::FormattedOutput;
 
 /// A node's values are a kilobyte each, written by thousands and dropped in another order: the C library's allocator
@@ -43,8 +49,10 @@ fn main() -> ExitCode {
     if let Some(arguments) = as_etcd() {
         return commands::etcd::main(&arguments);
     }
-    let arguments = match Arguments::try_parse() {
-        Ok(arguments) => arguments,
+    let parsed = Arguments::command().try_get_matches();
+    let parsed = parsed.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches.value_source("dir"))));
+    let (arguments, dir_source) = match parsed {
+        Ok(parsed) => parsed,
         Err(error) => return refuse(&help::explain(error)),
     };
     if let CliCommand::Etcd(etcd) = &arguments.command {
@@ -53,7 +61,7 @@ fn main() -> ExitCode {
     let json = arguments.global.output == Some(output::OutputFormat::Json);
     let outcome = match &arguments.command {
         CliCommand::Guard(guard) => commands::guard::run(guard),
-        _ => run(arguments),
+        _ => run(arguments, dir_source),
     };
     let code = match outcome {
         Ok(exit) => exit.code(),
@@ -78,17 +86,41 @@ fn as_etcd() -> Option<Vec<String>> {
     (arguments.next()? == commands::etcd::NAME).then(|| arguments.collect())
 }
 
-fn run(arguments: Arguments) -> CommandOutcome {
-    let Arguments { global, command } = arguments;
-    log(global.verbose, matches!(command, CliCommand::Node(_)));
-    revoada::system::install_crypto();
-    let context = CommandContext {
-        dir: global.dir,
+/// Chooses the cluster. It reads no context yet, so that a broken one does not concern commands without a cluster.
+fn command_context(global: GlobalFlags, dir_source: Option<ValueSource>) -> Result<CommandContext, CliError> {
+    let is_dir_flag = dir_source == Some(ValueSource::CommandLine);
+    if is_dir_flag && global.context.is_some() {
+        return Err(CliError::invalid("--dir and --context both name a cluster").hint("pass only one of them"));
+    }
+    let holds_cluster = LocalClusterFolder::new(&global.dir).is_ok_and(|folder| folder.record().exists());
+    let holds_node = dir_source == Some(ValueSource::EnvVariable)
+        && MachineFolders::of(Some(&global.dir)).is_ok_and(|machine| machine.has_node());
+    let flags = TargetFlags {
         endpoint: global.endpoint,
+        context: global.context,
+        is_folder_chosen: is_dir_flag || holds_cluster || holds_node,
+    };
+    let current = ContextFolder::of_user().ok().and_then(|folder| folder.current());
+    let choice = ClusterChoice::new(flags, ClusterVariables::read(), current);
+    Ok(CommandContext {
+        dir: global.dir,
+        endpoint: choice.endpoint.clone(),
         token: global.token,
         ca: global.ca,
         out: FormattedOutput::new(global.output),
-    };
+        choice,
+        login: OnceLock::new(),
+    })
+}
+
+fn run(arguments: Arguments, dir_source: Option<ValueSource>) -> CommandOutcome {
+    let Arguments { global, command } = arguments;
+    log(global.verbose, matches!(command, CliCommand::Node(_)));
+    revoada::system::install_crypto();
+    let mut context = command_context(global, dir_source)?;
+    if command.acts_on_this_machine() {
+        context = context.on_this_machine()?;
+    }
     let runtime = match command {
         CliCommand::Node(_) => revoada::system::node_runtime(),
         _ => tokio::runtime::Builder::new_current_thread().enable_all().build(),

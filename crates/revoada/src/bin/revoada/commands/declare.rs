@@ -14,7 +14,6 @@ use revoada_store::admin::{ClusterStatus, NodeStatus};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::confirm::confirm;
 use super::{check, declaration_file, files, kinds};
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -59,7 +58,9 @@ pub async fn run(context: &CommandContext, file: &Path, dry_run: bool, yes: bool
     let is_changed = !planned.differences.is_empty();
     if is_changed && !dry_run {
         note(changes(&planned).trim_end());
-        confirm(&format!("this changes the declaration of {}", next.name()), yes).await?;
+        context
+            .confirm(&format!("this changes the declaration of {}", next.name()), yes)
+            .await?;
         // The cluster refuses it if another one is in force by now than the one that was shown.
         let request = request.replacing(planned.replaces);
         context

@@ -38,6 +38,9 @@ pub struct DeleteArguments {
     /// Shows what would happen, and changes nothing
     #[arg(long)]
     pub dry_run: bool,
+    /// Does not ask if the cluster is that of the current context
+    #[arg(long)]
+    pub yes: bool,
 }
 
 #[derive(Serialize)]
@@ -69,6 +72,9 @@ pub async fn run(context: &CommandContext, arguments: &DeleteArguments) -> Comma
         );
         return Err(CliError::invalid(message));
     }
+    if !arguments.dry_run && arguments.if_revision != Some(0) && !targets.is_empty() {
+        context.confirm_target(&question(&targets), arguments.yes).await?;
+    }
     let mut results = Vec::new();
     let mut failed: Option<CliError> = None;
     for target in targets {
@@ -92,6 +98,17 @@ pub async fn run(context: &CommandContext, arguments: &DeleteArguments) -> Comma
         }
     }
     Ok(CommandExit::Done)
+}
+
+fn question(targets: &[Target]) -> String {
+    match targets {
+        [one] if one.namespace.is_empty() => format!("{} {:?} will be deleted", one.kind, one.name),
+        [one] => format!(
+            "{} {:?} in the namespace {:?} will be deleted",
+            one.kind, one.name, one.namespace
+        ),
+        several => format!("{} resources will be deleted", several.len()),
+    }
 }
 
 async fn targets(context: &CommandContext, arguments: &DeleteArguments) -> Result<Vec<Target>, CliError> {

@@ -47,6 +47,9 @@ so send it over a safe way.")]
     Revoke {
         /// Beginning of its id
         id: String,
+        /// Does not ask if the cluster is that of the current context
+        #[arg(long)]
+        yes: bool,
     },
 }
 
@@ -107,7 +110,10 @@ pub async fn run(context: &CommandContext, arguments: &JoinTokenArguments) -> Co
             context.out.value(&permits, || table(&permits, colour))?;
             Ok(CommandExit::Done)
         }
-        JoinTokenCommand::Revoke { id } => {
+        JoinTokenCommand::Revoke { id, yes } => {
+            context
+                .confirm_target(&format!("the join token {id:?} will be revoked"), *yes)
+                .await?;
             context.call(async |client| client.revoke_join_permit(id).await).await?;
             context
                 .out

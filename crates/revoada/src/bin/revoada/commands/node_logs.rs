@@ -21,7 +21,7 @@ const LOG: &str = "node.log";
 
 /// Prints the log of a node, or its last lines, and then follows it if requested.
 pub async fn run(context: &CommandContext, name: &str, wanted: LogOptions) -> CommandOutcome {
-    match file(context, name)? {
+    match file(&context.on_this_machine()?, name)? {
         Some(path) => {
             program_logs::print_file(context, &path, wanted, |error| CliError::unreadable(&path, &error)).await
         }

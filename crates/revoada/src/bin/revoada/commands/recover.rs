@@ -9,7 +9,6 @@ use revoada_core::error::ErrorKind;
 use revoada_store::admin::QuorumState;
 use tokio::time::Instant;
 
-use super::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 
@@ -44,12 +43,12 @@ pub struct RecoverArguments {
 }
 
 pub async fn run(context: &CommandContext, arguments: &RecoverArguments) -> CommandOutcome {
-    let client = context.node(&arguments.from)?;
+    let client = context.node(&arguments.from).await?;
     let what = format!(
         "{} becomes the only voter, and writes that only the lost nodes had are lost",
         arguments.from
     );
-    confirm(&what, arguments.yes).await?;
+    context.confirm(&what, arguments.yes).await?;
     client.recover(&arguments.reason).await?;
     let deadline = Instant::now() + BACK_LIMIT;
     // The node restarts from its log. Wait for it, so that the next command finds it.

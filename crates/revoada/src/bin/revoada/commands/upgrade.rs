@@ -8,7 +8,6 @@ use revoada_core::error::ErrorKind;
 use revoada_core::roles::MemberLiveness;
 use revoada_store::admin::ClusterStatus;
 
-use super::confirm::confirm;
 use crate::connect::{CommandContext, RespondingNode, knows_levels};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 
@@ -89,7 +88,7 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
     // question.
     let upgrade = status.cluster.upgrade.as_ref();
     if upgrade.is_some_and(|upgrade| upgrade.waits_for.is_empty()) {
-        confirm(&consequences(&status), yes).await?;
+        context.confirm(&consequences(&status), yes).await?;
     }
     let finished = client.finish_upgrade().await?;
     let level = finished.level;

@@ -126,7 +126,7 @@ async fn wait_for_a_node(context: &CommandContext) -> Result<(), CliError> {
     loop {
         match context.find().await {
             Ok(_) => return Ok(()),
-            Err(error) if Instant::now() >= deadline => return Err(error),
+            Err(error) if error.kind() != ErrorKind::Unavailable || Instant::now() >= deadline => return Err(error),
             Err(_) => tokio::time::sleep(RESUME_PAUSE).await,
         }
     }

@@ -35,6 +35,9 @@ deletes the data.")]
 pub struct RemovedNode {
     /// Name or id of the node
     pub node: String,
+    /// Does not ask if the cluster is that of the current context
+    #[arg(long)]
+    pub yes: bool,
 }
 
 /// Returns the help below the options of one of these commands, which begins with an example.
@@ -136,7 +139,10 @@ pub async fn restore(context: &CommandContext, of: &OfNode) -> CommandOutcome {
 }
 
 /// Removes a node, and returns when the cluster no longer has it. Another node replaces it first, if it votes.
-pub async fn remove(context: &CommandContext, RemovedNode { node }: &RemovedNode) -> CommandOutcome {
+pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &RemovedNode) -> CommandOutcome {
+    context
+        .confirm_target(&format!("the node {node:?} will be removed for good"), *yes)
+        .await?;
     let asked = async |client: &Client| client.request_role(node, RoleRequest::Remove, false).await;
     let mut granted = context.call(asked).await?;
     let deadline = Instant::now() + REMOVED_WITHIN;

@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use revoada::client::{ClientOptions, Endpoint};
+use revoada_store::admin::ClusterStatus;
 
-use crate::connect::CommandContext;
+use crate::connect::{CommandContext, is_candidate};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::OutputFormat;
 
@@ -73,6 +74,9 @@ pub struct BenchArguments {
     /// Number of names that writes cycle through [default: 10000; for a put, --total]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub names: Option<u64>,
+    /// Does not ask if the cluster is that of the current context
+    #[arg(long)]
+    pub yes: bool,
 }
 
 /// An operation that can be measured.
@@ -147,6 +151,7 @@ impl BenchPlan {
             total,
             rate,
             names,
+            yes: _,
         } = *arguments;
         let lasts = match total {
             None => Some(seconds.unwrap_or(SECONDS_DEFAULT)),
@@ -177,6 +182,8 @@ pub async fn run(context: &CommandContext, arguments: &BenchArguments) -> Comman
         return Err(context.out.unsupported(format));
     }
     let plan = BenchPlan::new(arguments);
+    let what = "the benchmark will load the nodes, and replace the resources in revoada-bench";
+    context.confirm_target(what, arguments.yes).await?;
     let endpoint = endpoint(context).await?;
     let report = match plan.op {
         BenchOperation::Watch => watchers::run(&plan, &endpoint).await?,
@@ -191,14 +198,16 @@ pub async fn run(context: &CommandContext, arguments: &BenchArguments) -> Comman
     Ok(CommandExit::Done)
 }
 
-/// The leader's control socket, or the endpoint that was named.
+/// The leader's endpoint, or the one that was named.
 async fn endpoint(context: &CommandContext) -> Result<Endpoint, CliError> {
     let candidates = context.candidates()?;
     let found = context.find().await?;
     if context.endpoint.is_some() {
         return Ok(found.client.endpoint().clone());
     }
-    let leader = found.status.cluster.leader;
-    let named = candidates.into_iter().find(|(name, _)| Some(name) == leader.as_ref());
+    let ClusterStatus { cluster, nodes, .. } = &found.status;
+    let leader = nodes.iter().find(|node| Some(&node.name) == cluster.leader.as_ref());
+    let is_leader = |(name, _): &(String, Endpoint)| leader.is_some_and(|leader| is_candidate(leader, name));
+    let named = candidates.into_iter().find(is_leader);
     Ok(named.map_or_else(|| found.client.endpoint().clone(), |(_, endpoint)| endpoint))
 }

@@ -13,7 +13,6 @@ use revoada_core::keyspace::FIRST_REVISION;
 
 use super::progress::MigrationProgress;
 use super::{KeyMigrationPlan, KeyMigrationResult, MigrateArguments, left_behind, must_know};
-use crate::commands::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::note;
@@ -62,11 +61,12 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> Comm
         ));
     }
     note(plan.text().trim_end());
-    confirm(
-        &format!("these keys will be restored into {}", cluster.name),
-        arguments.yes,
-    )
-    .await?;
+    context
+        .confirm(
+            &format!("these keys will be restored into {}", cluster.name),
+            arguments.yes,
+        )
+        .await?;
 
     let (bump, keys) = (arguments.bump_revision, summary.keys);
     let spooled = blocking(move || {

@@ -14,7 +14,6 @@ use revoada_net::tls::{CertificateFiles, ClientTls, ServerTrust, TlsRules};
 
 use super::progress::MigrationProgress;
 use super::{GO_ON, KeyMigrationPlan, KeyMigrationResult, MigrateArguments, left_behind, must_know};
-use crate::commands::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::note;
@@ -66,7 +65,9 @@ async fn migrate(context: &CommandContext, arguments: &MigrateArguments, address
         error.failure.causes = plan.conflicting;
         return Err(error);
     }
-    confirm("these keys will be copied into this cluster", arguments.yes).await?;
+    context
+        .confirm("these keys will be copied into this cluster", arguments.yes)
+        .await?;
 
     let attempt = attempt()?;
     let mut reconnects = 0;

@@ -167,7 +167,10 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, from: &
             over => format!(", and {over} of them overwrite resources that others created"),
         };
         let question = format!("{} will be written to {to}{over}", count(copied.len()));
-        confirm(&question, arguments.yes).await?;
+        match to == super::HERE {
+            true => context.confirm(&question, arguments.yes).await?,
+            false => confirm(&question, arguments.yes).await?,
+        }
         target.create().await?;
         refused.extend(put(&target, &copied, false, "copying").await?.refused);
     }

@@ -148,7 +148,7 @@ type NodeConfiguration = (String, Option<String>);
 
 /// Reads the configurations of the nodes on this machine. Those on other machines cannot be read from here.
 fn configurations(context: &CommandContext) -> Result<Vec<NodeConfiguration>, CliError> {
-    if context.endpoint.is_some() {
+    if context.is_remote() {
         return Ok(Vec::new());
     }
     let files: Vec<PathBuf> = match context.local() {
