@@ -457,7 +457,7 @@ pub fn is_candidate(node: &NodeStatus, name: &str) -> bool {
 }
 
 fn https_url(node: &NodeStatus) -> Option<&str> {
-    node.etcd.as_deref() // HTTPS
+    node.https.as_deref()
 }
 
 fn is_working(status: &ClusterStatus) -> bool {
