@@ -22,6 +22,7 @@ const TOOLS: [(&str, &str); 17] = [
     ("dockerd", "docker.io"),
     ("iptables", "iptables"),
     ("host-local", "containernetworking-plugins"),
+    ("ssh-keygen", "openssh-client"),
     ("zstd", "zstd"),
     ("jq", "jq"),
     ("python3", "python3"),

@@ -7,7 +7,6 @@ use revoada_core::limits;
 use revoada_net::tls;
 use revoada_node::sealed::SealedSecret;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use super::HttpsCertificateError;
 use super::issuer::{CertificateSigner, new_key};
@@ -112,8 +111,7 @@ impl StoredHttpsAuthority {
         let (key, valid_until_ms) = (new_key()?, now_ms + limits::HTTPS_AUTHORITY_VALID.as_millis() as u64);
         let signer = CertificateSigner::of_cluster(&key, valid_until_ms)?;
         let certificate = signer.certify(&signer)?;
-        let digest = Sha256::digest(&tls::certificates_in(&certificate)?[0]);
-        let sha256: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+        let sha256 = tls::fingerprint(&tls::certificates_in(&certificate)?[0]);
         let (mut former, mut rotation) = (Vec::new(), RequestedHttpsRotation::default());
         if let Some(present) = present {
             let successor = present.signer(me)?.certify(&signer)?;

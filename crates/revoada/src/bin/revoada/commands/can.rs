@@ -7,10 +7,11 @@ use revoada_store::access::users::{PermissionAnswer, PermissionQuestion};
 
 use super::kinds::{self, KindArgument};
 use super::target;
-use super::user::{check_format, describe_roles, escaped, with_list_hint};
+use super::user::{check_format, describe_roles, with_list_hint};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::note;
+use crate::output::printable;
 
 /// Tells whether a user may do something, and by which rule
 #[derive(Debug, Args)]
@@ -135,7 +136,7 @@ fn meanings(typed: &KindSelector, there: Vec<KindSelector>, verb: AccessVerb) ->
         let names: Vec<String> = found.iter().map(ToString::to_string).collect();
         found.retain(|kind| kind.group.is_empty());
         if found.len() != 1 {
-            let message = escaped(&format!("{typed} fits {}", names.join(" and ")));
+            let message = printable(&format!("{typed} fits {}", names.join(" and ")));
             return Err(CliError::invalid(message).hint("type the kind exactly as it is here"));
         }
     }
@@ -159,7 +160,7 @@ fn describe(answer: &PermissionAnswer) -> String {
     if !answer.allowed {
         lines.push(format!("  {}", describe_roles(&answer.roles)));
     }
-    lines.iter().map(|line| escaped(line) + "\n").collect()
+    lines.iter().map(|line| printable(line) + "\n").collect()
 }
 
 #[cfg(test)]

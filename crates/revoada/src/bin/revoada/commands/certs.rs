@@ -9,7 +9,6 @@ use revoada_core::limits;
 use revoada_store::admin::https::{HttpsStatus, ShownCertificate};
 use serde::Serialize;
 
-use super::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{TableCell, TextStyle, TextTable};
@@ -105,7 +104,10 @@ pub async fn run(context: &CommandContext, arguments: &CertsArguments) -> Comman
                 https => (kubernetes, https),
             }
         }
-        Some(CertsCommand::Rotate { https: true, .. }) => {
+        Some(CertsCommand::Rotate { https: true, yes, .. }) => {
+            context
+                .confirm_target("the CA of the HTTPS API will be replaced", *yes)
+                .await?;
             let rotated = context.call(async |client| client.rotate_https_certs().await).await;
             (None, Some(if_served(rotated)?.ok_or_else(too_old)?))
         }
@@ -113,7 +115,9 @@ pub async fn run(context: &CommandContext, arguments: &CertsArguments) -> Comman
             if *overlap < limits::KUBERNETES_OVERLAP {
                 let when = humantime::format_duration(*overlap);
                 let what = format!("in {when}, every existing kubeconfig stops working");
-                confirm(&what, *yes).await?;
+                context.confirm(&what, *yes).await?;
+            } else {
+                context.confirm_target("the CAs will be replaced", *yes).await?;
             }
             let wanted = CertsWanted {
                 overlap_s: overlap.as_secs(),

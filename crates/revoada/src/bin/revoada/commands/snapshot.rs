@@ -18,7 +18,6 @@ use revoada_store::{VerifiedSnapshot, describe_contents, verify_snapshot};
 use serde::Serialize;
 use serde_json::json;
 
-use super::confirm::confirm;
 use super::status::bytes;
 use crate::connect::{CommandContext, RespondingNode, knows_levels};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -243,7 +242,7 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
             held_users(count)
         );
     }
-    confirm(&what, yes).await?;
+    context.confirm(&what, yes).await?;
     let restored = match with_users {
         true => client.restore_file_with_users(file).await,
         false => client.restore_file(file).await,

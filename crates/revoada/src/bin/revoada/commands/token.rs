@@ -11,9 +11,10 @@ use revoada_store::limits::{TOKEN_TTL_MS_MAX, TOKEN_TTL_MS_MIN};
 use serde_json::json;
 
 use super::api_token;
-use super::user::{GrantedRoleArguments, check_format, confirm_removal, describe_roles, escaped, with_list_hint};
+use super::user::{GrantedRoleArguments, check_format, describe_roles, with_list_hint};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::printable;
 use crate::output::{TextTable, note};
 
 /// Difference between the clocks of the node and this machine from which `token create` warns.
@@ -92,6 +93,9 @@ and revoke the former.")]
         /// File for the new token [default: that of the former one]
         #[arg(long, value_name = "FILE")]
         to: Option<PathBuf>,
+        /// Does not ask for a confirmation
+        #[arg(long)]
+        yes: bool,
     },
 }
 
@@ -132,7 +136,7 @@ pub async fn run(context: &CommandContext, arguments: TokenArguments) -> Command
             context.out.value(&tokens, || table(&tokens, context.out.colour()))?;
         }
         TokenCommand::Revoke { ids, yes } => revoke(context, ids, yes).await?,
-        TokenCommand::Rotate { to, .. } => return api_token::rotate(context, to).await,
+        TokenCommand::Rotate { to, yes, .. } => return api_token::rotate(context, to, yes).await,
     }
     Ok(CommandExit::Done)
 }
@@ -154,7 +158,7 @@ async fn create(context: &CommandContext, creation: &TokenCreation) -> Result<()
     note(format!(
         "token {} of {} ({}) expires {}; it is shown only this once",
         listed.id,
-        escaped(&listed.user),
+        printable(&listed.user),
         describe_roles(&created.roles),
         listed.expires_ms.map_or("never".to_owned(), time)
     ));
@@ -177,11 +181,11 @@ async fn revoke(context: &CommandContext, ids: Vec<String>, yes: bool) -> Result
     let revocation = TokenRevocation {
         ids: ids.into_iter().map(id_of).collect(),
     };
-    let what = escaped(&match revocation.ids.as_slice() {
+    let what = printable(&match revocation.ids.as_slice() {
         [id] => format!("the token {id} is revoked"),
         ids => format!("the tokens {} are revoked", ids.join(", ")),
     });
-    confirm_removal(context, &what, yes).await?;
+    context.confirm_target(&what, yes).await?;
     let revoked = context.call(async |client| client.revoke_tokens(&revocation).await);
     revoked.await.map_err(|error| with_list_hint(error, "token"))?;
     context.out.value(&json!({"revoked": revocation.ids}), || what + "\n")
@@ -197,8 +201,8 @@ fn table(tokens: &ListedTokens, colour: bool) -> String {
     table.row([OPERATOR, OPERATOR, tokens.operator.name(), "-", "never"].map(Into::into));
     for token in &tokens.items {
         table.row([
-            escaped(&token.id).into(),
-            escaped(&token.user).into(),
+            printable(&token.id).into(),
+            printable(&token.user).into(),
             if token.expired { "expired" } else { "valid" }.into(),
             time(token.created_ms).split('T').next().unwrap_or_default().into(),
             token.expires_ms.map_or("never".to_owned(), time).into(),

@@ -17,6 +17,7 @@ use serde_json::json;
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::printable;
 use crate::output::{OutputFormat, TextTable, counted, note};
 
 /// Adds, lists and removes users
@@ -118,12 +119,6 @@ pub(super) fn check_format(context: &CommandContext) -> Result<(), CliError> {
     }
 }
 
-/// Asks before `what` is done to the cluster, unless `yes` confirms it.
-pub(super) async fn confirm_removal(context: &CommandContext, what: &str, yes: bool) -> Result<(), CliError> {
-    tracing::debug!(dir = %context.dir.display(), what, yes, "removing");
-    Ok(())
-}
-
 async fn add(
     context: &CommandContext,
     name: String,
@@ -155,7 +150,7 @@ async fn add(
     };
     note(format!(
         "{} {done}: {}; {}",
-        escaped(&user.name),
+        printable(&user.name),
         counted(user.keys.len() as u64, "key", "keys"),
         describe_roles(&user.roles)
     ));
@@ -204,7 +199,7 @@ fn shell_word(word: &str) -> String {
         .all(|letter| letter.is_ascii_alphanumeric() || ":/.-_".contains(letter))
     {
         true => word.to_owned(),
-        false => format!("'{}'", escaped(word).replace('\'', r"'\''")),
+        false => format!("'{}'", printable(word).replace('\'', r"'\''")),
     }
 }
 
@@ -236,11 +231,11 @@ async fn remove(
     let parts = removal.keys.iter().map(|key| format!("the key {key}"));
     let parts = parts.chain(removal.roles.iter().map(|role| format!("the role {role}{scope}")));
     let parts: Vec<String> = parts.collect();
-    let what = escaped(&match parts.is_empty() {
+    let what = printable(&match parts.is_empty() {
         true => format!("the user {name} is removed, with its tokens and roles"),
         false => format!("the user {name} loses {}", parts.join(", ")),
     });
-    confirm_removal(context, &what, yes).await?;
+    context.confirm_target(&what, yes).await?;
     let removed = context.call(async |client| match parts.is_empty() {
         true => client.remove_user(name).await,
         false => client.remove_from_user(name, &removal).await,
@@ -267,7 +262,7 @@ pub(super) fn with_list_hint(error: CliError, command: &str) -> CliError {
 fn name_of(file: &Path) -> String {
     match file == Path::new("-") {
         true => "stdin".to_owned(),
-        false => escaped(&file.to_string_lossy()),
+        false => printable(&file.to_string_lossy()),
     }
 }
 
@@ -288,26 +283,10 @@ fn read_keys(file: &Path) -> Result<Vec<AuthorizedKey>, CliError> {
     AuthorizedKey::parse_file(&bytes).map_err(|error| CliError::because(ErrorKind::Invalid, message, &error))
 }
 
-/// Escapes the characters that would move the cursor, hide, or reorder a line.
-pub(super) fn escaped(text: &str) -> String {
-    let is_format = |letter: char| {
-        matches!(letter, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}')
-            || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}')
-    };
-    let mut shown = String::new();
-    for letter in text.chars() {
-        match letter.is_control() || is_format(letter) {
-            true => shown.extend(letter.escape_default()),
-            false => shown.push(letter),
-        }
-    }
-    shown
-}
-
 fn describe_role(role: &BoundRole) -> String {
     match role.namespace.as_str() {
-        "" => escaped(&role.name),
-        namespace => escaped(&format!("{} in {namespace}", role.name)),
+        "" => printable(&role.name),
+        namespace => printable(&format!("{} in {namespace}", role.name)),
     }
 }
 
@@ -326,11 +305,11 @@ fn table(users: &ListedUsers, colour: bool) -> String {
     table.row([OPERATOR.into(), "admin".into(), own.into()]);
     let describe_token = |token: &ListedToken| {
         let state = if token.expired { " (expired)" } else { "" };
-        format!("token {}{state}", escaped(&token.id))
+        format!("token {}{state}", printable(&token.id))
     };
     for user in &users.items {
         let rows = user.roles.len().max(user.keys.len() + user.tokens.len()).max(1);
-        let mut name = Some(escaped(&user.name));
+        let mut name = Some(printable(&user.name));
         let mut roles = user.roles.iter().map(describe_role);
         let keys = user.keys.iter().map(|key| key.fingerprint.clone());
         let mut credentials = keys.chain(user.tokens.iter().map(describe_token));

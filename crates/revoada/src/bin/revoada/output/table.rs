@@ -151,9 +151,9 @@ fn push_row(text: &mut String, cells: &[TableCell], widths: &[usize], colour: bo
 
 /// `text` on one line, without what a terminal would obey.
 pub fn printable(text: &str) -> String {
-    // The marks, embeddings, overrides and isolates of Unicode's bidirectional algorithm reorder the text around them.
-    let reorders =
-        |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    // The marks, embeddings, overrides and isolates of Unicode's bidirectional algorithm reorder the text around them;
+    // the others are invisible, or break the line.
+    let reorders = |c| matches!(c, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
     let obeyed = |c: char| c.is_control() || reorders(c);
     if !text.contains(obeyed) {
         return text.to_owned();
