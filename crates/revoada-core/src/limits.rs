@@ -646,6 +646,10 @@ pub const ACCESS_CONFIRMED_FOR: Duration = Duration::from_millis(400);
 pub const ACCESS_CONFIRMATION_MAX: Duration = Duration::from_millis(500);
 /// The shortest time between two confirmations, however many callers are refused.
 pub const ACCESS_CONFIRMATION_PAUSE: Duration = Duration::from_millis(10);
+/// The same on a node that does not replicate, where each is a log entry; and the time after which a node asks if it is one.
+pub const ACCESS_FETCH_PAUSE: Duration = Duration::from_millis(100);
+/// Interval at which a node confirms them although nobody asks, so that it has them when it loses the majority.
+pub const ACCESS_IDLE_CONFIRMED_FOR: Duration = Duration::from_secs(60);
 /// Time without a majority after which a node serves resources on its control socket only.
 pub const ACCESS_UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
 /// Number of times that a change is tried again after another one came first.

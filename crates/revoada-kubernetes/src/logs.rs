@@ -5,17 +5,19 @@ use std::io;
 use std::path;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Path, Query, State};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use bytes::Bytes;
-use futures::stream;
+use futures::{StreamExt as _, stream};
 use revoada_attest::NodeId;
+use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
+use revoada_store::access::AuthenticatedCaller;
 use revoada_store::admin::kubernetes::KUBERNETES_NODES_PATH;
 use revoada_supervise::{LogPart, LogPosition, log_begin, log_part};
 use serde::Deserialize;
@@ -61,6 +63,7 @@ async fn log(
     State(host): State<Arc<KubernetesHost>>,
     Path((node, program)): Path<(String, String)>,
     Query(wanted): Query<ComponentLogQuery>,
+    Extension(caller): Extension<AuthenticatedCaller>,
 ) -> Response {
     let named = host.consensus.read(|state| {
         let roles = state.roles();
@@ -68,9 +71,9 @@ async fn log(
         roles.by_name(&node).or_else(by_key).map(|record| record.id)
     });
     // Most nodes of a large cluster do not have the log.
-    let founders = host.genesis.founders().iter();
-    let mut founder = founders.filter(|(id, founder)| founder.name == node || id.to_string() == node);
-    let Some(node) = named.or_else(|| founder.next().map(|(id, _)| *id)) else {
+    let initial = host.genesis.founders().iter();
+    let mut initial = initial.filter(|(id, member)| member.name == node || id.to_string() == node);
+    let Some(node) = named.or_else(|| initial.next().map(|(id, _)| *id)) else {
         return refused(ErrorKind::NotFound, &format!("no node is called {node}"));
     };
     let begin = LogPartQuery {
@@ -90,7 +93,9 @@ async fn log(
         at: first.next,
         first: first.bytes,
     };
-    let body = Body::from_stream(stream::try_unfold(reader, ComponentLogStream::next));
+    let asked = AccessRequest::of_cluster(AccessVerb::Get, cluster_resource::NODE_LOGS);
+    let revoked = async move { caller.lost(move |standing| standing.require(&asked)).await };
+    let body = Body::from_stream(stream::try_unfold(reader, ComponentLogStream::next).take_until(revoked));
     ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response()
 }
 

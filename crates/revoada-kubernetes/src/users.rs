@@ -1,4 +1,4 @@
-//! The cluster's users in its Kubernetes, where each is `revoada:NAME` and has the permissions of the native API.
+//! The cluster's users in its Kubernetes, where each is `revoada:user:NAME` and has the permissions of the native API.
 //!
 //! A user's kubeconfig holds a token that stands for the key or token with which it was requested ([`credentials`]). Each API
 //! server asks the node beside it about that token and about every request ([`webhook`]). A watch is authorized only when

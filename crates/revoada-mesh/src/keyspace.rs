@@ -314,7 +314,8 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
     }
 
     async fn is_left_out(&self) -> bool {
-        self.consensus.is_left_out().await
+        // A node that has never had the log knows nobody to ask.
+        self.consensus.view().voters.is_empty() || self.consensus.is_left_out().await
     }
 
     fn time_ms(&self) -> u64 {

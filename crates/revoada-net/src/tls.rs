@@ -30,7 +30,7 @@ use rustls::{
 use self::certificate::readable;
 pub use self::provider::provider;
 use self::roots_file::ReloadingRoots;
-pub use self::verifier::AllowedNames;
+pub use self::verifier::{AllowedNames, NODE_ISSUER};
 use self::verifier::{ClientCertificateVerifier, ServerCertificateVerifier, TrustedCertificates};
 use crate::durable_file::{self, FileReaders};
 

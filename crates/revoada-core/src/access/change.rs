@@ -120,8 +120,13 @@ impl AccessPolicy {
         // Root can always repair the cluster, so it may remove anybody.
         let may_lock_out = change.subject == AccessSubject::Root || change.has_operator;
         let had_one = change.subject == AccessSubject::Operator || self.has_administrator(change.now_ms);
-        if !may_lock_out && had_one && !Self::new(after).has_administrator(change.now_ms) {
-            return Err(AccessRefused::LastAdministrator);
+        if !may_lock_out {
+            let after = Self::new(after);
+            // It may have logged in by a client certificate.
+            let resigns = self.is_administrator(change.subject) && !after.is_administrator(change.subject);
+            if (had_one || resigns) && !after.has_administrator(change.now_ms) {
+                return Err(AccessRefused::LastAdministrator);
+            }
         }
         Ok(further)
     }

@@ -45,20 +45,20 @@ fn named(name: String) -> CertificateParams {
 impl CertificateSigner {
     /// Reads the key of a cluster's CA.
     pub fn of_cluster(key: &str, valid_until_ms: u64) -> Result<Self, rcgen::Error> {
-        let mut signer = Self::parse(key, "cluster", BasicConstraints::Unconstrained)?;
+        let mut signer = Self::parse(key, "revoada cluster ", BasicConstraints::Unconstrained)?;
         signer.parameters.not_after = time_of(valid_until_ms).into();
         Ok(signer)
     }
 
     /// Reads the key of a node's issuer, which signs no other issuers.
     pub fn of_node(key: &str) -> Result<Self, rcgen::Error> {
-        Self::parse(key, "node", BasicConstraints::Constrained(0))
+        Self::parse(key, revoada_net::tls::NODE_ISSUER, BasicConstraints::Constrained(0))
     }
 
-    fn parse(key: &str, owner: &str, below: BasicConstraints) -> Result<Self, rcgen::Error> {
+    fn parse(key: &str, name: &str, below: BasicConstraints) -> Result<Self, rcgen::Error> {
         let key = KeyPair::from_pem(key)?;
         let digest = blake3::hash(key.der_bytes()).to_hex();
-        let mut parameters = named(format!("revoada {owner} {}", &digest[..NAME_DIGITS]));
+        let mut parameters = named(format!("{name}{}", &digest[..NAME_DIGITS]));
         parameters.is_ca = IsCa::Ca(below);
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
         Ok(Self { key, parameters })

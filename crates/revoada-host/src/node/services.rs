@@ -307,8 +307,8 @@ impl NodeServices {
         let fencing = kubernetes::fencing(&member, (config, &options.log), &genesis, options.clock_ms.clone())?;
         let runs = programs.clone();
         let features = kubernetes::features(&member, &fencing, &passed_on, kubernetes.is_some());
-        let features = backends::with_audit_pages(&https_keeper.added_to(&features), &config.folder);
         let https_keeper = HttpsKeeper::new(options, &member, &genesis, gossip.view(), https.as_ref());
+        let features = backends::with_audit_pages(&https_keeper.added_to(&features), &config.folder);
         let WorkingMember {
             admin,
             metrics,

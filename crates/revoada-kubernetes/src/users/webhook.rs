@@ -1,7 +1,7 @@
 //! Answers the `TokenReview`s and `SubjectAccessReview`s of this node's API server.
 //!
 //! The listener is on loopback, at a port that the kernel chooses, and answers only callers with a secret from the folder of
-//! keys. Both last as long as the node's process, and so does the API server. Only requests of `revoada:NAME` are authorized
+//! keys. Both last as long as the node's process, and so does the API server. Only requests of `revoada:user:NAME` are authorized
 //! here, so components and client certificates do not depend on it.
 //!
 //! An API server caches every accepted token for 10 s, whatever its flags say (`TokenSuccessCacheTTL` in
@@ -39,7 +39,7 @@ use crate::keys::KubernetesKeys;
 use crate::kubeconfig::{self, KubeconfigCredentials};
 
 /// The beginning of a user's name in Kubernetes.
-const USER_PREFIX: &str = "revoada:";
+const USER_PREFIX: &str = "revoada:user:";
 /// Key in a user's `extra` for the label of the credential.
 const LABEL: &str = "revoada.dev/credential";
 /// Key in a user's `extra` that marks an API token, whose connection has no label.

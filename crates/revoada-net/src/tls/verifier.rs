@@ -206,6 +206,20 @@ impl<V: ?Sized> CertificateVerifier<V> {
     }
 }
 
+/// The beginning of the common name of a node's own issuer, which signs for that node alone.
+pub const NODE_ISSUER: &str = "revoada node ";
+
+impl ServerCertificateVerifier {
+    fn trusts_one_node(&self) -> bool {
+        let is_of_node = |subject: &[u8]| {
+            subject
+                .windows(NODE_ISSUER.len())
+                .any(|part| part == NODE_ISSUER.as_bytes())
+        };
+        matches!(&self.trusted.issuers.roots[..], [only] if is_of_node(&only.subject))
+    }
+}
+
 impl ServerCertVerifier for ServerCertificateVerifier {
     fn verify_server_cert(
         &self,
@@ -216,6 +230,11 @@ impl ServerCertVerifier for ServerCertificateVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let leaf = readable(shown);
+        // The issuer of one node pins that node as its certificate would, and every node has this name.
+        let any_node = ServerName::try_from("localhost")
+            .ok()
+            .filter(|_| self.pinned_by_any_name && self.trusts_one_node());
+        let name = any_node.as_ref().unwrap_or(name);
         let path = self.paths.as_ref().map_or_else(Self::without_issuers, |paths| {
             paths
                 .verify_server_cert(&leaf, intermediates, name, ocsp, now)

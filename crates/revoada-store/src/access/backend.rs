@@ -297,10 +297,13 @@ impl GuardedBackend {
         }
         if !may(standing, AccessVerb::Create, &asked) || !may(standing, AccessVerb::Update, &asked) {
             // With one of the verbs alone, it must not turn into the other meanwhile.
-            request.if_revision = request
-                .if_revision
-                .filter(|given| (*given == 0) == (revision == 0))
-                .or(Some(revision));
+            let actual = there.map(|there| there.revision);
+            objects::expect_revision(
+                &asked,
+                request.if_revision.filter(|given| (*given == 0) != (revision == 0)),
+                actual,
+            )?;
+            request.if_revision = request.if_revision.or(Some(revision));
         }
         self.inner.apply(request).await
     }

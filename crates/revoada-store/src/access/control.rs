@@ -11,10 +11,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use revoada_core::keyspace::{
-    Compare, CompareRelation, CompareTarget, KeyRange, OpResult, Revision, Txn, TxnOp, space,
+    Compare, CompareRelation, CompareTarget, KeyRange, KeyspaceView, OpResult, Revision, Txn, TxnOp, space,
 };
 use revoada_core::limits::{
-    ACCESS_CONFIRMATION_MAX, ACCESS_CONFIRMATION_PAUSE, ACCESS_CONFIRMED_FOR, ACCESS_UNCONFIRMED_MAX,
+    ACCESS_CONFIRMATION_MAX, ACCESS_CONFIRMATION_PAUSE, ACCESS_CONFIRMED_FOR, ACCESS_FETCH_PAUSE,
+    ACCESS_IDLE_CONFIRMED_FOR, ACCESS_UNCONFIRMED_MAX,
 };
 use revoada_core::{Digest, FeatureLevel};
 use tokio::sync::watch;
@@ -135,12 +136,11 @@ impl AccessControl {
     /// Returns a state that holds every change that was acknowledged before the call.
     pub async fn newest(&self) -> Result<Arc<AccessState>, KeyspaceError> {
         let (began, known) = (Instant::now(), self.at_hand());
-        let view = self.0.keyspace.view(Consistency::Linearizable).await;
-        let was_fetched = view.is_err();
+        let view = self.own_view().await?;
+        let was_fetched = view.is_none();
         let records = match view {
-            Ok(view) => (AccessGeneration::of(&view) != known.generation).then(|| AccessRecords::of(&view)),
-            Err(_) if self.0.keyspace.is_left_out().await => self.fetch(known.generation).await?,
-            Err(error) => return Err(error),
+            Some(view) => (AccessGeneration::of(&view) != known.generation).then(|| AccessRecords::of(&view)),
+            None => self.fetch(known.generation).await?,
         };
         let state = match records {
             Some(records) => self.adopt(records, Some(&known)),
@@ -153,6 +153,24 @@ impl AccessControl {
             was_fetched,
         };
         Ok(state)
+    }
+
+    /// Returns a linearizable view; none on a node that does not replicate, whose read would fail only after seconds.
+    async fn own_view(&self) -> Result<Option<KeyspaceView>, KeyspaceError> {
+        let keyspace = &self.0.keyspace;
+        let was_fetched = self.0.confirmations.lock().was_fetched;
+        if was_fetched && keyspace.is_left_out().await {
+            return Ok(None);
+        }
+        let is_left_out = async {
+            tokio::time::sleep(ACCESS_FETCH_PAUSE).await;
+            keyspace.is_left_out().await
+        };
+        tokio::select! {
+            biased;
+            view = keyspace.view(Consistency::Linearizable) => view.map(Some),
+            true = is_left_out => Ok(None),
+        }
     }
 
     /// Reads the records through the leader's log, unless they are of this generation.
@@ -180,28 +198,47 @@ impl AccessControl {
 
     /// Returns the state after a confirmation that began at `since` or later, or after one has failed.
     pub async fn confirmed_since(&self, since: Instant) -> Arc<AccessState> {
-        let is_needed = || {
-            let Confirmations { succeeded, failed, .. } = *self.0.confirmations.lock();
-            let has_failed = failed.is_some_and(|failed| failed.elapsed() < ACCESS_CONFIRMED_FOR);
-            (succeeded.is_none_or(|began| began < since) && !has_failed).then_some(succeeded)
-        };
-        if is_needed().is_some() {
-            let _alone = self.0.confirming.lock().await;
-            if let Some(last) = is_needed() {
-                if let Some(last) = last {
-                    tokio::time::sleep_until(last + ACCESS_CONFIRMATION_PAUSE).await;
-                }
-                let confirmed = tokio::time::timeout(ACCESS_CONFIRMATION_MAX, Box::pin(self.newest())).await;
-                if !matches!(confirmed, Ok(Ok(_))) {
-                    self.0.confirmations.lock().failed = Some(Instant::now());
-                }
-            }
+        if self.needs_confirmation(since) {
+            // In a task of its own: a caller whose client does not read is not polled, and would keep the others waiting.
+            drop(tokio::spawn(self.clone().confirm(since)).await);
         }
         self.at_hand()
     }
 
+    fn needs_confirmation(&self, since: Instant) -> bool {
+        let Confirmations { succeeded, failed, .. } = *self.0.confirmations.lock();
+        let has_failed = failed.is_some_and(|failed| failed.elapsed() < ACCESS_CONFIRMED_FOR);
+        succeeded.is_none_or(|began| began < since) && !has_failed
+    }
+
+    async fn confirm(self, since: Instant) {
+        let _alone = self.0.confirming.lock().await;
+        if !self.needs_confirmation(since) {
+            return;
+        }
+        let last = *self.0.confirmations.lock();
+        if let Some(began) = last.succeeded {
+            let pause = if last.was_fetched {
+                ACCESS_FETCH_PAUSE
+            } else {
+                ACCESS_CONFIRMATION_PAUSE
+            };
+            tokio::time::sleep_until(began + pause).await;
+        }
+        if !matches!(
+            tokio::time::timeout(ACCESS_CONFIRMATION_MAX, self.newest()).await,
+            Ok(Ok(_))
+        ) {
+            self.0.confirmations.lock().failed = Some(Instant::now());
+        }
+    }
+
     /// Returns a state that is less than a second old, if this node reaches a majority.
     pub async fn recent(&self) -> Arc<AccessState> {
+        // Without a majority nobody waits: `keep` tries again.
+        if self.0.confirmations.lock().failed.is_some() {
+            return self.at_hand();
+        }
         let now = Instant::now();
         self.confirmed_since(now.checked_sub(ACCESS_CONFIRMED_FOR).unwrap_or(now))
             .await
@@ -233,15 +270,17 @@ impl AccessControl {
     /// node knows since when it has no majority. It never returns.
     pub async fn keep(self) {
         let mut remembered = self.0.state.borrow().generation;
-        let (mut states, mut seen) = (self.subscribe(), None);
+        let (mut states, mut seen, started) = (self.subscribe(), None, Instant::now());
         loop {
             let mut state = self.at_hand();
-            let is_needed = match self.0.confirmations.lock().was_fetched {
+            let last = *self.0.confirmations.lock();
+            let is_watched = match last.was_fetched {
                 true => self.0.doubts.receiver_count() > 0,
                 false => state.has_users(),
             };
-            if is_needed {
-                state = self.recent().await;
+            let is_old = last.succeeded.unwrap_or(started).elapsed() >= ACCESS_IDLE_CONFIRMED_FOR;
+            if is_watched || is_old || last.failed.is_some() {
+                state = self.confirmed_since(Instant::now()).await;
             }
             let now = Some((
                 state.generation,

@@ -21,10 +21,20 @@ pub(super) fn are_named_by(filter: &KindFilter) -> bool {
 }
 
 fn check_revision(state: &AccessState, reference: &ResourceRef, expected: Option<u64>) -> Result<(), StoreError> {
-    let (reference, actual) = (
-        reference.clone(),
+    expect_revision(
+        reference,
+        expected,
         state.objects().get(reference).map(|there| there.revision),
-    );
+    )
+}
+
+/// Returns an error if a revision is expected, and the resource has another one.
+pub(super) fn expect_revision(
+    reference: &ResourceRef,
+    expected: Option<u64>,
+    actual: Option<u64>,
+) -> Result<(), StoreError> {
+    let reference = reference.clone();
     match (expected, actual) {
         (Some(0), Some(revision)) => Err(AlreadyExists { reference, revision }.into()),
         (Some(expected), actual) if actual.unwrap_or(0) != expected => Err(RevisionConflict {

@@ -403,6 +403,13 @@ impl MachineFolders {
         Ok(Some(former))
     }
 
+    /// Returns true for a `ca.crt` that is not the cluster's CA, which the node has in `https.json` too.
+    fn is_operators_ca(&self, path: &Path) -> bool {
+        let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
+        let quoted = || serde_json::Value::from(read(path)).to_string();
+        path.ends_with("ca.crt") && !read(&self.data.join("https.json")).contains(&quoted())
+    }
+
     /// Returns the paths of what nodes have written into the data folder.
     fn node_entries(&self) -> Result<Vec<PathBuf>, CliError> {
         let entries = match fs::read_dir(&self.data) {
@@ -412,7 +419,7 @@ impl MachineFolders {
         let mut found = Vec::new();
         for entry in entries {
             let entry = entry.map_err(|error| CliError::unreadable(&self.data, &error))?;
-            if is_node_entry(&entry.file_name()) {
+            if is_node_entry(&entry.file_name()) && !self.is_operators_ca(&entry.path()) {
                 found.push(entry.path());
             }
         }
