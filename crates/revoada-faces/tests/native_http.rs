@@ -517,7 +517,7 @@ async fn an_operator_steers_the_cluster() {
             "restore node-1 wait=false",
             "excuse node-1",
             "shutdown",
-            "recover: fire",
+            "recover: fire; requested by root",
         ]
     );
 }

@@ -534,10 +534,10 @@ fn help_has_the_commands_in_groups_and_the_global_options_once() {
     let folder = Folder::new();
     let first = folder.run(&["--help"]);
     assert_eq!((first.code, first.stderr.as_str()), (0, ""));
-    for group in ["Cluster", "Resources", "Nodes", "Backup", "Tools"] {
+    for group in ["Cluster", "Resources", "Nodes", "Access", "Backup", "Tools"] {
         assert!(first.stdout.contains(&format!("\n {group}\n")), "{}", first.stdout);
     }
-    assert_eq!(first.stdout.matches("--endpoint").count(), 1, "{}", first.stdout);
+    assert_eq!(first.stdout.matches("--endpoint <").count(), 1, "{}", first.stdout);
     // Without arguments it is an error with the same text, also where the environment names a folder, as here.
     let bare = folder.run(&[]);
     assert_eq!((bare.code, bare.stdout.as_str()), (2, ""));

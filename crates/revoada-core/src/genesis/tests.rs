@@ -169,7 +169,10 @@ fn a_cluster_file_names_the_feature_level_unless_it_is_the_first() {
         (newest.digest(), FeatureLevel::NEWEST)
     );
     assert_eq!(first, newest.clone().at_level(FeatureLevel::FIRST));
-    let newer = newest.render().replace("\"featureLevel\": 3", "\"featureLevel\": 9");
+    let newer = newest.render().replace(
+        &format!("\"featureLevel\": {}", FeatureLevel::NEWEST),
+        "\"featureLevel\": 9",
+    );
     let said = refused(&newer);
     assert!(said.contains("feature level 9"), "{said}");
 }

@@ -117,7 +117,10 @@ fn the_blocks_of_a_request_name_its_user_also_in_later_plans_and_those_of_a_fail
     use OperatorRequestKind::{Demote, Drain, Promote, Quarantine, Remove};
     for (kind, node) in [(Promote, 5), (Demote, 1), (Drain, 3), (Quarantine, 3), (Remove, 5)] {
         let reasons = reasons(Some(kind), id(node));
-        let are_named = reasons.iter().all(|reason| reason.ends_with("; requested by a\\nn"));
+        // The demotion that completes a promotion refers to that block instead.
+        let is_named =
+            |reason: &String| reason.ends_with("; requested by a\\nn") || reason == "n5 was promoted in its place";
+        let are_named = reasons.iter().all(is_named) && reasons.iter().any(|reason| reason.contains("requested"));
         assert!(are_named && !reasons.is_empty(), "{kind:?}: {reasons:?}");
     }
     let reasons = reasons(None, id(3));

@@ -148,9 +148,13 @@ async fn one_ca_verifies_all_nodes_through_a_rotation_a_removal_and_a_lost_major
         .find(|node| **node != 1)
         .unwrap();
     let (client, name) = (cluster.nodes[leader].client(), cluster.nodes[worker].name());
+    // The removal withdraws the first token, of which every initial member may have a copy.
+    let token = "renewed";
+    let digest = revoada::attest::Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes());
+    client.renew_api_token(digest).await.unwrap();
     client.request_role(name, RoleRequest::Remove, false).await.unwrap();
     let last = until("another CA after the removal", PATIENCE, async || {
-        let info = LoginReader::new(&token, &early).info(&cluster.nodes[1]).await;
+        let info = LoginReader::new(token, &early).info(&cluster.nodes[1]).await;
         let written = fs::read_to_string(cluster.nodes[1].config.folder.join("ca.crt")).unwrap();
         let is_replaced = rotated != info.ca_sha256 && written == info.ca;
         is_replaced.then_some(info.ca_sha256).ok_or_else(String::new)
@@ -161,7 +165,7 @@ async fn one_ca_verifies_all_nodes_through_a_rotation_a_removal_and_a_lost_major
     cluster.kill_all();
     cluster.nodes[1].start();
     assert_eq!(
-        LoginReader::new(&token, &ca).info(&cluster.nodes[1]).await.ca_sha256,
+        LoginReader::new(token, &ca).info(&cluster.nodes[1]).await.ca_sha256,
         last
     );
 }

@@ -20,7 +20,7 @@ const FINGERPRINT_DIGITS: usize = 16;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  revoada certs
+  revoada certs status
   revoada certs rotate --https          replaces the CA of the HTTPS API
   revoada certs rotate                  replaces the CAs of Kubernetes
   revoada certs rotate --overlap 1h     if somebody may have their keys
