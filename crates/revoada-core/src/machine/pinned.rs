@@ -641,3 +641,37 @@ fn the_state_in_a_checkpoint_is_pinned() {
         assert_eq!(read.staged, state.staged);
     });
 }
+
+/// The entries with authors of resources are pinned with their versions.
+#[test]
+fn the_entries_of_the_fourth_level_are_pinned() {
+    let authority = ClusterCommand::ReplaceHttpsAuthority {
+        replaces: 0,
+        text: "{}".to_owned(),
+    };
+    let permit = crate::joining::JoinPermit {
+        key: NODE,
+        terms: crate::joining::JoinTerms::default(),
+        created_ms: 1,
+        expires_ms: 2,
+        used_by: None,
+        created_by: Some("ana".to_owned()),
+    };
+    let commands = vec![
+        authority.clone(),
+        ClusterCommand::Note(RoleNote::Requester {
+            node: NODE,
+            user: Some("ana".to_owned()),
+        }),
+        ClusterCommand::Permit(crate::joining::JoinPermitChange::Create { permit }),
+    ];
+    let mut state = ReplicatedState::new(&state().0.at_level(crate::FeatureLevel::USERS));
+    state.apply(authority, CommandPosition { index: 3, term: 1 }).unwrap();
+    let mut checkpoint = Vec::new();
+    state.write_checkpoint(&mut checkpoint).unwrap();
+    compare_pinned("feature-level-4.txt", |file| {
+        let encode = |commands: &Vec<ClusterCommand>| ClusterCommand::encode_batch(commands).to_vec();
+        file.case("log entry", &commands, encode, ClusterCommand::decode_batch);
+        file.written("state in a checkpoint", &checkpoint);
+    });
+}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_core::Digest;
-use revoada_core::access::{AccessRequest, AccessSubject, OPERATOR};
+use revoada_core::access::{AccessRequest, AccessSubject, GROUP, OPERATOR, cluster_resource};
 use revoada_core::limits::ACCESS_UNCONFIRMED_MAX;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -183,6 +183,10 @@ impl CallerStanding {
         let user = &self.user;
         if *request == AccessRequest::EVERYTHING {
             return StoreError::denied(format_args!("{user:?} may not do this: it needs the role admin"));
+        }
+        // These have no namespace, whatever a role in one says.
+        if request.group == GROUP && cluster_resource::ALL.contains(&request.resource) {
+            return StoreError::denied(format_args!("{user:?} may not {request}"));
         }
         let grants = self.state.iter().flat_map(|state| state.policy().grants_of(user));
         let namespaces: BTreeSet<String> = grants.map(|grant| grant.binding.namespace).collect();
