@@ -184,7 +184,14 @@ async fn a_voter_that_dies_at_its_vote_does_not_vote_twice() {
 
 #[tokio::test]
 async fn a_leader_that_dies_in_the_middle_of_a_change_of_roles_leaves_nothing_half_done() {
-    let mut cluster = armable("cluster-3m-nw", 5);
+    // Each round needs a worker that has not changed its role in the last minute. A leader that is replaced while it
+    // restarts, as on a busy machine, would use up one of the two.
+    let mut cluster = TestCluster::prepare_as("cluster-3m-nw", 5, |draft| {
+        draft.strategy.consensus.snapshot_interval = ENTRIES_PER_CHECKPOINT;
+        draft.strategy.membership.failsafe_timeout = Duration::from_secs(10);
+        draft.strategy.reconciliation = Duration::from_secs(11);
+    });
+    cluster.nodes.iter_mut().for_each(|node| node.with_failpoints());
     cluster.start_all();
     cluster.settled().await;
     let load = Load::start(&cluster.sockets(), 2, "role");
