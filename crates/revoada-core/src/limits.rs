@@ -255,7 +255,7 @@ pub const HTTPS_CERTIFICATE_RENEWED: Duration = Duration::from_secs(86_400);
 pub const HTTPS_INTERFACE_ADDRESSES_MAX: usize = 64;
 /// Interval at which a node looks for another CA in its state, and for another announced address.
 pub const HTTPS_LOOK: Duration = Duration::from_millis(500);
-/// That interval while a node waits for the first CA.
+/// Interval at which a node that has no CA yet looks for the first one.
 pub const HTTPS_FIRST_LOOK: Duration = Duration::from_millis(100);
 /// Time after its start for which a node waits for the first CA.
 pub const HTTPS_FIRST_AWAITED: Duration = Duration::from_secs(30);

@@ -23,14 +23,20 @@ pub trait NodeFeature: Send + Sync {
     fn answer(&self, verb: u8, body: &Bytes) -> Option<BoxFuture<'static, Bytes>>;
 
     /// Returns a problem of the cluster as a whole, as opposed to one of this node.
-    fn warning(&self, now_ms: u64) -> Option<HealthCheck>;
+    fn warning(&self, _now_ms: u64) -> Option<HealthCheck> {
+        None
+    }
 
     /// Returns what this node lacks because other nodes are lost for good, as a clause for the history; none if it lacks
     /// nothing.
-    fn lost(&self) -> Option<&'static str>;
+    fn lost(&self) -> Option<&'static str> {
+        None
+    }
 
     /// Deletes what is useless without that, after the loss is recorded. The feature then creates it again.
-    async fn forget_lost(&self) -> Result<(), ProposeError>;
+    async fn forget_lost(&self) -> Result<(), ProposeError> {
+        Ok(())
+    }
 
     /// Returns the API that the cluster declares, if this feature serves it.
     fn api(&self) -> Option<&dyn ComponentApi> {

@@ -61,15 +61,6 @@ pub trait ResourceVersions: Send + Sync {
     }
 }
 
-/// A backend that records nothing.
-pub struct WithoutVersions(pub Arc<dyn StoreBackend>);
-
-impl ResourceVersions for WithoutVersions {
-    fn backend_of(&self, _: &Arc<str>) -> Arc<dyn StoreBackend> {
-        Arc::clone(&self.0)
-    }
-}
-
 /// The replicated state and the log of a cluster, as far as they concern versions.
 #[async_trait]
 pub trait VersionLog: Send + Sync {

@@ -13,8 +13,8 @@ use crate::pinned_file::compare_pinned;
 
 fn genesis() -> Genesis {
     let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-    let founder = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
-    let genesis = Genesis::prove(declaration, [founder], None).unwrap();
+    let member = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
+    let genesis = Genesis::prove(declaration, [member], None).unwrap();
     genesis.at_level(FeatureLevel::USERS)
 }
 

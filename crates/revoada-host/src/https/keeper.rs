@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -25,7 +24,6 @@ use revoada_mesh::runtime::Runtime;
 use revoada_node::FEATURE_VERBS;
 use revoada_node::features::{NodeFeature, NodeFeatures};
 use revoada_node::member::ClusterMember;
-use revoada_store::HealthCheck;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -444,7 +442,6 @@ impl HttpsKeeper {
 /// Answers the requests of other nodes.
 struct HttpsFeature(Arc<HttpsKeeper>);
 
-#[async_trait]
 impl NodeFeature for HttpsFeature {
     fn answer(&self, verb: u8, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
         if verb != HTTPS {
@@ -457,17 +454,5 @@ impl NodeFeature for HttpsFeature {
                 .expect("an answer has string keys only")
                 .into()
         }))
-    }
-
-    fn warning(&self, _: u64) -> Option<HealthCheck> {
-        None
-    }
-
-    fn lost(&self) -> Option<&'static str> {
-        None
-    }
-
-    async fn forget_lost(&self) -> Result<(), ProposeError> {
-        Ok(())
     }
 }

@@ -5,16 +5,15 @@
 use std::io;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use revoada_attest::NodeId;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::runtime::Runtime;
+use revoada_store::Unavailable;
 use revoada_store::admin::AdminError;
 use revoada_store::audit::{AuditPage, AuditQuery};
 use revoada_store::limits::AUDIT_PAGE_MS_MAX;
-use revoada_store::{HealthCheck, Unavailable};
 
 use super::{AUDIT, NodeAdmin};
 use crate::driver::NamedMember;
@@ -28,7 +27,6 @@ type ReadsAuditPage = dyn Fn(AuditQuery) -> BoxFuture<'static, io::Result<AuditP
 /// The feature that serves this node's audit log, with the function that reads a page from its disk.
 pub struct AuditPages(pub Box<ReadsAuditPage>);
 
-#[async_trait]
 impl NodeFeature for AuditPages {
     fn answer(&self, verb: u8, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
         let read = (verb == AUDIT).then(|| serde_json::from_slice(body).map(&self.0))?;
@@ -39,18 +37,6 @@ impl NodeFeature for AuditPages {
             };
             serde_json::to_vec(&answer).expect("a page has string keys only").into()
         }))
-    }
-
-    fn warning(&self, _: u64) -> Option<HealthCheck> {
-        None
-    }
-
-    fn lost(&self) -> Option<&'static str> {
-        None
-    }
-
-    async fn forget_lost(&self) -> Result<(), ProposeError> {
-        Ok(())
     }
 }
 

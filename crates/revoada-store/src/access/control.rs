@@ -255,11 +255,6 @@ impl AccessControl {
         self.0.node.operator_token(state.operator_token.as_deref())
     }
 
-    /// Returns a receiver that is notified of each new state. Only requests and [`Self::keep`] look for one.
-    pub fn subscribe(&self) -> watch::Receiver<Arc<AccessState>> {
-        self.0.state.subscribe()
-    }
-
     /// Returns a receiver that is notified whenever a permission may have ended: by a new state, an expired token, or the
     /// loss of the majority. While one exists, [`Self::keep`] looks for those on every node.
     pub(super) fn doubts(&self) -> watch::Receiver<()> {
@@ -270,7 +265,7 @@ impl AccessControl {
     /// node knows since when it has no majority. It never returns.
     pub async fn keep(self) {
         let mut remembered = self.0.state.borrow().generation;
-        let (mut states, mut seen, started) = (self.subscribe(), None, Instant::now());
+        let (mut states, mut seen, started) = (self.0.state.subscribe(), None, Instant::now());
         loop {
             let mut state = self.at_hand();
             let last = *self.0.confirmations.lock();

@@ -16,7 +16,7 @@ use crate::audit::AuditTrail;
 use crate::backend::StoreBackend;
 use crate::error::StoreError;
 use crate::memory::MemoryKeyspace;
-use crate::versions::WithoutVersions;
+use crate::versions::ResourceVersions;
 
 /// The operator's token of a [`TestNode`].
 pub const OPERATOR_TOKEN: &str = "secret";
@@ -56,6 +56,15 @@ impl AccessSurroundings for TestNode {
     }
 
     async fn remember(&self, _: Vec<u8>) {}
+}
+
+/// A backend that records nothing.
+struct WithoutVersions(Arc<dyn StoreBackend>);
+
+impl ResourceVersions for WithoutVersions {
+    fn backend_of(&self, _: &Arc<str>) -> Arc<dyn StoreBackend> {
+        Arc::clone(&self.0)
+    }
 }
 
 fn digest(token: &str) -> Digest {

@@ -140,7 +140,7 @@ impl ResourceHistory {
             }
             .into());
         }
-        if undone.action == VersionAction::Created {
+        if undone.action == VersionAction::Created && undone.by.is_some() {
             return Err(refused("it created the resource; `revoada delete` deletes it"));
         }
         let before = earlier.last();
@@ -212,6 +212,8 @@ mod tests {
         assert_eq!((plan.if_revision, plan.resource), (0, resource(1)));
         let refusal = |actions: &[_], present| history(actions, present).plan_undo(None).unwrap_err().to_string();
         assert!(refusal(&[Created], Some(1)).contains("it created"));
+        // A restore leaves version 1 of a resource that may have had many.
+        assert!(refusal(&[], Some(1)).contains("did not record"));
         assert!(refusal(&[Created, Updated], Some(7)).contains("did not record"));
         assert!(refusal(&[Created, Updated], None).contains("did not record"));
         assert!(refusal(&[Updated], Some(1)).contains("not kept"));

@@ -1,4 +1,4 @@
-//! What users install: the .deb on two bare machines, the container image, the program by `cargo install`, and the library
+//! Tests of each installation: the .deb on two bare machines, the container image, `cargo install`, and the library
 //! from a program of their own.
 //!
 //! Cargo reads a clone of the last commit, as it would read the published repository. Rejected: to use this checkout by its

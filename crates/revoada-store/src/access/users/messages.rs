@@ -225,7 +225,7 @@ pub struct PermissionAnswer {
     pub role: Option<BoundRole>,
     /// The position of the deciding rule in that role, from 0; none for a ready-made role.
     pub rule_index: Option<usize>,
-    /// That rule.
+    /// The deciding rule.
     pub rule: Option<PolicyRule>,
     /// The user's roles.
     pub roles: Vec<BoundRole>,

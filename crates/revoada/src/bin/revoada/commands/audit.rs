@@ -19,6 +19,7 @@ use revoada_store::admin::NodeStatus;
 use revoada_store::audit::{AuditLine, AuditQuery};
 use serde::Serialize;
 
+use super::kinds;
 use crate::connect::{CommandContext, RespondingNode, on_one_line};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputFormat, TextStyle, counted, note, paint};
@@ -165,6 +166,14 @@ fn is_refusal(error: &ClientError) -> bool {
     matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unauthenticated)
 }
 
+/// Replaces a short name such as `cm` by its kind. The log may name kinds that the cluster no longer has, so any other word
+/// stays as it is.
+fn kind_of(word: String) -> String {
+    let typed = word.parse().ok().filter(|_| !word.contains('.'));
+    let known = typed.and_then(|typed| kinds::well_known().find(|kind| kinds::fits(&typed, kind)));
+    known.map_or(word, |known| known.kind)
+}
+
 async fn show(context: &CommandContext, arguments: AuditArguments) -> CommandOutcome {
     let format = context.out.format(OutputFormat::Table);
     if !matches!(format, OutputFormat::Table | OutputFormat::Json) {
@@ -173,7 +182,7 @@ async fn show(context: &CommandContext, arguments: AuditArguments) -> CommandOut
     let since = arguments.since.and_then(|since| since.duration_since(UNIX_EPOCH).ok());
     let query = AuditQuery {
         user: arguments.user,
-        kind: arguments.kind,
+        kind: arguments.kind.map(kind_of),
         since_ms: since.map(|since| since.as_millis() as u64),
         ..AuditQuery::default()
     };
@@ -323,6 +332,12 @@ mod tests {
                         apply ClusterRoleBinding.revoada.dev alice: created\n";
         assert_eq!(text, expected);
         assert_fits(&text);
+    }
+
+    #[test]
+    fn a_kind_may_be_typed_by_its_short_name() {
+        let kinds = ["cm", "deploy", "Thing", "Role.revoada.dev"].map(|word| kind_of(word.to_owned()));
+        assert_eq!(kinds, ["ConfigMap", "Deployment", "Thing", "Role.revoada.dev"]);
     }
 
     #[test]

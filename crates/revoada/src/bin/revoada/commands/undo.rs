@@ -21,9 +21,9 @@ Examples:
   revoada undo deploy web -n prod --dry-run
   revoada undo ConfigMap/web --if-revision 42 --yes -o json
 
-An undo is a change too: a second one returns to where you were. It brings a
-deleted resource back, but deletes none that was just created. It does not
-change users, roles, bindings and tokens.")]
+An undo is a change too, and a second one reverts it. It brings a deleted
+resource back, but deletes none, not even that one. It does not change users,
+roles, bindings and tokens.")]
 pub struct UndoArguments {
     /// Kind of the resource: KIND or KIND.GROUP, also in the spelling of kubectl
     pub kind: KindArgument,
