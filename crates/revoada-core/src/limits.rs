@@ -447,7 +447,9 @@ pub const RESTART_MS_MAX: u64 = 10_000;
 /// The longest time that an export waits until the newest blocks are co-signed, in milliseconds.
 pub const WITNESS_MS_MAX: u64 = 1_000;
 /// The longest time that a stopping leader waits until another node leads, in milliseconds.
-pub const HAND_OVER_MS_MAX: u64 = 300;
+pub const HAND_OVER_MS_MAX: u64 = 1_000;
+/// It hands over only to a voter that has answered within this time, in milliseconds.
+pub const SUCCESSOR_SILENCE_MS_MAX: u64 = 300;
 /// Grace period for responses of a leader that has been superseded, in milliseconds.
 pub const SUPERSEDED_GRACE_MS: u64 = 100;
 /// The longest time that a node waits for a port that a killed process has not released yet, in milliseconds.

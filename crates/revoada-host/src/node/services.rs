@@ -543,10 +543,12 @@ impl NodeServices {
 /// Hands leadership to another voter before a planned stop, so that nobody has to wait for an election.
 async fn hand_over(consensus: &Consensus) {
     let raft = consensus.view();
-    let near = Duration::from_millis(limits::HAND_OVER_MS_MAX);
+    let near = Duration::from_millis(limits::SUCCESSOR_SILENCE_MS_MAX);
+    // A leader counts itself among the nodes that have answered.
     let successor = raft
         .matched
         .iter()
+        .filter(|(id, _)| raft.leader != Some(**id))
         .filter(|(id, _)| raft.voters.contains(id) && raft.answered.get(id).is_some_and(|ago| *ago < near))
         .max_by_key(|(_, matched)| **matched);
     let (true, Some((successor, _))) = (raft.leads, successor) else {
@@ -556,12 +558,18 @@ async fn hand_over(consensus: &Consensus) {
         tracing::debug!(%error, "cannot hand over leadership");
         return;
     }
+    // Its vote may be needed for the successor, and only the successor commits the last writes that it has appended.
     let follows = async {
-        while consensus.view().leads {
-            consensus.changes().await;
+        loop {
+            let (changes, raft) = (consensus.changes(), consensus.view());
+            if !raft.leads && raft.leader.is_some() {
+                return consensus.has_applied(raft.last_index).await;
+            }
+            changes.await;
         }
     };
-    if tokio::time::timeout(near, follows).await.is_err() {
+    let limit = Duration::from_millis(limits::HAND_OVER_MS_MAX);
+    if tokio::time::timeout(limit, follows).await.is_err() {
         tracing::debug!("no other node took over leadership in time");
     }
 }

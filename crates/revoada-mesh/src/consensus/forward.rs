@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod pinned;
 
+use std::mem::ManuallyDrop;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use super::receipts::{ReceivedOutcome, WriteReceipts};
 use super::renewals::UncommittedRenewals;
 use super::time::Uptime;
 use super::types::Raft;
-use crate::runtime::Runtime;
+use crate::runtime::{Instant as _, InstantOf, Runtime};
 use crate::transport::link::{LinkMessage, write};
 use crate::transport::{ChannelBinding, FramedStream as _, NodeConnection};
 
@@ -86,7 +87,7 @@ impl ForwardedAnswers {
 
 /// Answers one connection's forwarded requests until it closes: concurrently, and at most
 /// [`limits::FORWARDED_PER_CONNECTION_MAX`] at once; more are not read. Afterwards `answering` waits for the answers to
-/// writes that have arrived.
+/// writes that have arrived, and for a goodbye, by which the other node knows that it may send its other writes again.
 pub async fn serve<R: Runtime>(
     connection: NodeConnection<R>,
     raft: Raft<R>,
@@ -101,15 +102,26 @@ pub async fn serve<R: Runtime>(
     let (answers, queue) = mpsc::channel(limits::LINK_CALLS_MAX);
     let stop = CancellationToken::new();
     let _stop_tasks = stop.clone().drop_guard();
-    let (closed, open) = (stop.clone(), answering.0.token());
+    // A write holds a place until its answer is queued.
+    let unanswered = TaskTracker::new();
+    let (closed, open, last) = (stop.clone(), answering.0.token(), answers.clone());
+    let answered = unanswered.clone();
     R::detach(async move {
         let _open = open;
         let goodbye = async {
             closed.cancelled().await;
-            R::sleep(Duration::from_millis(limits::GOODBYE_MS_MAX)).await;
+            let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::GOODBYE_MS_MAX);
+            answered.close();
+            let said = async move {
+                answered.wait().await;
+                drop(last.send(LinkMessage::GOODBYE).await);
+            };
+            drop(R::timeout_at(deadline, said).await);
+            R::sleep_until(deadline).await;
         };
         tokio::select! {
-            _ = write(sink, queue) => {}
+            biased;
+            () = write(sink, queue) => {}
             () = goodbye => {}
         }
     });
@@ -128,6 +140,7 @@ pub async fn serve<R: Runtime>(
                 return;
             }
             // It ends even if the connection does, because the sender may ask for the outcome.
+            let place = ManuallyDrop::new(unanswered.token());
             R::detach(async move {
                 let _slot = slot;
                 let body = sendable(encode(&propose(&raft, reads.uptime(), body).await));
@@ -135,6 +148,8 @@ pub async fn serve<R: Runtime>(
                     receipt.send_replace(Some(kept(&body)));
                 }
                 drop(answers.send(LinkMessage { verb, call, body }).await);
+                // Only here: after a panic the write may have been appended, and no goodbye may deny that.
+                drop(ManuallyDrop::into_inner(place));
             });
             continue;
         }

@@ -53,7 +53,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::disk_id::{DiskId, PresentedDisk};
 use crate::files::NodeFileSystem;
 use crate::log::{LogEngine, LogOpenError, RaftLogOptions, RecoveredLog};
-use crate::runtime::{InstantOf, Runtime, Tokio, WatchedValue, elapsed};
+use crate::runtime::{InstantOf, Runtime, Tokio, WatchedValue, elapsed, wait_until};
 use crate::transport::ConnectionHandler;
 use crate::transport::link::LinkCallError;
 use appending::OnTheirWay;
@@ -529,6 +529,11 @@ impl<R: Runtime> Consensus<R> {
     /// Returns a receiver of the state machine's progress, whose present value counts as seen.
     pub fn applied(&self) -> WatchedValue<R, AppliedProgress> {
         self.shared.applied()
+    }
+
+    /// Waits until this node has applied the entry `index`, or has stopped.
+    pub async fn has_applied(&self, index: u64) {
+        wait_until::<R, _>(&mut self.applied(), |applied| applied.index >= index).await;
     }
 
     /// Returns the bytes of appends in flight to each other node; nodes that owe no answer are omitted.

@@ -373,6 +373,7 @@ impl<R: Runtime> BatchSender<R> {
             tokio::select! {
                 biased;
                 answer = &mut answer => match answer {
+                    Err(LinkCallError::Broken) if link.said_goodbye() => return Err(LinkCallError::NotSent),
                     Err(LinkCallError::Broken) => return self.outcome(leader, link, call).await,
                     answer => return answer,
                 },

@@ -1,13 +1,14 @@
 //! Back-off between attempts while there is no leader.
 //!
 //! Retries every few milliseconds during an election would keep the electing nodes busy. So each pause is twice as long
-//! as the one before, and a change of the leader ends it at once. Rejected: to wait only for that change, of which a
-//! node outside the membership is not informed.
+//! as the one before. A new leader ends it at once, and the pauses begin again: it refuses writes for a moment, until a
+//! quorum has answered it. Rejected: to wait only for that change, of which a node outside the membership is not informed.
 
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
+use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_net::backoff::Backoff;
 
@@ -17,6 +18,8 @@ use crate::runtime::{Instant as _, InstantOf, Runtime, WatchedValue};
 /// The back-off of one operation.
 pub(super) struct LeaderBackoff<R: Runtime> {
     standing: WatchedValue<R, RaftServerMetrics<RaftTypes<R>>>,
+    /// The last leader that an attempt has known.
+    leader: Option<NodeId>,
     pauses: Backoff,
 }
 
@@ -25,6 +28,7 @@ impl<R: Runtime> LeaderBackoff<R> {
     pub fn new(raft: &Raft<R>) -> Self {
         Self {
             standing: raft.server_metrics(),
+            leader: None,
             pauses: Backoff::new(
                 Duration::from_millis(limits::RETRY_PAUSE_MS),
                 Duration::from_millis(limits::RETRY_PAUSE_MS_MAX),
@@ -34,7 +38,10 @@ impl<R: Runtime> LeaderBackoff<R> {
 
     /// Marks the beginning of an attempt: a later change of the leader ends the next pause.
     pub fn attempt(&mut self) {
-        drop(self.standing.borrow_and_update());
+        let leader = self.standing.borrow_and_update().current_leader;
+        if leader.is_some() && std::mem::replace(&mut self.leader, leader) != leader {
+            self.pauses.reset();
+        }
     }
 
     /// Pauses until the leader changes or the pause is over, and at most until `deadline`.

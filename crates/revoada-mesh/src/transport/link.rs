@@ -7,13 +7,14 @@
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::stream::{SplitSink, SplitStream};
-use futures::{SinkExt, StreamExt};
+use futures::{FutureExt, SinkExt, StreamExt};
 use parking_lot::Mutex;
 use revoada_core::limits;
 use tokio::sync::{mpsc, oneshot};
@@ -37,6 +38,14 @@ pub struct LinkMessage {
 impl LinkMessage {
     /// Size of a frame before its body.
     pub const HEADER_BYTES: usize = 9;
+
+    /// The last message of a side that closes the connection after it has answered every write that it read. No call has
+    /// its number, so older versions ignore it.
+    pub const GOODBYE: Self = Self {
+        verb: 0,
+        call: u64::MAX,
+        body: Bytes::new(),
+    };
 
     /// Encodes the message as a frame.
     pub fn encode(&self) -> Bytes {
@@ -93,6 +102,7 @@ pub struct NodeLink<R: Runtime = Tokio> {
     waiting: WaitingCalls,
     next: Arc<AtomicU64>,
     closed: CancellationToken,
+    said_goodbye: Arc<AtomicBool>,
     shown: PresentedDisk,
     address: SocketAddr,
     binding: Option<ChannelBinding>,
@@ -106,6 +116,7 @@ impl<R: Runtime> Clone for NodeLink<R> {
             waiting: self.waiting.clone(),
             next: self.next.clone(),
             closed: self.closed.clone(),
+            said_goodbye: self.said_goodbye.clone(),
             shown: self.shown,
             address: self.address,
             binding: self.binding,
@@ -124,19 +135,22 @@ impl<R: Runtime> NodeLink<R> {
             waiting: waiting.clone(),
             next: Arc::default(),
             closed: CancellationToken::new(),
+            said_goodbye: Arc::default(),
             shown: connection.hello.shown,
             address: connection.address,
             binding: connection.frames.binding().ok(),
             runtime: PhantomData,
         };
-        let closed = link.closed.clone();
+        let (closed, said_goodbye) = (link.closed.clone(), link.said_goodbye.clone());
         let (frames, held) = (connection.frames, connection.held);
         R::detach(async move {
             let (sink, stream) = frames.split();
+            let mut reading = pin!(read(stream, &waiting, &said_goodbye));
             tokio::select! {
                 biased;
-                () = write(sink, queue) => {}
-                () = read(stream, &waiting) => {}
+                // A write fails if the other side has closed the connection, and its last answers may be here.
+                () = write(sink, queue) => reading.now_or_never().unwrap_or_default(),
+                () = &mut reading => {}
                 () = held.ended() => {}
                 () = closed.cancelled() => {}
             }
@@ -154,6 +168,11 @@ impl<R: Runtime> NodeLink<R> {
     /// True while the connection is open, as far as this side knows.
     pub fn is_open(&self) -> bool {
         !self.calls.is_closed() && self.waiting.lock().is_some()
+    }
+
+    /// True if the other side has ended the link with [`LinkMessage::GOODBYE`]: it never read a write that has no answer.
+    pub fn said_goodbye(&self) -> bool {
+        self.said_goodbye.load(Ordering::Acquire)
     }
 
     /// Returns the number of calls and streams that wait for answers.
@@ -302,11 +321,15 @@ pub async fn write<F: FramedStream>(mut sink: SplitSink<F, Bytes>, mut queue: mp
     }
 }
 
-async fn read<F: FramedStream>(mut stream: SplitStream<F>, waiting: &WaitingCalls) {
+async fn read<F: FramedStream>(mut stream: SplitStream<F>, waiting: &WaitingCalls, said_goodbye: &AtomicBool) {
     while let Some(Ok(frame)) = stream.next().await {
         let Some(message) = LinkMessage::decode(frame) else {
             return;
         };
+        if message.call == LinkMessage::GOODBYE.call {
+            said_goodbye.store(true, Ordering::Release);
+            return;
+        }
         let stream = {
             let mut waiting = waiting.lock();
             let Some(waiting) = waiting.as_mut() else { return };

@@ -175,6 +175,22 @@ async fn a_node_that_is_far_behind_gets_the_checkpoint() {
 }
 
 #[tokio::test]
+async fn a_write_that_a_stopping_leader_never_read_goes_to_its_successor() {
+    let nodes = Nodes::new(3);
+    let mut running = nodes.form(1..=3).await;
+    let stopping = running.remove(leader(&running).await);
+    running[0].put("key", b"1").await;
+    // On one thread, the follower sends its write before it sees that the connection ends.
+    stopping.serving.abort();
+    let (_, handed_over) = tokio::join!(running[0].put("key", b"2"), stopping.hand_over(id(running[1].n)));
+    handed_over.unwrap();
+    assert_eq!(running[1].newest_value("key").await.unwrap(), "2");
+    for node in running.into_iter().chain([stopping]) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn a_minority_neither_writes_nor_reads_the_newest() {
     let nodes = Nodes::new(3);
     let mut running = nodes.form(1..=3).await;

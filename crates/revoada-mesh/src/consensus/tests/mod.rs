@@ -27,7 +27,6 @@ use tokio::time::timeout;
 use super::peers::AddressBook;
 use super::types::{LogId, SnapshotMeta, StoredMembership, Vote};
 use super::*;
-use crate::runtime::wait_until;
 use crate::transport::{ConnectionGate, Hello, KnownPositions, NodeProtocol, NodeRefusal, NodeTransport};
 
 /// Deadline of each wait, far longer than any of them takes; a test fails after it.

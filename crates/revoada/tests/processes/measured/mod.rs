@@ -3,5 +3,6 @@
 mod addresses;
 mod crowds;
 mod declarations;
+mod hand_over;
 mod upgrades;
 mod writer;

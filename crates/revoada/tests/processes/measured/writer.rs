@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use revoada::client::{ClientOptions, Endpoint, FramedClient};
 use revoada::core::error::ErrorKind;
@@ -30,6 +30,8 @@ struct WriterRecord {
     /// Writes whose outcome the client does not know.
     failed: Vec<String>,
     longest_gap: Duration,
+    /// The end of that gap: its time, as in the logs of the nodes, and the socket that took the write.
+    gap_ended: String,
 }
 
 impl SteadyWriter {
@@ -55,8 +57,12 @@ impl SteadyWriter {
     /// Returns the number of acknowledged writes.
     pub async fn stops_without_a_loss(self) -> usize {
         self.stop.store(true, Ordering::SeqCst);
-        let WriterRecord { failed, longest_gap } = self.task.await.unwrap();
-        println!("longest gap: {longest_gap:?}");
+        let WriterRecord {
+            failed,
+            longest_gap,
+            gap_ended,
+        } = self.task.await.unwrap();
+        println!("longest gap: {longest_gap:?}, until {gap_ended}");
         assert!(failed.is_empty(), "{failed:?}");
         assert!(longest_gap <= Duration::from_millis(500), "{longest_gap:?}");
         self.acknowledged.load(Ordering::SeqCst)
@@ -92,7 +98,11 @@ async fn write(
         match client.apply(config_map(&format!("w{writer}-{number}"), "x")).await {
             Ok(_) => {
                 acknowledged.fetch_add(1, Ordering::SeqCst);
-                record.longest_gap = record.longest_gap.max(last.elapsed());
+                if last.elapsed() > record.longest_gap {
+                    let (now, socket) = (SystemTime::now(), sockets[turn % sockets.len()].display());
+                    record.longest_gap = last.elapsed();
+                    record.gap_ended = format!("{} at {socket}", humantime::format_rfc3339_millis(now));
+                }
                 last = Instant::now();
                 connection = Some(client);
             }

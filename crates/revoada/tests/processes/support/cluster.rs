@@ -382,8 +382,7 @@ impl TestCluster {
     pub async fn start_patient_that_gossips(cadence: Duration, topology: &str, count: usize) -> Self {
         let mut draft = prescribed_for(topology, count).unwrap();
         draft.strategy.membership.gossip_cadence = cadence;
-        draft.strategy.membership.failsafe_timeout = Duration::from_secs(10);
-        draft.strategy.reconciliation = Duration::from_secs(11);
+        patient(&mut draft);
         let mut cluster = Self::prepare_declared(draft, &vec![own_loopback(); count]);
         cluster.start_all();
         cluster.settled().await;
@@ -689,4 +688,10 @@ fn free_addresses(hosts: &[IpAddr]) -> Vec<(SocketAddr, SocketAddr)> {
         .iter()
         .map(|host| (address(*host, 7100), address(*host, 7200)))
         .collect()
+}
+
+/// Lets a cluster bear a node that stalls for seconds, so that a busy machine changes no role.
+pub fn patient(draft: &mut DraftDeclaration) {
+    draft.strategy.membership.failsafe_timeout = Duration::from_secs(10);
+    draft.strategy.reconciliation = Duration::from_secs(11);
 }

@@ -23,7 +23,9 @@ use revoada_mesh::failpoints::Point;
 use tokio::time::Instant;
 
 pub use caller::counted;
-pub use cluster::{NodeProcess, TestCluster, config_map, free_address, own_loopback, program, program_with_failpoints};
+pub use cluster::{
+    NodeProcess, TestCluster, config_map, free_address, own_loopback, patient, program, program_with_failpoints,
+};
 pub use disk::{OwnDisk, SLOW_WRITES_PER_SECOND};
 pub use etcd::ETCD_QUOTA_BYTES;
 pub use grpc::{Channel, Door};
