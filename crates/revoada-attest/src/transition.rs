@@ -48,7 +48,7 @@ pub enum TransitionKind {
     Promote,
     /// A voter becomes a worker or an observer.
     Demote,
-    /// A change between roles that do not vote.
+    /// A change between roles that do not vote; to the same role, the drain of such a node.
     Reassign,
     /// A node is excluded from role changes, and removed from the voters.
     Quarantine,

@@ -20,8 +20,8 @@ use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandResult};
 use revoada_core::payloads;
 use revoada_core::policy::{
-    LocatedInitialMember, NodeObservation, OperatorRequest, PlanStep, PolicyObservations, ReplicationStatus,
-    RoleIntent, RolePlan, admissible, plan,
+    LocatedInitialMember, NodeObservation, OperatorRequest, OperatorRequestKind, PlanStep, PolicyObservations,
+    ReplicationStatus, RoleIntent, RolePlan, admissible, plan, recorded_drain,
 };
 use revoada_core::roles::{MemberLiveness, NodeLocation, RoleNote};
 use revoada_mesh::addresses::OwnAddress;
@@ -619,10 +619,15 @@ impl<R: Runtime> Driver<R> {
         let requester = RoleNote::Requester { node, user };
         // The policy refuses a request for a node that is no member.
         drop(observed.roles.apply_note(&requester));
-        let steps = admissible(&wish, &observed, &self.intent(&self.declaration()), (self.clock_ms)())
+        let mut steps = admissible(&wish, &observed, &self.intent(&self.declaration()), (self.clock_ms)())
             .map_err(WishError::Refused)?;
-        if is_other_user && self.consensus.read(|state| state.feature_level()) >= FeatureLevel::USERS {
-            self.note(requester).await.map_err(WishError::Step)?;
+        if self.consensus.read(|state| state.feature_level()) >= FeatureLevel::USERS {
+            if is_other_user {
+                self.note(requester).await.map_err(WishError::Step)?;
+            }
+            if wish.kind == OperatorRequestKind::Drain {
+                steps.extend(observed.roles.get(&node).and_then(recorded_drain).map(PlanStep::Commit));
+            }
         }
         let mut head = observed.chain_head;
         let mut block = None;

@@ -27,7 +27,7 @@ use revoada_attest::{Digest, NodeId, Transition};
 
 pub use rehearsal::{PlannedNodes, RehearsedStep, RoleRehearsal, rehearse};
 pub use shape::voters_declared;
-pub use wish::{OperatorRequest, OperatorRequestKind, OperatorRequestRefused, admissible, admission};
+pub use wish::{OperatorRequest, OperatorRequestKind, OperatorRequestRefused, admissible, admission, recorded_drain};
 
 use crate::declaration::Placement;
 use crate::roles::{MemberLiveness, NodeLocation, RoleNote, Roles};

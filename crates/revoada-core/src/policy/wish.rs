@@ -223,6 +223,16 @@ pub fn admission(
     }
 }
 
+/// Returns the block that records the drain of a node that does not vote; that of a voter is its demotion. It changes
+/// nothing, and versions below feature level 4 refuse it. Rejected: a kind of its own, which released clients and
+/// verifiers could not read.
+pub fn recorded_drain(record: &NodeRecord) -> Option<Transition> {
+    (!record.is_voter()).then(|| Transition {
+        reason: record.as_requested("an operator drained it"),
+        ..standing(record, TransitionKind::Reassign)
+    })
+}
+
 fn promote(draft: &PlanDraft<'_>, record: &NodeRecord) -> Result<PlanStep, OperatorRequestRefused> {
     let name = record.name.clone();
     if record.quarantined.is_some() {

@@ -295,6 +295,8 @@ impl Roles {
                 let to = to_other.filter(|_| record.is_voter()).ok_or_else(refused_kind)?;
                 record.change(to, Some(PendingRoleChange::Demoting), at_ms);
             }
+            // See `recorded_drain`.
+            TransitionKind::Reassign if record.drained && transition.to == Some(record.role) => {}
             TransitionKind::Reassign => {
                 let to = to_other.filter(|_| !record.is_voter()).ok_or_else(refused_kind)?;
                 refuse_unfit(record)?;
