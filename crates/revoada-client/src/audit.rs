@@ -15,6 +15,7 @@ impl Client {
             .parameter("user", query.user.as_ref())
             .parameter("kind", query.kind.as_ref())
             .parameter("since_ms", query.since_ms)
+            .parameter("client_ms", query.client_ms)
             .parameter("raw", query.raw.map(AuditLogKind::name));
         self.json(self.read(path.build())).await
     }

@@ -646,6 +646,8 @@ pub const ACCESS_PERMISSIONS_MAX: usize = 200_000;
 pub const ACCESS_CONFIRMED_FOR: Duration = Duration::from_millis(400);
 /// The longest time for that confirmation.
 pub const ACCESS_CONFIRMATION_MAX: Duration = Duration::from_millis(500);
+/// The same in a cluster with users, unless the confirmation before has failed.
+pub const ACCESS_FIRST_CONFIRMATION_MAX: Duration = Duration::from_millis(1_500);
 /// The shortest time between two confirmations, however many callers are refused.
 pub const ACCESS_CONFIRMATION_PAUSE: Duration = Duration::from_millis(10);
 /// The same on a node that does not replicate, where each is a log entry; and the time after which a node asks if it is one.

@@ -135,10 +135,10 @@ pub(crate) async fn open(
 }
 
 /// Adds the feature that serves the audit logs in `folder` to all nodes.
-pub(crate) fn with_audit_pages(features: &NodeFeatures, folder: &Path) -> NodeFeatures {
+pub(crate) fn with_audit_pages(features: &NodeFeatures, folder: &Path, clock_ms: WallClock) -> NodeFeatures {
     let folder: Arc<Path> = folder.into();
     let pages: Arc<dyn NodeFeature> = Arc::new(AuditPages(Box::new(move |query| {
-        let folder = Arc::clone(&folder);
+        let (folder, query) = (Arc::clone(&folder), query.by_clock(clock_ms()));
         let read = tokio::task::spawn_blocking(move || read_page(&folder, &query));
         Box::pin(async move { read.await.unwrap_or_else(|error| Err(std::io::Error::other(error))) })
     })));

@@ -15,8 +15,12 @@ use crate::resource::{Resource, ResourceRef, content_digest};
 /// The text that stands for a value of a Secret.
 pub const MASKED: &str = "(masked)";
 
-/// The objects of a Secret whose values are masked. Tools copy the whole Secret into an annotation, each into another.
-const SECRET_FIELDS: [&str; 3] = ["data", "stringData", "metadata.annotations"];
+/// Returns true for the paths of a Secret that are not masked. Tools copy the whole Secret into an annotation, each into
+/// another, and a misspelt field holds a password as well.
+fn is_public(path: &str) -> bool {
+    matches!(path, "" | "apiVersion" | "kind" | "type" | "immutable" | "metadata")
+        || path.starts_with("metadata.") && path != "metadata.annotations"
+}
 
 /// The annotation in which Kubernetes counts the rollouts of a Deployment.
 const ROLLOUTS_ANNOTATION: &str = "deployment.kubernetes.io/revision";
@@ -130,7 +134,7 @@ fn cut(text: &str) -> String {
 
 impl DifferenceWalk {
     fn compare(&mut self, from: Option<&Value>, to: Option<&Value>) {
-        let is_masked = self.is_secret && SECRET_FIELDS.contains(&self.path.as_str());
+        let is_masked = self.is_secret && !is_public(&self.path);
         let both_are = |is: fn(&Value) -> bool| from.is_none_or(is) && to.is_none_or(is);
         let has_parts = |value| fields(value).is_some() || !items(value).is_empty();
         if !has_parts(from) && !has_parts(to) {
@@ -251,6 +255,7 @@ mod tests {
             Some(json!({"data": {"same": "hunter2", "password": "hunter2\nhunter4"}})),
             Some(json!({"stringData": {"deep": {"hunter2": ["hunter2"]}}, "metadata": {"annotations": applied}})),
             Some(json!({"data": ["hunter2"], "stringData": "hunter2", "metadata": 1})),
+            Some(json!({"stringdata": {"password": "hunter5"}, "password": "hunter6"})),
         ];
         for (from, to) in shapes.iter().flat_map(|from| shapes.iter().map(move |to| (from, to))) {
             let text = serde_json::to_string(&between("Secret", from.clone(), to.clone())).unwrap();

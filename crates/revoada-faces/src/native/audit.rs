@@ -5,7 +5,7 @@
 //!
 //! | method and path | function |
 //! |---|---|
-//! | `GET /v1/audit/{node}` | a page of any member's log; parameters `user`, `kind`, `since_ms`, `cursor`, `raw` |
+//! | `GET /v1/audit/{node}` | a page of any member's log; parameters `user`, `kind`, `since_ms`, `client_ms`, `cursor`, `raw` |
 
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, Uri};

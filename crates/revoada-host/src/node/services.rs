@@ -308,7 +308,11 @@ impl NodeServices {
         let runs = programs.clone();
         let features = kubernetes::features(&member, &fencing, &passed_on, kubernetes.is_some());
         let https_keeper = HttpsKeeper::new(options, &member, &genesis, gossip.view(), https.as_ref());
-        let features = backends::with_audit_pages(&https_keeper.added_to(&features), &config.folder);
+        let features = backends::with_audit_pages(
+            &https_keeper.added_to(&features),
+            &config.folder,
+            options.clock_ms.clone(),
+        );
         let WorkingMember {
             admin,
             metrics,

@@ -75,17 +75,21 @@ impl AccessControl {
     /// Returns the user of a credential.
     ///
     /// # Errors
-    /// `Unauthenticated`, with the reason.
+    /// `Unauthenticated`, with the reason; `Unavailable` while this node may have missed a new credential.
     pub async fn authenticate(
         &self,
         credential: Credential,
         address: Arc<str>,
         api: CallerApi,
     ) -> Result<AuthenticatedCaller, StoreError> {
-        let user = self
-            .check(|state| self.user_of(state, &credential).map(Arc::from))
-            .await
-            .inspect_err(|_| self.record_refused_login(Some(&credential), &address, api))?;
+        let user = self.check(|state| self.user_of(state, &credential).map(Arc::from));
+        let user = user.await.map_err(|error| {
+            self.record_refused_login(Some(&credential), &address, api);
+            match self.is_interrupted() && self.at_hand().has_users() {
+                true => StoreError::unavailable("this node cannot confirm its list of users at the moment: try again"),
+                false => error,
+            }
+        })?;
         Ok(AuthenticatedCaller {
             user,
             address,

@@ -15,7 +15,7 @@ use revoada_core::keyspace::{
 };
 use revoada_core::limits::{
     ACCESS_CONFIRMATION_MAX, ACCESS_CONFIRMATION_PAUSE, ACCESS_CONFIRMED_FOR, ACCESS_FETCH_PAUSE,
-    ACCESS_IDLE_CONFIRMED_FOR, ACCESS_UNCONFIRMED_MAX,
+    ACCESS_FIRST_CONFIRMATION_MAX, ACCESS_IDLE_CONFIRMED_FOR, ACCESS_UNCONFIRMED_MAX,
 };
 use revoada_core::{Digest, FeatureLevel};
 use tokio::sync::watch;
@@ -225,10 +225,12 @@ impl AccessControl {
             };
             tokio::time::sleep_until(began + pause).await;
         }
-        if !matches!(
-            tokio::time::timeout(ACCESS_CONFIRMATION_MAX, self.newest()).await,
-            Ok(Ok(_))
-        ) {
+        // One election or one slow disk is no lost majority, and no reason to serve a user who may have been removed.
+        let limit = match last.failed.is_none() && self.at_hand().has_users() {
+            true => ACCESS_FIRST_CONFIRMATION_MAX,
+            false => ACCESS_CONFIRMATION_MAX,
+        };
+        if !matches!(tokio::time::timeout(limit, self.newest()).await, Ok(Ok(_))) {
             self.0.confirmations.lock().failed = Some(Instant::now());
         }
     }
@@ -248,6 +250,13 @@ impl AccessControl {
     pub fn has_majority(&self) -> bool {
         let succeeded = self.0.confirmations.lock().succeeded;
         succeeded.is_some_and(|began| began.elapsed() < ACCESS_UNCONFIRMED_MAX)
+    }
+
+    /// Returns true if the last confirmation failed although a recent one succeeded, as during an election or after a
+    /// demotion.
+    pub(super) fn is_interrupted(&self) -> bool {
+        let has_failed = self.0.confirmations.lock().failed.is_some();
+        has_failed && self.has_majority()
     }
 
     /// Returns the digest of the operator's token, or the reason why there is none.

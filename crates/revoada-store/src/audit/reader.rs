@@ -95,11 +95,23 @@ pub struct AuditQuery {
     pub kind: Option<String>,
     /// Selects the lines from this time on, in milliseconds since 1970.
     pub since_ms: Option<u64>,
+    /// The client's time, if it has computed `since_ms` from a duration: its clock may differ from the node's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_ms: Option<u64>,
     /// Asks for the bytes of this log in place of selected lines.
     pub raw: Option<AuditLogKind>,
 }
 
 impl AuditQuery {
+    /// Returns the same query by the clock of a node, which shows `now_ms`.
+    #[must_use]
+    pub fn by_clock(mut self, now_ms: u64) -> Self {
+        if let (Some(since_ms), Some(client_ms)) = (self.since_ms, self.client_ms.take()) {
+            self.since_ms = Some(now_ms.saturating_sub(client_ms.saturating_sub(since_ms)));
+        }
+        self
+    }
+
     fn selects(&self, line: &AuditLine) -> bool {
         let is_kind = |wanted: &String| {
             let reference = line.reference.as_deref().unwrap_or_default();

@@ -8,7 +8,7 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -24,7 +24,7 @@ use crate::local::folder::LocalClusterFolder;
 use crate::local::machine::MachineFolders;
 use crate::local::record::LocalClusterRecord;
 use crate::logins::{ActiveLogin, ClusterChoice, ClusterSource, ContextFolder, read_token};
-use crate::output::FormattedOutput;
+use crate::output::{FormattedOutput, note};
 
 /// Time that a node has to answer before the next one is asked too.
 const STAGGER: Duration = Duration::from_millis(60);
@@ -135,6 +135,16 @@ impl CommandContext {
             Some(_) => error.hint(format!("pass --yes, or name the cluster by --context {name}")),
             None => error,
         })
+    }
+
+    /// Names the cluster on stderr if only the current context has chosen it, for changes that `undo` takes back.
+    pub fn name_target(&self) -> Result<(), CliError> {
+        let name = self.choice.context.as_deref().filter(|_| !self.out.is_json());
+        if let (ClusterSource::CurrentContext, Some(name)) = (&self.choice.source, name) {
+            let cluster = ContextFolder::of_user()?.read(name)?.cluster;
+            note(format!("in the cluster {cluster:?} (context {name})"));
+        }
+        Ok(())
     }
 
     /// Asks in any case, and names the cluster if a context or the environment has chosen it.
@@ -293,6 +303,7 @@ impl CommandContext {
 
     /// Returns the first node that answers, with its status; a node of a working cluster, if there is any.
     pub async fn find(&self) -> Result<RespondingNode, CliError> {
+        self.warn_of_unused_token();
         if let Some(login) = self.chosen_login()? {
             return Box::pin(self.find_by_login(login)).await;
         }
@@ -310,6 +321,19 @@ impl CommandContext {
                     None => nobody_answers(&failures),
                 })
             }
+        }
+    }
+
+    /// Warns once if `--token` has no effect. It is no error, because released versions accept it.
+    fn warn_of_unused_token(&self) {
+        static WARNED: Once = Once::new();
+        let is_https = match &self.endpoint {
+            Some(endpoint) => endpoint.to_str().is_some_and(Endpoint::is_url),
+            None => self.choice.context.is_some(),
+        };
+        if self.token.is_some() && !is_https && !self.out.is_json() {
+            WARNED
+                .call_once(|| note("warning: --token needs an https endpoint: this command acts as an administrator"));
         }
     }
 

@@ -11,6 +11,8 @@ use revoada::client::{ClientError, Failure};
 use revoada_core::error::ErrorKind;
 use serde_json::json;
 
+use crate::output::printable;
+
 /// The result of a command.
 pub type CommandOutcome = Result<CommandExit, CliError>;
 
@@ -186,7 +188,7 @@ impl CliError {
 fn one_line(text: &str) -> String {
     let lines = text.lines().take_while(|line| !line.trim_start().starts_with("-->"));
     let lines: Vec<&str> = lines.map(str::trim).filter(|line| !line.is_empty()).collect();
-    lines.join("; ")
+    printable(&lines.join("; "))
 }
 
 impl From<ClientError> for CliError {
@@ -222,6 +224,8 @@ mod tests {
             "error: cannot start\n  the disk; is gone\nhint: try again\n"
         );
         assert_eq!(error.code(), 3);
+        let marked = CliError::invalid("a\u{202e}b\u{1b}[2J").text(false);
+        assert_eq!(marked, "error: a\\u{202e}b\\u{1b}[2J\n");
     }
 
     #[test]

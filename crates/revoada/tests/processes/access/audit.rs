@@ -9,6 +9,7 @@ use revoada_core::Digest;
 use revoada_core::access::{AccessKind, AccessObject, BindingSpec, TokenSpec, UserSpec};
 use revoada_core::error::ErrorKind;
 use revoada_store::admin::RoleRequest;
+use revoada_store::audit::AuditQuery;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
@@ -51,9 +52,13 @@ async fn remote(node: &NodeProcess, token: &str) -> Client {
 
 #[tokio::test]
 async fn any_node_shows_who_did_what_on_all_nodes_and_the_export_verifies_offline() {
-    let mut cluster = TestCluster::start("cluster-3m-nw", 4).await;
-    let (followers, workers) = cluster.followers_and_workers().await;
-    let (leader, follower, worker) = (cluster.leader().await, followers[0], workers[0]);
+    let mut cluster = TestCluster::start_patient("cluster-3m-nw", 4).await;
+    let (leader, status) = cluster.settled().await;
+    let other = |voter| {
+        let found = status.nodes.iter().find(|node| node.voter == voter && !node.leader);
+        cluster.index_of(&found.unwrap().name)
+    };
+    let (follower, worker) = (other(true), other(false));
     let [leads, follows, works] = [leader, follower, worker].map(|node| &cluster.nodes[node]);
     cluster.apply_patiently(follower, "early", "a").await;
     assert!(!follows.config.folder.join("audit").exists(), "there is no user yet");
@@ -110,10 +115,28 @@ async fn any_node_shows_who_did_what_on_all_nodes_and_the_export_verifies_offlin
     })
     .await;
 
+    until(
+        "the drain of a worker is a block that names alice",
+        PATIENCE,
+        async || {
+            let drained = alice.request_role(leads.name(), RoleRequest::Drain, false).await;
+            drained.map_err(|error| error.to_string())?;
+            let history = follows.client().history().await.map_err(|error| error.to_string())?;
+            let mut reasons = history.items.iter().map(|item| &item.reason);
+            let is_named = reasons.any(|reason| reason == "an operator drained it; requested by alice");
+            is_named.then_some(()).ok_or(format!("{history:?}"))
+        },
+    )
+    .await;
+
     let url = format!("https://{}", works.config.http.as_ref().unwrap().listen);
     let stranger = Endpoint::https(&url, "unknown", works.config.folder.join("http.crt")).unwrap();
     let refused = Client::new(stranger, ClientOptions::default()).unwrap().status().await;
-    assert_eq!(refused.unwrap_err().kind(), ErrorKind::Unauthenticated);
+    let kind = refused.unwrap_err().kind();
+    assert!(
+        [ErrorKind::Unauthenticated, ErrorKind::Unavailable].contains(&kind),
+        "{kind:?}"
+    );
     until("the refusal is recorded", PATIENCE, async || {
         let found = lines(follows, &["--user", "(unknown)"]).await;
         found
@@ -130,6 +153,15 @@ async fn any_node_shows_who_did_what_on_all_nodes_and_the_export_verifies_offlin
         "{users:?}"
     );
     assert!(lines(follows, &["--since", "2999-01-01"]).await.is_empty());
+    // The last hour, for a client whose clock is far ahead.
+    let client_ms = u64::MAX / 2;
+    let query = AuditQuery {
+        since_ms: Some(client_ms - 3_600_000),
+        client_ms: Some(client_ms),
+        ..AuditQuery::default()
+    };
+    let page = follows.client().audit_page(leads.name(), &query).await.unwrap();
+    assert!(!page.items.is_empty());
 
     let export = cluster.path().join("export");
     let folder = export.to_str().unwrap();

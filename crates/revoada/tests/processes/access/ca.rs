@@ -9,7 +9,7 @@ use revoada_store::admin::RoleRequest;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::support::{NodeProcess, PATIENCE, TestCluster, program, until};
+use crate::support::{NodeProcess, PATIENCE, TestCluster, patient, program, until};
 
 /// A client of `/v1/login`.
 struct LoginReader<'a> {
@@ -86,7 +86,7 @@ fn self_signed(folder: &Path, name: &str) -> CertificateFiles {
 
 #[tokio::test]
 async fn one_ca_verifies_all_nodes_through_a_rotation_a_removal_and_a_lost_majority() {
-    let mut cluster = TestCluster::prepare("quorum-3m", 5);
+    let mut cluster = TestCluster::prepare_as("quorum-3m", 5, patient);
     let (folder, token) = (cluster.path().to_owned(), cluster.token.clone());
     let saved = |node: &NodeProcess, file: &str, name: &str| {
         fs::copy(node.config.folder.join(file), folder.join(name)).unwrap();
@@ -156,7 +156,8 @@ async fn one_ca_verifies_all_nodes_through_a_rotation_a_removal_and_a_lost_major
     let last = until("another CA after the removal", PATIENCE, async || {
         let info = LoginReader::new(token, &early).info(&cluster.nodes[1]).await;
         let written = fs::read_to_string(cluster.nodes[1].config.folder.join("ca.crt")).unwrap();
-        let is_replaced = rotated != info.ca_sha256 && written == info.ca;
+        let stored = fs::read_to_string(cluster.nodes[1].config.folder.join("https.json")).unwrap();
+        let is_replaced = rotated != info.ca_sha256 && written == info.ca && stored.contains(&info.ca_sha256);
         is_replaced.then_some(info.ca_sha256).ok_or_else(String::new)
     })
     .await;

@@ -7,8 +7,9 @@ use revoada::client::message::{ApplyDocuments, DeleteResource, Document, ListRes
 use revoada::client::{Client, ClientError, ClientOptions, Endpoint, FramedClient};
 use revoada::core::error::ErrorKind;
 use revoada::core::limits::ACCESS_UNCONFIRMED_MAX;
+use revoada_store::admin::ClusterStatus;
 
-use crate::support::{PATIENCE, TestCluster, config_map, until};
+use crate::support::{PATIENCE, TestCluster, config_map, patient, until};
 
 fn endpoint(cluster: &TestCluster, node: usize, token: &str) -> Endpoint {
     let config = &cluster.nodes[node].config;
@@ -61,9 +62,16 @@ fn refusal<T>(answer: Result<T, ClientError>, kind: ErrorKind) -> Result<String,
 
 #[tokio::test]
 async fn a_removed_user_is_refused_everywhere_within_a_second_and_a_minority_serves_no_resources() {
-    let mut cluster = TestCluster::prepare_as("cluster-3m-nw", 5, |draft| draft.strategy.standbys = 1);
+    let mut cluster = TestCluster::prepare_as("cluster-3m-nw", 5, |draft| {
+        draft.strategy.standbys = 1;
+        patient(draft);
+    });
     cluster.start_all();
-    let (leader, status) = cluster.settled().await;
+    cluster.settled().await;
+    let standbys = |status: &ClusterStatus| status.nodes.iter().filter(|node| node.learner).count();
+    let (leader, status) = cluster
+        .seen("one standby", PATIENCE, |status| standbys(status) == 1)
+        .await;
     let left_out = status.nodes.iter().find(|node| !node.voter && !node.learner).unwrap();
     let (left_out, root) = (cluster.index_of(&left_out.name), cluster.nodes[leader].client());
     add_user(&root, "ana").await;
@@ -90,7 +98,10 @@ async fn a_removed_user_is_refused_everywhere_within_a_second_and_a_minority_ser
     for client in &clients {
         until("the user is refused", PATIENCE, async || {
             let sent = Instant::now();
-            refusal(client.status().await, ErrorKind::Unauthenticated).inspect_err(|_| assert_early(sent))
+            refusal(
+                client.status().await.inspect(|_| assert_early(sent)),
+                ErrorKind::Unauthenticated,
+            )
         })
         .await;
     }
@@ -133,6 +144,12 @@ async fn a_removed_user_is_refused_everywhere_within_a_second_and_a_minority_ser
     (0..5)
         .filter(|node| *node != leader)
         .for_each(|node| cluster.nodes[node].kill());
+    // For all that this node knows, the others have just created this token.
+    let newcomer = client(&cluster, leader, "cy");
+    until("an unknown token is not called wrong", PATIENCE, async || {
+        refusal(newcomer.status().await, ErrorKind::Unavailable)
+    })
+    .await;
     let why = until("resources are refused", PATIENCE, async || {
         refusal(bo.list(&stale).await, ErrorKind::Unavailable)
     })

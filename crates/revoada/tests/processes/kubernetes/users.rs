@@ -16,7 +16,7 @@ use super::api::{Api, Watched};
 use super::broken::pretend;
 use super::face::{operator, prepare_as, version_of};
 use super::{MAPS, PATIENCE, namespace};
-use crate::support::{NodeProcess, not_run, peer, program, until};
+use crate::support::{NodeProcess, not_run, patient, peer, program, until};
 
 /// The longest time from a removal to its effect in Kubernetes.
 const REVOKED: Duration = Duration::from_secs(10);
@@ -235,7 +235,10 @@ async fn kubernetes_answers_users_as_the_native_api_does_until_they_are_removed(
     for name in [KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER] {
         pretend(programs.path(), name, &version, "exec sleep 1000");
     }
-    let mut cluster = prepare_as(programs.path(), |draft| draft.strategy.standbys = 0);
+    let mut cluster = prepare_as(programs.path(), |draft| {
+        draft.strategy.standbys = 0;
+        patient(draft);
+    });
     cluster.start_all();
     cluster.settled().await;
     let of_operator = until("a kubeconfig is given", PATIENCE, async || {

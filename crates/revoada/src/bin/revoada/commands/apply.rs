@@ -93,6 +93,7 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
         );
         return Err(CliError::invalid(message));
     }
+    context.name_target()?;
     let mut applying = ApplyProgress {
         context,
         interruption: Interruption::listen()?,

@@ -55,7 +55,7 @@ pub struct AuditArguments {
     pub user: Option<String>,
     /// Shows only requests since a duration ago, or a UTC time
     #[arg(long, value_name = "WHEN", value_parser = parse_since)]
-    pub since: Option<SystemTime>,
+    pub since: Option<AuditSince>,
     /// Shows only requests about this kind, such as Secret
     #[arg(long, value_name = "KIND")]
     pub kind: Option<String>,
@@ -98,12 +98,26 @@ shows that somebody cut off the end of a log, or rewrote it from some line on.")
     },
 }
 
-fn parse_since(text: &str) -> Result<SystemTime, String> {
+/// The value of `--since`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AuditSince {
+    /// A duration, which each node subtracts from its own time.
+    Ago(Duration),
+    /// A time.
+    At(SystemTime),
+}
+
+fn milliseconds(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
+
+fn parse_since(text: &str) -> Result<AuditSince, String> {
     if let Ok(ago) = humantime::parse_duration(text) {
-        return Ok(SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH));
+        return Ok(AuditSince::Ago(ago));
     }
     humantime::parse_rfc3339_weak(text)
         .or_else(|_| humantime::parse_rfc3339(&format!("{text}T00:00:00Z")))
+        .map(AuditSince::At)
         .map_err(|_| "use a duration such as 2h, a day, or a time such as 2026-12-24T03:00:00Z".to_owned())
 }
 
@@ -131,6 +145,7 @@ impl NodeAuditFeed {
     async fn fill(&mut self, client: &Client) -> Result<(), ClientError> {
         let name = self.node.name.escape_debug();
         while self.lines.is_empty() && std::mem::take(&mut self.more) {
+            self.query.client_ms = self.query.client_ms.map(|_| milliseconds(SystemTime::now()));
             let page = match self.node.membership {
                 MemberLiveness::Dead => Err("it is down".to_owned()),
                 _ => match client.audit_page(&self.node.id.to_string(), &self.query).await {
@@ -179,11 +194,17 @@ async fn show(context: &CommandContext, arguments: AuditArguments) -> CommandOut
     if !matches!(format, OutputFormat::Table | OutputFormat::Json) {
         return Err(context.out.unsupported(format).hint("use -o table or json"));
     }
-    let since = arguments.since.and_then(|since| since.duration_since(UNIX_EPOCH).ok());
+    let now = SystemTime::now();
+    let (since, client_ms) = match arguments.since {
+        Some(AuditSince::Ago(ago)) => (now.checked_sub(ago), Some(milliseconds(now))),
+        Some(AuditSince::At(time)) => (Some(time), None),
+        None => (None, None),
+    };
     let query = AuditQuery {
         user: arguments.user,
         kind: arguments.kind.map(kind_of),
-        since_ms: since.map(|since| since.as_millis() as u64),
+        since_ms: since.map(milliseconds),
+        client_ms,
         ..AuditQuery::default()
     };
     let mut feeds = BTreeMap::new();
@@ -343,9 +364,9 @@ mod tests {
     #[test]
     fn since_is_a_duration_a_day_or_a_time() {
         let day = UNIX_EPOCH + Duration::from_secs(86_400);
-        assert_eq!(parse_since("1970-01-02"), Ok(day));
-        assert_eq!(parse_since("1970-01-02T00:00:00Z"), Ok(day));
-        assert!(parse_since("2h").unwrap().elapsed().unwrap() >= Duration::from_secs(7_200));
+        assert_eq!(parse_since("1970-01-02"), Ok(AuditSince::At(day)));
+        assert_eq!(parse_since("1970-01-02T00:00:00Z"), Ok(AuditSince::At(day)));
+        assert_eq!(parse_since("2h"), Ok(AuditSince::Ago(Duration::from_secs(7_200))));
         parse_since("yesterday").unwrap_err();
     }
 }

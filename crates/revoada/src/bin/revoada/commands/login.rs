@@ -9,10 +9,11 @@ use std::sync::Arc;
 use clap::Args;
 use revoada::client::login::{ClusterLogin, NodeGreeting, pem};
 use revoada::client::{Client, ClientError, Endpoint};
-use revoada_core::Digest;
 use revoada_core::error::ErrorKind;
+use revoada_core::{Digest, limits};
 use revoada_net::tls::{self, ServerTrust};
 use revoada_store::access::login::LoginInfo;
+use tokio::time::Instant;
 
 use super::confirm::confirm;
 use super::context::{describe, warn_if_hidden};
@@ -85,9 +86,7 @@ pub async fn run(context: &CommandContext, arguments: LoginArguments) -> Command
         folder.file(name)?;
     }
     let given = given_credential(context, &arguments)?;
-    let greeting = NodeGreeting::fetch(&url, options()).await.map_err(|error| {
-        CliError::from(error).hint("the URL is that of a node's HTTPS API: `http.listen` in its node.yaml")
-    })?;
+    let greeting = greeting_of(&url, arguments.ca_sha256.as_deref()).await?;
     let digest = digest_of(&url, &greeting, arguments.cluster)?;
     let known = folder.readable();
     let ca = trusted_ca(context, &arguments, &url, &greeting, &known).await?;
@@ -127,6 +126,24 @@ pub async fn run(context: &CommandContext, arguments: LoginArguments) -> Command
     })?;
     warn_if_hidden(context, &name);
     Ok(CommandExit::Done)
+}
+
+/// Fetches the certificates of a node. In a new cluster it shows only its own until it has received the first CA.
+async fn greeting_of(url: &str, expected_ca: Option<&str>) -> Result<NodeGreeting, CliError> {
+    let deadline = Instant::now() + limits::HTTPS_AUTHORITY_WAIT_MAX;
+    loop {
+        let greeting = NodeGreeting::fetch(url, options()).await.map_err(|error| {
+            CliError::from(error).hint("the URL is that of a node's HTTPS API: `http.listen` in its node.yaml")
+        })?;
+        let is_complete = match (&greeting.chain[..], expected_ca) {
+            ([own], Some(expected)) => own.sha256.eq_ignore_ascii_case(expected),
+            _ => true,
+        };
+        if is_complete || Instant::now() >= deadline {
+            return Ok(greeting);
+        }
+        tokio::time::sleep(limits::HTTPS_FIRST_LOOK).await;
+    }
 }
 
 /// Returns the credential that the flags or the environment name.

@@ -47,7 +47,11 @@ impl SavedContext {
     /// Returns the URLs to try, in order.
     pub fn urls(&self) -> Vec<String> {
         let mut urls = self.endpoints.clone();
-        if !urls.contains(&self.url) {
+        // Only nodes with `client_ca` accept a certificate, and that of the login has it.
+        if matches!(self.credential, SavedCredential::Certificate { .. }) {
+            urls.retain(|url| *url != self.url);
+            urls.insert(0, self.url.clone());
+        } else if !urls.contains(&self.url) {
             urls.insert(urls.len().min(BEFORE_LOGIN_URL), self.url.clone());
         }
         urls
@@ -269,5 +273,8 @@ mod tests {
         context.update(&info);
         assert_eq!(context.urls(), ["https://10.0.0.1:7200", "https://lab:7200"]);
         assert!(context.is_cluster_ca);
+        let (file, key_file) = ("/ada.crt".into(), "/ada.key".into());
+        context.credential = SavedCredential::Certificate { file, key_file };
+        assert_eq!(context.urls(), ["https://lab:7200", "https://10.0.0.1:7200"]);
     }
 }
