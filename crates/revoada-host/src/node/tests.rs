@@ -8,7 +8,7 @@ use revoada_core::declaration::{BackendConfig, BackendSpec, ClusterDeclaration, 
 use revoada_core::genesis::InitialMember;
 use revoada_core::keyspace::KeyspaceView;
 use revoada_core::machine::ClusterCommand;
-use revoada_mesh::transport::link::{LinkCallError, NodeLink};
+use revoada_mesh::transport::link::{LinkCallError, LinkMessage, NodeLink};
 use revoada_mesh::transport::{ConnectionGate, Hello, KnownPositions, NodeConnectError, NodeRefusal, NodeRefusalKind};
 use revoada_store::KeyspaceRoom;
 use revoada_store::admin::declaring::DeclarationRequest;
@@ -450,7 +450,11 @@ async fn an_evicted_node_loses_the_connections_that_it_has() {
     let mut connection = call().await.unwrap();
     let link = NodeLink::start(call().await.unwrap());
     transit(&consensus, TransitionKind::Evict, key(9).id(), Some(Role::Worker), None).await;
-    let end = timeout(SOON, connection.frames.next()).await.expect("it is cut off");
+    let mut next = async || timeout(SOON, connection.frames.next()).await.expect("it is cut off");
+    let mut end = next().await;
+    if matches!(&end, Some(Ok(frame)) if *frame == LinkMessage::GOODBYE.encode()) {
+        end = next().await;
+    }
     assert!(!matches!(end, Some(Ok(_))), "{end:?}");
     let asked = link.call(1, bytes::Bytes::new(), SOON).await;
     assert!(
