@@ -26,6 +26,9 @@ const NEEDS_PODS: &str = "OrderedNamespaceDeletion|CustomResourceFieldSelectors"
 /// A test that waits for a compaction, which an API server requests five minutes after its start. While nodes are
 /// killed, none becomes that old.
 const NEEDS_AGE: &str = "if the original version has been compacted away, though the list is inconsistent";
+/// A test that holds one watch for a minute and does not reconnect. That spans two kills, and each ends the connections
+/// through that node's proxy and to its API server.
+const NEEDS_PEACE: &str = "watch on custom resource definition objects";
 /// Attempts for each test while nodes are killed: some tests hold a connection, which breaks with its server.
 const ATTEMPTS: u32 = 3;
 /// The time between the recovery of the control plane and the next kill.
@@ -79,7 +82,7 @@ fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str],
         true => (
             "kubernetes-suite-killed",
             "Kubernetes' tests, while nodes are killed",
-            format!("{SKIPPED}|{NEEDS_PODS}|{NEEDS_AGE}"),
+            format!("{SKIPPED}|{NEEDS_PODS}|{NEEDS_AGE}|{NEEDS_PEACE}"),
         ),
     };
     let [kubeconfig, report, log] = ["kubeconfig", "json", "log"].map(|kind| base.join(format!("{name}.{kind}")));
