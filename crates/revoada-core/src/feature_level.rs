@@ -12,6 +12,7 @@
 //! | 2 | 0.3.0 | machines join with a permit, and nodes are removed; cluster files of clusters that start with one node |
 //! | 3 | 0.4.0 | the declaration can be changed |
 //! | 4 | 0.5.0 | users, roles and tokens; the authors and last versions of resources; one CA for the HTTPS API; the requesters of role changes and permits; addresses in `audit.log` |
+//! | 5 | 0.6.0 | jobs; untrusted nodes, and permits for many machines |
 
 use std::fmt;
 
@@ -27,7 +28,7 @@ impl FeatureLevel {
     /// The level of a cluster that was bootstrapped before there were levels.
     pub const FIRST: Self = Self(0);
     /// The highest level that this version reads and writes.
-    pub const NEWEST: Self = Self(4);
+    pub const NEWEST: Self = Self(5);
     /// The level from which machines can join, and nodes can be removed.
     pub const JOINS: Self = Self(2);
     /// The level from which the declaration can be changed.
@@ -37,6 +38,8 @@ impl FeatureLevel {
     /// The level from which a cluster has users, and records who changed a resource. An older node would ignore a
     /// revocation.
     pub const USERS: Self = Self(4);
+    /// The level from which a cluster runs jobs, and can have untrusted nodes.
+    pub const JOBS: Self = Self(5);
 
     /// Returns the level with this number.
     ///

@@ -52,6 +52,10 @@ pub mod cluster_resource {
     pub const ALL: [&str; 7] = [NODES, NODE_LOGS, CLUSTERS, METRICS, SNAPSHOTS, AUDIT_LOGS, CERTIFICATES];
 }
 
+/// The resource of the group `revoada.dev` for work that reaches the machine that runs it, such as a privileged container.
+/// `create` in a namespace allows such work there. Of the ready-made roles only `admin` has it.
+pub const HOST_ACCESS: &str = "hostaccess";
+
 /// The subject of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccessSubject<'a> {

@@ -80,6 +80,9 @@ pub mod space {
 
     /// The records of fenced nodes. In no snapshot.
     pub const FENCES: &[u8] = b"\0fences";
+
+    /// Prefix of jobs, allocations and the other records of the scheduler.
+    pub const JOBS: &[u8] = b"\0jobs/";
 }
 
 /// The revision of an empty keyspace.

@@ -58,11 +58,13 @@ pub enum NodeProtocol {
     Gossip,
     /// Requests of machines that are not members yet.
     Join,
+    /// Heartbeats, allocations and logs of jobs, as HTTP/2.
+    Work,
 }
 
 impl NodeProtocol {
     /// All protocols.
-    pub const ALL: [Self; 4] = [Self::Raft, Self::Forward, Self::Gossip, Self::Join];
+    pub const ALL: [Self; 5] = [Self::Raft, Self::Forward, Self::Gossip, Self::Join, Self::Work];
 
     /// The ALPN protocol name.
     pub const fn name(self) -> &'static [u8] {
@@ -71,6 +73,7 @@ impl NodeProtocol {
             Self::Forward => b"revoada-forward/2",
             Self::Gossip => b"revoada-gossip/2",
             Self::Join => b"revoada-join/1",
+            Self::Work => b"revoada-work/1",
         }
     }
 }

@@ -1,0 +1,92 @@
+//! The trait of drivers.
+//!
+//! A driver starts nothing itself. It prepares a task and describes commands, which the task's supervisor runs, also after
+//! the node's process has ended.
+
+use std::path::PathBuf;
+
+use async_trait::async_trait;
+use revoada_plan::StringMap;
+use serde::{Deserialize, Serialize};
+
+use crate::task::{RunningTask, TaskContext};
+
+/// A program with its arguments, as data.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct CommandLine {
+    /// The program.
+    pub program: PathBuf,
+    /// Its arguments.
+    pub arguments: Vec<String>,
+    /// Its whole environment.
+    pub env: StringMap,
+    /// Its working directory.
+    pub folder: Option<PathBuf>,
+}
+
+/// The commands of a task, for its supervisor.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct TaskLaunch {
+    /// Runs as long as the task does, with its output and its exit code.
+    pub run: CommandLine,
+    /// The signal that asks it to stop, such as `SIGTERM`.
+    pub stop_signal: String,
+    /// The commands for a task that is no descendant of `run`.
+    pub container: Option<ContainerControl>,
+}
+
+/// The control of a container.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ContainerControl {
+    /// Sends a signal; `{signal}` in an argument stands for its name.
+    pub signal: CommandLine,
+    /// Kills and deletes the container. It runs after every end of `run`, and succeeds if there is none.
+    pub remove: CommandLine,
+    /// The container's full id. It is in `/proc/PID/cgroup` or `/proc/PID/mountinfo` of its processes.
+    pub id: String,
+}
+
+/// The reason why a task cannot start.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct TaskSetupError {
+    /// The sentence for the task's events.
+    pub message: String,
+    /// Another attempt may work, so the restart policy applies. Otherwise the task fails at once.
+    pub is_recoverable: bool,
+}
+
+/// The resources that a task uses.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct TaskUsage {
+    /// Its memory.
+    pub resident_bytes: u64,
+    /// Its processor time in user mode, since its start.
+    pub user_ns: u64,
+    /// Its processor time in the kernel, since its start.
+    pub system_ns: u64,
+}
+
+/// Adds a sentence to a task's events, such as `Downloading image`.
+pub(crate) type TaskProgress<'a> = &'a (dyn Fn(String) + Send + Sync);
+
+/// A way to run tasks.
+#[async_trait]
+pub(crate) trait TaskDriver: Send + Sync {
+    /// Returns true if its tasks see their folders as `/alloc`, `/local` and `/secrets`.
+    fn has_own_root(&self) -> bool;
+
+    /// Prepares one start of a task. Dropping the future ends the programs that it runs.
+    async fn prepare(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError>;
+
+    /// Waits until the task of a launch runs, after its supervisor has started `run`. The caller drops the future when `run`
+    /// ends.
+    async fn started(&self, _task: &TaskContext, _launch: &TaskLaunch) {}
+
+    /// Returns the command that runs a program inside a task, with the task's user, environment and limits. With `tty`, the
+    /// caller gives it a terminal.
+    async fn exec(&self, task: &RunningTask, command: &[String], tty: bool) -> Result<CommandLine, String>;
+
+    /// Measures a task.
+    async fn usage(&self, task: &RunningTask) -> Option<TaskUsage>;
+}

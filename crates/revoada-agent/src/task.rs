@@ -1,0 +1,71 @@
+//! An allocation and its tasks, as drivers, templates, artifacts and checks see them.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use revoada_plan::{Allocation, JobVersion, StringMap, TaskGroup, TaskSpec};
+
+use crate::agent::AgentSettings;
+use crate::driver::TaskDriver;
+
+/// An allocation on this node. An update in place makes a new one.
+pub(crate) struct AllocationContext {
+    /// The agent's settings.
+    pub settings: Arc<AgentSettings>,
+    /// The allocation.
+    pub allocation: Arc<Allocation>,
+    /// Its job.
+    pub version: Arc<JobVersion>,
+    /// Its group.
+    pub group: TaskGroup,
+    /// Its folder, with `alloc/{data,logs,tmp}` and one for each task. Tasks can write in those, and make links.
+    pub folder: PathBuf,
+    /// The folder for the agent's own files about it, which no task and no user reaches.
+    pub runtime: PathBuf,
+}
+
+/// A task of an allocation.
+#[derive(Clone)]
+pub(crate) struct TaskContext {
+    /// Its allocation.
+    pub of: Arc<AllocationContext>,
+    /// The task, with `${…}` in its `config` replaced.
+    pub spec: TaskSpec,
+    /// Its folder, with `local`, `secrets`, `private` and `tmp`.
+    pub folder: PathBuf,
+    /// Its environment, with paths as the task sees them.
+    pub env: StringMap,
+    /// The node's values, by names such as `attr.kernel.name`, `meta.rack` and `node.unique.name`.
+    pub node_values: Arc<StringMap>,
+}
+
+impl TaskContext {
+    /// Replaces each `${NAME}` that the environment or the node has, and leaves the others.
+    pub fn interpolate(&self, mut text: &str) -> String {
+        let mut result = String::with_capacity(text.len());
+        while let Some((before, rest)) = text.split_once("${") {
+            result.push_str(before);
+            let known = rest.split_once('}').and_then(|(name, after)| {
+                Some((
+                    self.env.get(name).or_else(|| self.node_values.get(name))?.as_str(),
+                    after,
+                ))
+            });
+            let (value, after) = known.unwrap_or(("${", rest));
+            result.push_str(value);
+            text = after;
+        }
+        result + text
+    }
+}
+
+/// A task that runs.
+#[derive(Clone)]
+pub(crate) struct RunningTask {
+    /// The task.
+    pub task: Arc<TaskContext>,
+    /// Its driver.
+    pub driver: Arc<dyn TaskDriver>,
+    /// The process that its supervisor started, which leads a session.
+    pub pid: u32,
+}

@@ -1,0 +1,19 @@
+//! Reads the files in which people describe work, and makes jobs of them.
+//!
+//! Every format becomes Nomad's JSON, and [`admit_job`] alone turns that into a job. So there is one validation, and one list of
+//! the options that reach a node's host, whatever the file was. Rejected: a driver for each format, each with its own list.
+
+#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+
+mod admission;
+pub mod compose;
+mod diff;
+mod job_file;
+mod periodic;
+mod pods;
+
+pub use admission::{AdmittedJob, InvalidJob, JobTarget, admit_job, canonical_job, host_options};
+pub use diff::diff_jobs;
+pub use job_file::{JobFileVariables, parse_job_file};
+pub use periodic::next_launch_ns;
+pub use pods::{PodJob, ReferencedDocuments, job_of_resource, runs_kind};

@@ -1,0 +1,13 @@
+//! Nomad's HTTP API, as far as its command and the common tools use it.
+//!
+//! The leader answers every request from a snapshot of the scheduler's state, and the other nodes forward to it, as Nomad's
+//! servers do. Requests about the files and processes of an allocation go on to the agent of its node, once the leader has
+//! checked the caller's permissions. Rejected: a copy of the state on every node. Most workers receive no log.
+
+#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+
+mod cluster;
+mod routes;
+
+pub use cluster::{JobsCluster, JobsMember, JobsUnavailable, WorkFailure};
+pub use routes::NomadApi;

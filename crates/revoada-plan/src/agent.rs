@@ -1,0 +1,70 @@
+//! The work that a node receives from the leader: all of it at once, so that a missed message changes nothing.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Allocation, JobVariable, JobVersion, NamespacedName, ServiceInstance, WorkId};
+
+/// Everything that a node needs to run its allocations, and nothing else: an untrusted node receives it too.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeAssignment {
+    /// All its allocations, also those that have ended. It deletes the folders of others.
+    pub allocations: Vec<Arc<Allocation>>,
+    /// The versions that those run which have not ended, without their source files.
+    pub jobs: Vec<Arc<JobVersion>>,
+    /// The variables that those may read: `nomad/jobs`, `…/JOB`, `…/GROUP` and `…/TASK`.
+    pub variables: Vec<Arc<JobVariable>>,
+    /// The services in the namespaces of those whose templates ask for services.
+    pub services: Vec<NamespaceService>,
+    /// The allocations that should run, of each of those jobs whose groups find each other by name.
+    pub peers: Vec<PeerAllocation>,
+}
+
+/// The key in a job's metadata with which its groups find each other by name; the value is `true`.
+pub const META_GROUP_NAMES: &str = "revoada.group-names";
+/// The key in a group's metadata with its further names, separated by commas.
+pub const META_ALIASES: &str = "revoada.aliases";
+/// The key in a group's metadata with the groups that it waits for before its first start, as `NAME:CONDITION` separated by
+/// commas. The conditions are `started`, `healthy` and `completed`.
+pub const META_DEPENDS_ON: &str = "revoada.depends-on";
+/// The key in a group's or a task's metadata that says which exits restart a task of a service: `always`, which is the
+/// default; `on-failure`; or `never`. An allocation whose tasks have ended with this is not replaced.
+pub const META_RESTART: &str = "revoada.restart";
+
+/// A service, with the allocation that offers it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NamespaceService {
+    /// The allocation's job.
+    pub job: NamespacedName,
+    /// The allocation.
+    pub allocation: WorkId,
+    /// Its node.
+    pub node: WorkId,
+    /// That node's name.
+    pub node_name: String,
+    /// That node's datacenter.
+    pub datacenter: String,
+    /// The service.
+    pub service: ServiceInstance,
+}
+
+/// An allocation, as the other groups of its job see it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PeerAllocation {
+    /// Its job.
+    pub job: NamespacedName,
+    /// Its group.
+    pub group: String,
+    /// Its id.
+    pub id: WorkId,
+    /// Its status.
+    pub status: super::ClientStatus,
+    /// Its checks pass.
+    pub ready: bool,
+    /// Its ports.
+    pub listening: Vec<u16>,
+}
