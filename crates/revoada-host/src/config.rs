@@ -1,6 +1,7 @@
 //! The configuration of a node: its name, its data folder, and the addresses of other nodes. It does not say who votes.
 
 mod etcd;
+mod jobs;
 #[cfg(test)]
 mod pinned;
 mod seeds;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::listen::{AllowedOrigins, InvalidOrigin};
 pub use etcd::{CompactionRule, EtcdApiConfig, EtcdBounds, EtcdTls};
+pub use jobs::{JobsConfig, VolumeConfig};
 pub use revoada_store::{InvalidQuota, KubernetesConfig, Quota};
 pub use seeds::{InvalidSeed, SeedName, SeedNodes};
 
@@ -54,6 +56,9 @@ pub struct NodeConfig {
     /// Addresses of Kubernetes on this machine, for a cluster that declares that API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<KubernetesConfig>,
+    /// Settings for jobs, in a cluster that declares the Nomad API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jobs: Option<JobsConfig>,
     /// A watchdog device of the machine, for example `/dev/watchdog1`; none by default. It resets the machine if work that
     /// must not run twice cannot be stopped. No other program may use it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -188,6 +193,9 @@ impl NodeConfig {
             .and_then(|kubernetes| kubernetes.runtime.as_mut())
         {
             *runtime = base.join(&*runtime);
+        }
+        for volume in self.jobs.iter_mut().flat_map(|jobs| jobs.volumes.values_mut()) {
+            volume.path = base.join(&volume.path);
         }
         if let Some(http) = &mut self.http {
             http.client_ca = http.client_ca.take().map(|path| base.join(path));

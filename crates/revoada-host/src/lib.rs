@@ -15,6 +15,7 @@ mod group;
 mod https;
 pub mod introduction;
 pub mod joining;
+mod jobs;
 mod kubernetes;
 mod listen;
 mod login_secret;

@@ -12,17 +12,15 @@ pub fn unserved(declaration: &ClusterDeclaration, nodes: usize) -> Option<String
         FaceKind::PureRaft | FaceKind::Systemd | FaceKind::BareMetalSupervisor => {}
         FaceKind::Etcd if backend == BackendKind::Openraft => {}
         FaceKind::Kubernetes if backend == BackendKind::Openraft => {}
-        face @ (FaceKind::Etcd | FaceKind::Kubernetes) => {
+        FaceKind::Nomad if !cfg!(feature = "jobs") => {
+            return Some("this build does not support the API nomad: it lacks the feature `jobs`".to_owned());
+        }
+        FaceKind::Nomad if backend == BackendKind::Openraft => {}
+        face @ (FaceKind::Etcd | FaceKind::Kubernetes | FaceKind::Nomad) => {
             return Some(format!(
                 "this build supports the API {} with the backend openraft only, not with {}",
                 face.name(),
                 backend.name()
-            ));
-        }
-        face @ FaceKind::Nomad => {
-            return Some(format!(
-                "this build does not support the API {}: declare pure-raft, etcd or kubernetes",
-                face.name()
             ));
         }
     }
@@ -57,7 +55,7 @@ mod tests {
         assert_eq!(unserved(&kubernetes, 3), None);
         let region = "global".to_owned();
         let nomad = declared(|draft| draft.face = FabricFace::new(FaceSpec::Nomad { region }));
-        assert!(unserved(&nomad, 3).unwrap().contains("nomad"));
+        assert_eq!(unserved(&nomad, 3).is_none(), cfg!(feature = "jobs"));
         let memory = declared(|draft| draft.backend = BackendSpec::new(BackendConfig::Memory));
         assert!(unserved(&memory, 3).unwrap().contains("memory"));
         assert_eq!(unserved(&memory, 1), None);

@@ -1,1 +1,27 @@
-//! Jobs in a revoada cluster: the leader's scheduling loop, and the links to the agents.
+//! Jobs in a cluster: the leader's loop that commits the scheduler's decisions, and the links between it and the agents.
+//!
+//! Each node runs an agent, which sends heartbeats with the states of its allocations and receives its assignment as a stream.
+//! Requests of Nomad's API go to the leader from whichever node took them. All of it is HTTP/2 on one connection of the
+//! protocol `Work`, the only one that an untrusted node may use. Rejected: agents that read the log. Most workers do not
+//! receive it, and an untrusted one must not.
+
+#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+
+mod assignment;
+mod forwarding;
+mod heartbeat;
+mod leader;
+mod limits;
+mod links;
+mod message;
+mod resources;
+mod roster;
+mod service;
+
+pub use forwarding::{NOMAD_PATH, nomad_refusal};
+pub use leader::LeaderSettings;
+pub use revoada_agent::AgentSettings;
+pub use revoada_nomad::JobsMember;
+pub use revoada_plan::{HostVolume, WorkId};
+pub use roster::{WorkRoster, WorkStanding};
+pub use service::{JobsService, JobsSettings};

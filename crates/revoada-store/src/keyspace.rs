@@ -15,7 +15,7 @@ use futures::Stream;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{
     KeyRange, KeyspaceEvent, KeyspaceOperation, KeyspaceOutcome, KeyspaceView, LeaseId, OperationAnswer,
-    OperationRefused, Revision, Txn, TxnAnswer,
+    OperationRefused, Revision, Txn, TxnAnswer, space,
 };
 use revoada_core::planted::{Bug, is_planted};
 use revoada_core::snapshot::{SnapshotContent, section};
@@ -147,7 +147,8 @@ impl Default for SnapshotExtras {
 impl SnapshotExtras {
     /// The extras of a keyspace that holds more than resources: all contents, with the leases of their keys.
     pub fn of(view: &KeyspaceView) -> Self {
-        Self::holding(view, SnapshotContent::ALL.into())
+        let jobs = view.get(space::JOBS_LEADER).map(|_| SnapshotContent::Jobs);
+        Self::holding(view, SnapshotContent::ALL.into_iter().chain(jobs).collect())
     }
 
     /// These contents of a view, with its leases.

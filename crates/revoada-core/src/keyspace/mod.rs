@@ -83,6 +83,8 @@ pub mod space {
 
     /// Prefix of jobs, allocations and the other records of the scheduler.
     pub const JOBS: &[u8] = b"\0jobs/";
+    /// The record of the leader that writes those. In no snapshot.
+    pub const JOBS_LEADER: &[u8] = b"\0jobs-leader";
 }
 
 /// The revision of an empty keyspace.

@@ -78,10 +78,12 @@ pub enum SnapshotContent {
     EtcdKeys,
     /// Users, roles and alarms of the etcd API.
     EtcdUsers,
+    /// Jobs, with their allocations and variables. Versions before 0.6.0 refuse a file with them.
+    Jobs,
 }
 
 impl SnapshotContent {
-    /// Every part.
+    /// The parts that every cluster has.
     pub const ALL: [Self; 3] = [Self::Resources, Self::EtcdKeys, Self::EtcdUsers];
 
     /// The prefix of its keys in the keyspace.
@@ -90,6 +92,7 @@ impl SnapshotContent {
             Self::Resources => RESOURCE_PREFIX,
             Self::EtcdKeys => space::ETCD,
             Self::EtcdUsers => space::ETCD_RECORDS,
+            Self::Jobs => space::JOBS,
         }
     }
 
@@ -99,6 +102,7 @@ impl SnapshotContent {
             Self::Resources => "resources",
             Self::EtcdKeys => "keys of etcd clients",
             Self::EtcdUsers => "etcd users and roles",
+            Self::Jobs => "jobs",
         }
     }
 }

@@ -36,6 +36,7 @@ fn the_configuration_of_a_node_is_pinned() {
             quota: Some(Quota::None),
             runtime: Some("runtime.sock".into()),
         }),
+        jobs: None,
         watchdog: None,
         cors: AllowedOrigins::default(),
         backup: Some(BackupConfig {

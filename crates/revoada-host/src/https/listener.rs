@@ -27,7 +27,7 @@ pub(crate) struct HttpsListener {
     listener: TcpListener,
     acceptor: TlsAcceptor,
     origins: ListenerOrigins,
-    pub(super) certificates: Arc<NodeCertificates>,
+    pub certificates: Arc<NodeCertificates>,
 }
 
 impl HttpsListener {

@@ -15,7 +15,7 @@ use revoada_net::durable_file::{self, FileReaders};
 use super::REMOVED_FILE;
 use crate::access::ACCESS_FILE;
 use crate::boot::BootError;
-use crate::config::NodeConfig;
+use crate::config::{JobsConfig, NodeConfig};
 use crate::kubernetes::FENCE_FILE;
 
 /// The entries of a node's folder that nodes write, without those of a backend and without backups.
@@ -38,6 +38,7 @@ const ENTRIES: &[&str] = &[
     "http.former.key",
     "http.key",
     "https.json",
+    JobsConfig::FOLDER,
     "joined-at",
     "kubernetes",
     "log",

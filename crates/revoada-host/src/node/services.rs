@@ -43,6 +43,7 @@ use crate::faces::{ApiContext, EtcdApiContext, NodeApis};
 use crate::group::{ByName, GroupCounters, NodeRaftGroup};
 use crate::https::{self, HttpsKeeper, HttpsListener};
 use crate::introduction::port::AdmittingMember;
+use crate::jobs::{JobsSurroundings, NodeJobs};
 use crate::kubernetes::{self, Kubernetes, KubernetesSettings, KubernetesSurroundings};
 use crate::listen::{self, ControlSocket, EtcdListener, ListenerOrigins, ServiceSlot};
 use crate::login_secret;
@@ -111,6 +112,7 @@ pub(super) struct NodeServices {
     told: watch::Receiver<Option<StopReason>>,
     removed: CancellationToken,
     kubernetes: Option<Kubernetes>,
+    jobs: Option<NodeJobs>,
     pub directory: Arc<StoredDirectory>,
     programs: RunsPrograms,
 }
@@ -340,8 +342,27 @@ impl NodeServices {
         let access = access::open(options, member.consensus(), keyspace.clone(), api_token);
         let audit = AuditTrail::new(audit, &access);
         let store = access.in_snapshots_of(store);
+        let mut versions = versions::of(options, &genesis, &access, keyspace.clone(), plain);
+        let mut jobs = NodeJobs::start(JobsSurroundings {
+            options,
+            genesis: &genesis,
+            member: &member,
+            directory: directory.clone(),
+            view: gossip.view(),
+            keyspace: keyspace.clone(),
+            access: access.clone(),
+            audit: audit.clone(),
+            metrics: metrics.clone(),
+            certificates: https.as_ref().map(|https| https.certificates.clone()),
+        })
+        .await?;
+        if let Some(jobs) = &jobs {
+            versions = jobs.running_resources_of(versions);
+            handlers.insert(NodeProtocol::Work, jobs.handler());
+            routes = routes.merge(jobs.routes());
+        }
         let backends = CallerBackends {
-            versions: versions::of(options, &genesis, &access, keyspace.clone(), plain),
+            versions,
             access: access.clone(),
             audit: audit.clone(),
         };
@@ -358,6 +379,9 @@ impl NodeServices {
         );
         routes = routes.merge(https::routes(https_keeper.clone(), admin.clone()));
         tasks.spawn(https_keeper.keep());
+        if let Some(jobs) = &mut jobs {
+            tasks.spawn(jobs.run(listeners.clone()));
+        }
         let entrance = kubernetes::KubernetesEntrance::default();
         if let Some(https) = https {
             tasks.spawn(https.serve(
@@ -466,6 +490,7 @@ impl NodeServices {
             told,
             removed,
             kubernetes: its_kubernetes,
+            jobs,
             directory,
             programs: runs,
         })
@@ -522,6 +547,9 @@ impl NodeServices {
             if let Some(kubernetes) = self.kubernetes.take() {
                 kubernetes.stop().await;
             }
+            if let Some(jobs) = self.jobs.take() {
+                jobs.stop(false).await;
+            }
             return ended;
         }
         // Its components write while they stop, and the other nodes learn of it.
@@ -540,6 +568,9 @@ impl NodeServices {
         consensus.answer_forwarded().await;
         self.member.stop().await;
         drop(self.gossip);
+        if let Some(jobs) = self.jobs.take() {
+            jobs.stop(matches!(ended, ServicesOutcome::Removed)).await;
+        }
         ended
     }
 }

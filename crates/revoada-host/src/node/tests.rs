@@ -101,6 +101,7 @@ fn options(folder: &Path) -> NodeOptions {
             http: None,
             etcd: None,
             kubernetes: None,
+            jobs: None,
             watchdog: None,
             cors: AllowedOrigins::default(),
             backup: None,

@@ -5,7 +5,7 @@ use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::FeatureLevel;
 use revoada_core::declaration::{
-    ClusterDeclaration, DeclarationChange, DeclaredDifference, differences, needs_restart, refusals,
+    ClusterDeclaration, DeclarationChange, DeclaredDifference, FaceKind, differences, needs_restart, refusals,
 };
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::machine::{ClusterCommand, ReplicatedState};
@@ -77,6 +77,10 @@ fn prepare<R: Runtime>(
     let observed = driver.observe();
     let nodes = planned.count_after(observed.roles.staying());
     let differences = compare(&in_force, next, nodes)?;
+    if next.face().kind() == FaceKind::Nomad && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::JOBS {
+        let why = "the API nomad needs a cluster whose upgrade is finished: run `revoada upgrade finish`";
+        return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
+    }
     let intent = RoleIntent {
         declared_at_ms: now_ms,
         ..driver.intent(next)

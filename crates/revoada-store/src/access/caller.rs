@@ -41,6 +41,8 @@ pub enum CallerApi {
     Frames,
     /// An API server of the cluster's Kubernetes.
     Kubernetes,
+    /// Nomad's API.
+    Nomad,
 }
 
 impl CallerApi {
@@ -51,6 +53,7 @@ impl CallerApi {
             Self::Https => "https",
             Self::Frames => "frames",
             Self::Kubernetes => "kubernetes",
+            Self::Nomad => "nomad",
         }
     }
 }

@@ -115,6 +115,7 @@ impl EmbeddedNodes {
                 http: None,
                 etcd: None,
                 kubernetes: None,
+                jobs: None,
                 watchdog: None,
                 cors: AllowedOrigins::default(),
                 backup: None,

@@ -320,6 +320,7 @@ impl TestCluster {
                     http: Some(HttpConfig::at(*http)),
                     etcd: None,
                     kubernetes: None,
+                    jobs: None,
                     watchdog: None,
                     cors: AllowedOrigins::default(),
                     backup: None,

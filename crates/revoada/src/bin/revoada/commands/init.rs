@@ -90,6 +90,7 @@ impl MachineArguments {
             http: Some(HttpConfig::at(self.http.unwrap_or_else(beside))),
             etcd: None,
             kubernetes: None,
+            jobs: None,
             watchdog: None,
             cors: revoada::node::config::AllowedOrigins::default(),
             backup: None,

@@ -239,6 +239,7 @@ async fn options(
         http: None,
         etcd: None,
         kubernetes: None,
+        jobs: None,
         watchdog: None,
         cors: settings.cors.clone(),
         backup: None,

@@ -1,0 +1,41 @@
+//! The jobs of a build without them.
+
+use std::sync::Arc;
+
+use axum::Router;
+use futures::future::BoxFuture;
+use revoada_mesh::transport::ConnectionHandler;
+use revoada_store::versions::ResourceVersions;
+use tokio_util::sync::CancellationToken;
+
+use super::JobsSurroundings;
+use crate::boot::BootError;
+
+/// No value has this type.
+pub(crate) enum NoJobs {}
+
+impl NoJobs {
+    pub async fn start(_: JobsSurroundings<'_>) -> Result<Option<Self>, BootError> {
+        Ok(None)
+    }
+
+    pub fn handler(&self) -> ConnectionHandler {
+        match *self {}
+    }
+
+    pub fn routes(&self) -> Router {
+        match *self {}
+    }
+
+    pub fn running_resources_of(&self, _: Arc<dyn ResourceVersions>) -> Arc<dyn ResourceVersions> {
+        match *self {}
+    }
+
+    pub fn run(&mut self, _: CancellationToken) -> BoxFuture<'static, ()> {
+        match *self {}
+    }
+
+    pub async fn stop(self, _has_left: bool) {
+        match self {}
+    }
+}

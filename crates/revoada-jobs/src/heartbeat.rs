@@ -1,0 +1,197 @@
+//! The agent's side of the link: sends heartbeats to the leader, and passes leases and assignments to the agent.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt as _;
+use revoada_agent::{NodeAgent, TaskLease};
+use revoada_attest::NodeId;
+use revoada_core::fencing::FenceTiming;
+use revoada_net::backoff::Backoff;
+use revoada_plan::{AllocationState, DesiredStatus, NodeFingerprint, WorkId};
+use tokio::sync::{Notify, watch};
+
+use crate::assignment::StreamedAssignment;
+use crate::limits::{HEARTBEAT_STATES_MAX, HEARTBEAT_WAIT_MAX, LEADER_LOOK, SILENCE_MIN};
+use crate::links::WorkLinks;
+use crate::message::{Heartbeat, HeartbeatAnswer, NOT_LEADER, encode, path, post, read_json};
+use crate::roster::WorkRoster;
+
+/// The leader that answered the last heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AnsweringLeader {
+    pub node: NodeId,
+    epoch: u64,
+}
+
+/// The link between an agent and whichever node leads.
+pub struct AgentLink {
+    pub agent: NodeAgent,
+    pub links: Arc<WorkLinks>,
+    pub roster: Arc<dyn WorkRoster>,
+    pub leader: watch::Sender<Option<AnsweringLeader>>,
+    /// Asks for a heartbeat at once.
+    pub wants_lease: Notify,
+}
+
+/// The reports that the present leader has acknowledged.
+#[derive(Default)]
+struct AcknowledgedReports {
+    fingerprint: Option<NodeFingerprint>,
+    states: BTreeMap<WorkId, Arc<AllocationState>>,
+}
+
+impl AgentLink {
+    /// Runs until it is dropped.
+    pub async fn run(&self) {
+        futures::join!(self.beat(), self.follow());
+    }
+
+    async fn beat(&self) {
+        let (mut fingerprint, mut states) = (self.agent.fingerprint(), self.agent.states());
+        let mut known = AcknowledgedReports::default();
+        let (mut target, mut attempts, mut pauses) = (None, 0, Backoff::new(LEADER_LOOK, SILENCE_MIN / 4));
+        loop {
+            let Some(to) = target.or_else(|| self.guess(attempts)) else {
+                pauses.wait().await;
+                continue;
+            };
+            let heartbeat = known.difference(&fingerprint.borrow_and_update(), &states.borrow_and_update());
+            let answer = match self.send(to, encode(&heartbeat)).await {
+                Ok(answer) => answer,
+                Err(redirect) => {
+                    (target, attempts) = (redirect.filter(|other| *other != to), attempts + 1);
+                    pauses.wait().await;
+                    continue;
+                }
+            };
+            (target, attempts) = (Some(to), 0);
+            pauses.reset();
+            let mut has_more = heartbeat.states.len() == HEARTBEAT_STATES_MAX || answer.needs_fingerprint;
+            let leader = Some(AnsweringLeader {
+                node: to,
+                epoch: answer.epoch,
+            });
+            if self.leader.send_if_modified(|last| std::mem::replace(last, leader) != leader) {
+                (known, has_more) = (AcknowledgedReports::default(), true);
+            }
+            known.states.extend(heartbeat.states);
+            known.fingerprint = heartbeat.fingerprint.or(known.fingerprint).filter(|_| !answer.needs_fingerprint);
+            if !has_more {
+                tokio::select! {
+                    () = tokio::time::sleep(Duration::from_millis(answer.interval_ms)) => {}
+                    () = self.wants_lease.notified() => {}
+                    Ok(()) = states.changed() => {}
+                    Ok(()) = fingerprint.changed() => {}
+                }
+            }
+        }
+    }
+
+    /// Returns the node to try next: in turns the leader that this node knows, and another one that may know better.
+    fn guess(&self, attempts: usize) -> Option<NodeId> {
+        self.roster.leader().filter(|_| attempts.is_multiple_of(2)).or_else(|| {
+            let trusted = self.roster.trusted();
+            // Not all nodes ask the same one.
+            let first = usize::from(self.links.me().as_bytes()[0]);
+            trusted.get((first + attempts / 2).checked_rem(trusted.len())?).copied()
+        })
+    }
+
+    /// Sends one heartbeat, and grants its lease. The error is the node to ask instead, if one is known.
+    async fn send(&self, to: NodeId, heartbeat: Bytes) -> Result<HeartbeatAnswer, Option<NodeId>> {
+        let sent = NodeAgent::boot_time();
+        let exchange = async {
+            let response = self.links.send(to, post(path::HEARTBEAT, heartbeat)).await;
+            match response.map_err(|_| None)? {
+                response if response.status() == NOT_LEADER => Err(read_json(response.into_body()).await.unwrap_or(None)),
+                response if response.status().is_success() => read_json(response.into_body()).await.map_err(|_| None),
+                _ => Err(None),
+            }
+        };
+        let before = self.roster.leader();
+        let is_replaced = async {
+            loop {
+                tokio::time::sleep(LEADER_LOOK).await;
+                if let Some(leader) = self.roster.leader().filter(|leader| *leader != to && Some(*leader) != before) {
+                    return leader;
+                }
+            }
+        };
+        let answer: HeartbeatAnswer = tokio::select! {
+            answer = tokio::time::timeout(HEARTBEAT_WAIT_MAX, exchange) => answer.map_err(|_| None)??,
+            leader = is_replaced => return Err(Some(leader)),
+        };
+        if !answer.leased.is_empty() {
+            self.agent.grant(&TaskLease {
+                sent,
+                timing: FenceTiming::with_hold(Duration::from_millis(answer.hold_ms)),
+                allocations: answer.leased.clone(),
+            });
+        }
+        Ok(answer)
+    }
+
+    /// Receives the assignment from the leader that answers the heartbeats, and from no other.
+    async fn follow(&self) {
+        let mut leaders = self.leader.subscribe();
+        loop {
+            let leader = *leaders.borrow_and_update();
+            let receive = async {
+                let Some(leader) = leader else {
+                    return std::future::pending().await;
+                };
+                let mut pauses = Backoff::new(LEADER_LOOK, SILENCE_MIN);
+                loop {
+                    if let Err(error) = self.receive(leader.node, &mut pauses).await {
+                        tracing::debug!(%error, "the stream of this node's allocations has ended");
+                    }
+                    pauses.wait().await;
+                }
+            };
+            tokio::select! {
+                _ = leaders.changed() => {}
+                () = receive => {}
+            }
+        }
+    }
+
+    async fn receive(&self, leader: NodeId, pauses: &mut Backoff) -> io::Result<()> {
+        let response = self.links.send(leader, post(path::ASSIGNMENT, Bytes::new())).await?;
+        if !response.status().is_success() {
+            return Err(io::Error::other(format!("the leader answered {}", response.status())));
+        }
+        let (mut stream, mut received) = (StreamedAssignment::default(), BytesMut::new());
+        let mut chunks = response.into_body().into_data_stream();
+        while let Some(chunk) = chunks.next().await {
+            received.extend_from_slice(&chunk.map_err(io::Error::other)?);
+            if let Some(assignment) = stream.read(&mut received)? {
+                let mut allocations = assignment.allocations.iter();
+                let has_exclusive = allocations
+                    .any(|one| one.exclusive && one.desired == DesiredStatus::Run && !one.state.status.is_terminal());
+                self.agent.assign(assignment);
+                if has_exclusive {
+                    self.wants_lease.notify_one();
+                }
+                pauses.reset();
+            }
+        }
+        Ok(())
+    }
+}
+
+impl AcknowledgedReports {
+    /// Returns the heartbeat with what the leader lacks.
+    fn difference(&mut self, fingerprint: &NodeFingerprint, states: &BTreeMap<WorkId, Arc<AllocationState>>) -> Heartbeat {
+        self.states.retain(|id, _| states.contains_key(id));
+        let is_known = |id, state| self.states.get(id).is_some_and(|known| Arc::ptr_eq(known, state) || known == state);
+        let changed = states.iter().filter(|(id, state)| !is_known(*id, *state));
+        Heartbeat {
+            fingerprint: (self.fingerprint.as_ref() != Some(fingerprint)).then(|| fingerprint.clone()),
+            states: changed.take(HEARTBEAT_STATES_MAX).map(|(id, state)| (*id, state.clone())).collect(),
+        }
+    }
+}

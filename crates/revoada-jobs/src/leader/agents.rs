@@ -1,0 +1,194 @@
+//! The leader's answers to other nodes. An untrusted one gets only what concerns its own allocations.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use revoada_attest::NodeId;
+use revoada_core::error::ErrorKind;
+use revoada_nomad::{JobsCluster as _, WorkFailure};
+use revoada_plan::{
+    Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
+    NamespacedName, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused,
+};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::term::{AgentContact, TermState};
+use super::{DEPOSED_HEADER, LeadingTerm};
+use crate::assignment::StreamedAssignment;
+use crate::forwarding::{ForwardedCaller, nomad_refusal};
+use crate::message::{Heartbeat, HeartbeatAnswer, ResourceJob, encode, not_leader, path, read_json, reroot};
+use crate::roster::WorkStanding;
+
+/// Returns the allocation of the path `/v1/client/allocation/ID/connect`.
+pub fn connected_allocation(path: &str) -> Option<WorkId> {
+    let id = path.strip_prefix("/v1/client/allocation/")?.strip_suffix("/connect")?;
+    id.parse().ok()
+}
+
+/// Returns the variable that holds the values of a resource's Secrets.
+pub(super) fn secrets_of(job: &NamespacedName) -> NamespacedName {
+    NamespacedName::new(&job.namespace, format!("nomad/jobs/{}", job.name))
+}
+
+fn invalid(error: &std::io::Error) -> WorkFailure {
+    WorkRefused::Invalid(error.to_string()).into()
+}
+
+impl LeadingTerm {
+    /// Answers the request of a node of the cluster.
+    pub async fn answer(&self, peer: NodeId, standing: WorkStanding, request: Request) -> Response {
+        let (term, node) = (&self.state, WorkId::of_bytes(peer.as_bytes()));
+        let uri = request.uri().clone();
+        let answered = match uri.path() {
+            path::HEARTBEAT => term.heartbeat(peer, standing, request.into_body()).await,
+            path::ASSIGNMENT => term.assignment(node).await,
+            path::LOCATE => term.locate(node, &standing, request.into_body()).await,
+            path::RESOURCE if standing.trusted => term.run_resource(request.into_body()).await,
+            other if other.starts_with(path::RELAY) => term.relay(node, request).await,
+            other if other.starts_with(path::API) && standing.trusted => return self.answer_user(request).await,
+            _ => return StatusCode::FORBIDDEN.into_response(),
+        };
+        answered.unwrap_or_else(|failure| match failure {
+            WorkFailure::Unavailable(_) => not_leader(None),
+            WorkFailure::OutcomeUnknown => nomad_refusal(ErrorKind::OutcomeUnknown, &failure.to_string()),
+            WorkFailure::Refused(_) | WorkFailure::NotStored(_) => nomad_refusal(ErrorKind::Invalid, &failure.to_string()),
+        })
+    }
+
+    async fn answer_user(&self, mut request: Request) -> Response {
+        *request.uri_mut() = reroot(request.uri(), path::API, "");
+        let mut response = match ForwardedCaller::take(request.headers_mut(), &self.state.settings.access).await {
+            Ok(caller) => Box::pin(self.api.answer(caller, request)).await,
+            Err(error) => nomad_refusal(error.kind(), &error.to_string()),
+        };
+        if response.status().is_server_error() && !self.is_current() {
+            response.headers_mut().insert(DEPOSED_HEADER, HeaderValue::from_static("true"));
+        }
+        response
+    }
+}
+
+impl TermState {
+    async fn heartbeat(&self, key: NodeId, standing: WorkStanding, body: Body) -> Result<Response, WorkFailure> {
+        let node = WorkId::of_bytes(key.as_bytes());
+        let Heartbeat { fingerprint, states } = read_json(body).await.map_err(|error| invalid(&error))?;
+        let arrived = Instant::now();
+        self.contacts.lock().insert(node, AgentContact { key, arrived });
+        let known = self.committed().get::<WorkNode>(&node).cloned();
+        let is_registered = known.as_ref().is_some_and(|known| {
+            known.status == WorkNodeStatus::Ready
+                && (&known.name, known.trusted) == (&standing.name, standing.trusted)
+                && fingerprint.as_ref().is_none_or(|fingerprint| *fingerprint == known.fingerprint)
+        });
+        let mut answer = HeartbeatAnswer {
+            epoch: self.storage.epoch,
+            needs_fingerprint: known.is_none() && fingerprint.is_none(),
+            interval_ms: u64::try_from(self.heartbeats().interval.min(self.timing.renew).as_millis()).unwrap_or(u64::MAX),
+            leased: Vec::new(),
+            hold_ms: self.timing.hold_ms(),
+        };
+        if !is_registered && let Some(fingerprint) = fingerprint.or_else(|| Some(known?.fingerprint.clone())) {
+            let WorkStanding { name, trusted, .. } = standing;
+            self.execute(WorkCommand::RegisterNode { node, name, trusted, fingerprint }).await?;
+        }
+        if !states.is_empty() && !answer.needs_fingerprint {
+            let states = states.into_iter().map(|(id, state)| (id, Arc::unwrap_or_clone(state))).collect();
+            self.execute(WorkCommand::Report { node, states }).await?;
+        }
+        if self.restored.is_none() && !self.leasable(node).is_empty() {
+            self.confirm().await?;
+            answer.leased = self.leasable(node);
+        }
+        Ok(encode(&answer).into_response())
+    }
+
+    /// Returns the exclusive allocations of a node that may run. One that is being stopped keeps its lease for that.
+    fn leasable(&self, node: WorkId) -> Vec<WorkId> {
+        let state = self.states.borrow();
+        let allocations = state.allocations_of_node(node);
+        let may_run = allocations.filter(|one| one.exclusive && !one.fenced && !one.state.status.is_terminal());
+        may_run.map(|one| one.id).collect()
+    }
+
+    /// Opens the stream of a node's assignment, which replaces its former one.
+    async fn assignment(&self, node: WorkId) -> Result<Response, WorkFailure> {
+        // A former leader would send an older assignment than the node has.
+        self.confirm().await?;
+        let (wake, mut woken) = watch::channel(());
+        woken.mark_changed();
+        self.assignments.lock().insert(node, wake);
+        let start = (woken, self.states.clone(), StreamedAssignment::default());
+        let items = futures::stream::unfold(start, move |(mut woken, states, mut sent)| async move {
+            loop {
+                woken.changed().await.ok()?;
+                let state = states.borrow().clone();
+                if let Some(item) = sent.write(state.assignment(node)) {
+                    return Some((Ok::<_, Infallible>(item), (woken, states, sent)));
+                }
+            }
+        });
+        Ok(Body::from_stream(items).into_response())
+    }
+
+    /// Returns the node of an allocation, if `asking` runs another one of its job and they find each other by name.
+    fn node_of_peer(&self, asking: WorkId, allocation: Option<WorkId>) -> Result<WorkId, WorkFailure> {
+        let state = self.committed();
+        let target = allocation.and_then(|id| state.get::<Allocation>(&id)).filter(|target| {
+            let has_names = |version: &Arc<revoada_plan::JobVersion>| version.job.meta.contains_key(META_GROUP_NAMES);
+            let mut own = state.allocations_of_node(asking);
+            target.desired == DesiredStatus::Run
+                && state.version_of(target).is_some_and(has_names)
+                && own.any(|own| own.job == target.job && !own.state.status.is_terminal())
+        });
+        let unknown = || WorkRefused::NotFound("this node runs nothing that may connect to that allocation".to_owned());
+        Ok(target.ok_or_else(unknown)?.node)
+    }
+
+    async fn locate(&self, node: WorkId, standing: &WorkStanding, body: Body) -> Result<Response, WorkFailure> {
+        let target = self.node_of_peer(node, read_json(body).await.ok())?;
+        let is_trusted = |key: &NodeId| self.roster.standing(key).is_some_and(|target| target.trusted);
+        let direct = self.key_of(target).filter(|key| target == node || standing.trusted && is_trusted(key));
+        Ok(encode(&direct).into_response())
+    }
+
+    async fn relay(&self, node: WorkId, mut request: Request) -> Result<Response, WorkFailure> {
+        *request.uri_mut() = reroot(request.uri(), path::RELAY, "");
+        let target = self.node_of_peer(node, connected_allocation(request.uri().path()))?;
+        self.ask_agent(target, request).await.map_err(|error| invalid(&error))
+    }
+
+    async fn run_resource(&self, body: Body) -> Result<Response, WorkFailure> {
+        let ResourceJob { job, secrets, resource, author } = read_json(body).await.map_err(|error| invalid(&error))?;
+        let (state, key) = (self.newest().await?, job.key());
+        match state.get::<JobRecord>(&key).map(|known| (&known.resource, known.status)) {
+            Some((None, JobStatus::Pending | JobStatus::Running)) => {
+                let why = format!("another job has the name {:?}: stop it, or rename the resource", key.name);
+                return Err(WorkRefused::Conflict(why).into());
+            }
+            Some((Some(known), _)) if known.revision > resource.revision => return Ok(Response::default()),
+            _ => {}
+        }
+        let variable = secrets_of(&key);
+        if !secrets.is_empty() && state.get::<JobVariable>(&variable).is_none_or(|known| known.items != secrets) {
+            if state.get::<JobNamespace>(&key.namespace).is_none() {
+                let namespace = JobNamespace { name: key.namespace, ..JobNamespace::default() };
+                self.execute(WorkCommand::PutNamespace(namespace)).await?;
+            }
+            self.execute(WorkCommand::PutVariable { key: variable, items: secrets, check_index: None }).await?;
+        }
+        let registration = JobRegistration {
+            job,
+            resource: Some(resource),
+            author,
+            create_namespace: true,
+            ..JobRegistration::default()
+        };
+        self.execute(WorkCommand::Register(registration)).await?;
+        Ok(Response::default())
+    }
+}

@@ -1,0 +1,184 @@
+//! The scheduler's records in the keyspace.
+//!
+//! A leader first writes a record of its own, and each commit compares that record's revision. So a former leader commits
+//! nothing, although its transactions would be forwarded to the new one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use revoada_core::keyspace::{
+    Compare, CompareRelation, CompareTarget, KeyRange, KeyspaceView, RangeQuery, Revision, Txn, TxnOp, space,
+};
+use revoada_core::limits::TXN_OPS_MAX;
+use revoada_plan::{StoredWorkRecord, WORK_COUNTERS_KEY, WorkState};
+use revoada_store::{Consistency, Keyspace, KeyspaceError, StoreError};
+use serde::{Deserialize, Serialize};
+
+use crate::message::encode;
+
+/// The record of the last leader. It is in no snapshot.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct JobsLeaderRecord {
+    /// The longest lease that any leader has granted.
+    hold_ms: u64,
+    /// The revision that created the records for whose allocations leases were granted. A restore creates them again.
+    leased_for: Revision,
+}
+
+/// One leader's access to the records.
+pub struct WorkStorage {
+    keyspace: Arc<dyn Keyspace>,
+    record: JobsLeaderRecord,
+    /// The revision of the leader's record.
+    pub epoch: Revision,
+    /// The revision that created the counters.
+    created: Revision,
+}
+
+fn counters_key() -> Bytes {
+    [space::JOBS, WORK_COUNTERS_KEY].concat().into()
+}
+
+fn created_in(view: &KeyspaceView) -> Revision {
+    view.get(&counters_key()).map_or(0, |counters| counters.create_revision)
+}
+
+fn compare(key: Bytes, target: CompareTarget) -> Compare {
+    Compare {
+        range: KeyRange::One(key),
+        target,
+        relation: CompareRelation::Equal,
+    }
+}
+
+impl WorkStorage {
+    /// Takes the records from any other leader. This one grants leases that last for `hold`. With `allows_leases` it
+    /// states that no lease from before a restore can still be valid.
+    pub async fn take(
+        keyspace: Arc<dyn Keyspace>,
+        hold: Duration,
+        allows_leases: Option<Revision>,
+    ) -> Result<(Self, KeyspaceView), StoreError> {
+        let before = keyspace.view(Consistency::Linearizable).await?;
+        let former = before.get(space::JOBS_LEADER);
+        let mut record: JobsLeaderRecord = former.and_then(|former| serde_json::from_slice(&former.value).ok()).unwrap_or_default();
+        record.hold_ms = record.hold_ms.max(u64::try_from(hold.as_millis()).unwrap_or(u64::MAX));
+        let created = created_in(&before);
+        if allows_leases == Some(created) {
+            record.leased_for = created;
+        }
+        let mut then = vec![TxnOp::put(space::JOBS_LEADER, encode(&record))];
+        if created == 0 {
+            then.push(TxnOp::put(counters_key(), "{}"));
+        }
+        let compares = vec![
+            compare(space::JOBS_LEADER.into(), CompareTarget::Mod(former.map_or(0, |former| former.mod_revision))),
+            compare(counters_key(), CompareTarget::Create(created)),
+        ];
+        let (epoch, answer) = keyspace.txn(Txn { compares, then, otherwise: Vec::new() }).await?;
+        if !answer.succeeded {
+            return Err(StoreError::unavailable("another leader took the jobs at the same time"));
+        }
+        let view = keyspace.view(Consistency::Linearizable).await?;
+        let created = if created == 0 { epoch } else { created };
+        let storage = Self { keyspace, record, epoch, created };
+        Ok((storage, view))
+    }
+
+    /// Reads the records. It takes a while for many.
+    pub fn load(view: &KeyspaceView, seed: [u8; 32]) -> Result<WorkState, StoreError> {
+        const UNREAD: &str = "the jobs cannot be read";
+        let read = view.range(&RangeQuery::of(KeyRange::Prefix(space::JOBS.into())));
+        let entries = read.map_err(|error| StoreError::unavailable_because(UNREAD, error))?.entries;
+        let mut stored = entries.iter().map(|entry| (&entry.key[space::JOBS.len()..], &entry.version.value[..]));
+        WorkState::load(seed, &mut stored).map_err(|error| StoreError::invalid_because(UNREAD, error))
+    }
+
+    /// Returns the longest lease that any leader may have granted.
+    pub const fn hold(&self) -> Duration {
+        Duration::from_millis(self.record.hold_ms)
+    }
+
+    /// Returns the revision that created the records, if leases for other records may still be valid: after a restore.
+    pub fn restored(&self, view: &KeyspaceView) -> Option<Revision> {
+        let is_first = view.get(space::JOBS_LEADER).is_some_and(|record| record.create_revision == self.created);
+        (!is_first && self.record.leased_for != self.created).then_some(self.created)
+    }
+
+    /// Returns true if neither another leader nor a restore has taken the records in a view.
+    pub fn is_own(&self, view: &KeyspaceView) -> bool {
+        view.get(space::JOBS_LEADER).is_some_and(|record| record.mod_revision == self.epoch) && created_in(view) == self.created
+    }
+
+    /// Commits changes. Returns false if the records are no longer this leader's.
+    pub async fn commit(&self, changes: Vec<StoredWorkRecord>) -> Result<bool, KeyspaceError> {
+        let mut operations = changes.into_iter().map(|StoredWorkRecord { key, value }| {
+            let key = Bytes::from([space::JOBS, &key].concat());
+            match value {
+                Some(value) => TxnOp::put(key, value.into_boxed_slice()),
+                None => TxnOp::delete(KeyRange::One(key)),
+            }
+        });
+        let mut then = Vec::new();
+        while operations.len() > 0 {
+            let part = operations.by_ref().take(TXN_OPS_MAX).collect();
+            then.push(TxnOp::Txn(Box::new(Txn::always(part))));
+        }
+        let compares = vec![
+            compare(space::JOBS_LEADER.into(), CompareTarget::Mod(self.epoch)),
+            compare(counters_key(), CompareTarget::Create(self.created)),
+        ];
+        let (_, answer) = self.keyspace.txn(Txn { compares, then, otherwise: Vec::new() }).await?;
+        Ok(answer.succeeded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use revoada_core::keyspace::{KeyspaceOperation, KeyspaceRestore};
+    use revoada_store::MemoryKeyspace;
+
+    use super::*;
+
+    const HOLD: Duration = Duration::from_secs(20);
+
+    fn change() -> Vec<StoredWorkRecord> {
+        WorkState::default().take_changes()
+    }
+
+    #[tokio::test]
+    async fn a_former_leader_commits_nothing_and_its_longer_leases_count() {
+        let keyspace: Arc<dyn Keyspace> = Arc::new(MemoryKeyspace::default());
+        let (first, _) = WorkStorage::take(keyspace.clone(), 2 * HOLD, None).await.unwrap();
+        assert!(first.commit(change()).await.unwrap());
+        let (second, view) = WorkStorage::take(keyspace, HOLD, None).await.unwrap();
+        assert!(!first.is_own(&view) && !first.commit(change()).await.unwrap());
+        assert!(second.is_own(&view) && second.commit(change()).await.unwrap());
+        assert_eq!((second.hold(), second.restored(&view)), (2 * HOLD, None));
+    }
+
+    #[tokio::test]
+    async fn a_restore_ends_the_term_and_every_leader_knows_of_it_until_one_has_waited() {
+        let keyspace: Arc<dyn Keyspace> = Arc::new(MemoryKeyspace::default());
+        let (first, _) = WorkStorage::take(keyspace.clone(), HOLD, None).await.unwrap();
+        let restore = KeyspaceRestore {
+            prefix: space::JOBS.into(),
+            entries: vec![(counters_key(), "{}".into())],
+            ..KeyspaceRestore::default()
+        };
+        keyspace.execute(KeyspaceOperation::Restore(restore)).await.unwrap();
+        assert!(!first.commit(change()).await.unwrap());
+        let mut restored = None;
+        for _ in 0..2 {
+            let (next, view) = WorkStorage::take(keyspace.clone(), HOLD, None).await.unwrap();
+            restored = next.restored(&view);
+            assert!(restored.is_some());
+        }
+        for waited in [restored, None] {
+            let (next, view) = WorkStorage::take(keyspace.clone(), HOLD, waited).await.unwrap();
+            assert_eq!(next.restored(&view), None);
+        }
+    }
+}

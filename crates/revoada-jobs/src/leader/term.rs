@@ -1,0 +1,180 @@
+//! One term of the leader, as the API and the agents see it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::extract::Request;
+use axum::response::Response;
+use parking_lot::Mutex;
+use revoada_attest::NodeId;
+use revoada_core::fencing::FenceTiming;
+use revoada_core::keyspace::Revision;
+use revoada_nomad::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
+use revoada_plan::{WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState};
+use revoada_store::Consistency;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+use super::liveness::HeartbeatTiming;
+use super::storage::WorkStorage;
+use super::{LeaderSettings, QueuedCommand};
+use crate::links::WorkLinks;
+use crate::roster::WorkRoster;
+
+/// A term, with its API.
+pub struct LeadingTerm {
+    pub(super) state: Arc<TermState>,
+    pub(super) api: NomadApi,
+}
+
+impl LeadingTerm {
+    /// Returns true until this node knows that the term has ended.
+    pub fn is_current(&self) -> bool {
+        self.state.is_current()
+    }
+
+    /// Returns true if a node's agent sends heartbeats.
+    pub fn is_ready(&self, node: &NodeId) -> bool {
+        let state = self.state.states.borrow();
+        let node = state.get::<WorkNode>(&WorkId::of_bytes(node.as_bytes()));
+        node.is_some_and(|node| node.status == WorkNodeStatus::Ready)
+    }
+}
+
+/// The last heartbeat of a node in this term.
+#[derive(Debug, Clone, Copy)]
+pub struct AgentContact {
+    pub key: NodeId,
+    pub arrived: Instant,
+}
+
+/// Everything that the loop of a term shares with the handlers of requests.
+pub struct TermState {
+    pub settings: Arc<LeaderSettings>,
+    pub links: Arc<WorkLinks>,
+    pub roster: Arc<dyn WorkRoster>,
+    pub raft_term: u64,
+    /// A time after the last lease of any other leader was granted.
+    pub began: Instant,
+    /// The deadlines of the leases that this leader grants.
+    pub timing: FenceTiming,
+    /// The revision of a restore before which leases may still be valid. No lease is granted until they have run out.
+    pub restored: Option<Revision>,
+    pub storage: WorkStorage,
+    pub(super) commands: mpsc::Sender<QueuedCommand>,
+    pub states: watch::Receiver<Arc<WorkState>>,
+    pub contacts: Mutex<BTreeMap<WorkId, AgentContact>>,
+    /// Wakes the stream of each node's assignment. Dropping a sender ends the stream.
+    pub assignments: Mutex<BTreeMap<WorkId, watch::Sender<()>>>,
+}
+
+impl TermState {
+    pub fn is_current(&self) -> bool {
+        let mut is_own = false;
+        self.settings.keyspace.look(&mut |view| is_own = self.storage.is_own(view));
+        is_own && self.settings.leads_in() == Some(self.raft_term)
+    }
+
+    /// Confirms with a majority that the term had not ended at the time of the call.
+    pub async fn confirm(&self) -> Result<(), JobsUnavailable> {
+        let view = self.settings.keyspace.view(Consistency::Linearizable).await;
+        let is_own = view.is_ok_and(|view| self.storage.is_own(&view)) && self.is_current();
+        is_own.then_some(()).ok_or(JobsUnavailable)
+    }
+
+    /// Returns the last committed state.
+    pub fn committed(&self) -> Arc<WorkState> {
+        self.states.borrow().clone()
+    }
+
+    pub fn heartbeats(&self) -> HeartbeatTiming {
+        let nodes = self.states.borrow().all::<WorkNode>().len();
+        HeartbeatTiming::of(nodes, self.settings.election_timeout)
+    }
+
+    /// Returns the time since a node's last heartbeat, or since the start of the term.
+    pub fn silence_of(&self, node: WorkId) -> Duration {
+        self.contacts.lock().get(&node).map_or(self.began, |contact| contact.arrived).elapsed()
+    }
+
+    /// Returns the silence after which no lease of any leader is valid on a node.
+    pub fn fence_silence(&self) -> Duration {
+        FenceTiming::with_hold(self.storage.hold()).silence()
+    }
+
+    pub fn key_of(&self, node: WorkId) -> Option<NodeId> {
+        let known = self.contacts.lock().get(&node).map(|contact| contact.key);
+        known.or_else(|| self.roster.nodes().into_iter().find(|key| WorkId::of_bytes(key.as_bytes()) == node))
+    }
+
+    pub fn reassign(&self, nodes: &BTreeSet<WorkId>) {
+        let assignments = self.assignments.lock();
+        for wake in nodes.iter().filter_map(|node| assignments.get(node)) {
+            wake.send_replace(());
+        }
+    }
+}
+
+#[async_trait]
+impl JobsCluster for TermState {
+    async fn newest(&self) -> Result<Arc<WorkState>, JobsUnavailable> {
+        self.confirm().await.map(|()| self.committed())
+    }
+
+    fn states(&self) -> watch::Receiver<Arc<WorkState>> {
+        let mut states = self.states.clone();
+        states.mark_unchanged();
+        states
+    }
+
+    async fn execute(&self, command: WorkCommand) -> Result<WorkOutcome, WorkFailure> {
+        let (answer, answered) = oneshot::channel();
+        let queued = QueuedCommand {
+            command,
+            answer: Some(answer),
+        };
+        self.commands.send(queued).await.map_err(|_| JobsUnavailable)?;
+        answered.await.unwrap_or(Err(WorkFailure::OutcomeUnknown))
+    }
+
+    async fn ask_agent(&self, node: WorkId, request: Request) -> io::Result<Response> {
+        let key = self.key_of(node).ok_or_else(|| io::Error::other("it no longer belongs to the cluster"))?;
+        Ok(self.links.send(key, request).await?)
+    }
+
+    async fn report_dead(&self, node: WorkId) -> Result<WorkOutcome, WorkFailure> {
+        // A wrong report must not start exclusive work a second time, so a node that still listens is not believed dead.
+        let address = self.key_of(node).and_then(|key| self.roster.address(&key));
+        let limit = self.heartbeats().interval;
+        if address.is_some() && super::liveness::probe(address, limit).await == super::liveness::MachineAnswer::Accepted {
+            let why = "the node still accepts connections, so it is not dead";
+            return Err(revoada_plan::WorkRefused::Invalid(why.to_owned()).into());
+        }
+        self.execute(WorkCommand::FenceNode(node)).await
+    }
+
+    fn members(&self) -> Vec<JobsMember> {
+        let (mut members, state) = (self.roster.members(), self.committed());
+        for member in &mut members {
+            if let Some(node) = state.get::<WorkNode>(&member.id) {
+                member.datacenter.clone_from(&node.fingerprint.datacenter);
+            }
+        }
+        members
+    }
+
+    fn region(&self) -> &str {
+        &self.settings.region
+    }
+
+    fn now_ns(&self) -> u64 {
+        self.settings.now_ns()
+    }
+
+    fn metrics(&self) -> String {
+        (self.settings.metrics)()
+    }
+}

@@ -1,0 +1,50 @@
+//! The limits and intervals between the leader and the agents.
+
+use std::time::Duration;
+
+/// The shortest silence of an agent after which the leader looks for its machine.
+pub const SILENCE_MIN: Duration = Duration::from_secs(1);
+/// The part of the interval between heartbeats that each node adds, so that the leader gets at most 2,000 in a second.
+pub const HEARTBEAT_PER_NODE: Duration = Duration::from_micros(500);
+/// The silence after which a node whose port accepts connections gets no new work. A busy machine answers earlier.
+pub const FROZEN_AFTER: Duration = Duration::from_secs(5);
+/// The longest wait for the answer to a heartbeat, which may have to be committed.
+pub const HEARTBEAT_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The most states of allocations in one heartbeat.
+pub const HEARTBEAT_STATES_MAX: usize = 128;
+/// The interval at which a node looks for a new leader while it has none, or while it waits for one.
+pub const LEADER_LOOK: Duration = Duration::from_millis(25);
+/// The longest wait of a request for a leader, as in Nomad.
+pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The interval at which the leader looks for silent nodes.
+pub const LIVENESS_LOOK: Duration = Duration::from_millis(100);
+/// The interval at which it compares its nodes and jobs with the cluster's members and resources.
+pub const CLUSTER_LOOK: Duration = Duration::from_millis(500);
+/// The pause after a commit that failed.
+pub const COMMIT_PAUSE: Duration = Duration::from_millis(200);
+/// The most commands in one commit.
+pub const COMMANDS_PER_COMMIT_MAX: usize = 256;
+/// The most commands that wait for a commit; further callers wait for a place.
+pub const COMMANDS_WAITING_MAX: usize = 2_048;
+/// The longest body of a request that is read as a whole.
+pub const REQUEST_BYTES_MAX: usize = 8 << 20;
+/// The longest wait for the body of such a request.
+pub const REQUEST_BODY_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The longest change of an assignment.
+pub const ASSIGNMENT_BYTES_MAX: usize = 256 << 20;
+/// The longest wait for a connection to another node.
+pub const CONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The most requests at a time on a connection with a trusted node, which forwards the blocking queries of its clients.
+pub const TRUSTED_STREAMS_MAX: u32 = 8_192;
+/// The most requests at a time on a connection with an untrusted node.
+pub const UNTRUSTED_STREAMS_MAX: u32 = 512;
+/// The bytes of one stream that may be on their way.
+pub const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// The bytes of all streams of a connection that may be on their way. It takes 256 stalled readers to stall the others.
+pub const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
+/// The longest frame of the node transport that carries a part of HTTP/2.
+pub const FRAME_BYTES_MAX: usize = 32 << 10;
+/// The silence on a connection in use after which it is pinged, and the wait for the answer.
+pub const PING_AFTER: Duration = Duration::from_secs(4);
+/// The most allocations whose nodes are remembered for connections between allocations.
+pub const LOCATIONS_MAX: usize = 4_096;

@@ -1,0 +1,104 @@
+//! The requests between nodes, in JSON.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, Uri};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use revoada_attest::NodeId;
+use revoada_plan::{AllocationState, JobResource, NodeFingerprint, StringMap, WorkId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::limits::{REQUEST_BODY_WAIT_MAX, REQUEST_BYTES_MAX};
+
+/// The paths of the requests.
+pub mod path {
+    /// A [`Heartbeat`](super::Heartbeat), to the leader.
+    pub const HEARTBEAT: &str = "/heartbeat";
+    /// The stream of the sender's assignment, from the leader.
+    pub const ASSIGNMENT: &str = "/assignment";
+    /// A [`ResourceJob`](super::ResourceJob), to the leader.
+    pub const RESOURCE: &str = "/resource";
+    /// Asks the leader for the node of the allocation in the body, to which the sender may connect directly.
+    pub const LOCATE: &str = "/locate";
+    /// Prefix of a request of Nomad's API, to the leader.
+    pub const API: &str = "/api";
+    /// Prefix of a connection to an allocation, which the leader relays.
+    pub const RELAY: &str = "/relay";
+    /// Start of the paths of an agent.
+    pub const AGENT: &str = "/v1/client/";
+}
+
+/// A sign of life, with everything that has changed since the last one that this leader answered.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Heartbeat {
+    pub fingerprint: Option<NodeFingerprint>,
+    pub states: BTreeMap<WorkId, Arc<AllocationState>>,
+}
+
+/// The answer to a heartbeat, after its contents were committed.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HeartbeatAnswer {
+    /// Changes whenever the leader has loaded its state again. The agent then sends everything.
+    pub epoch: u64,
+    /// The leader does not know this node's machine.
+    pub needs_fingerprint: bool,
+    /// Time until the next heartbeat.
+    pub interval_ms: u64,
+    /// The exclusive allocations that may run for `hold_ms` from the sending of the heartbeat.
+    pub leased: Vec<WorkId>,
+    pub hold_ms: u64,
+}
+
+/// The job of a resource that a user has applied. The sender has checked the user's permissions.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ResourceJob {
+    pub job: revoada_plan::JobDocument,
+    pub secrets: StringMap,
+    pub resource: JobResource,
+    pub author: String,
+}
+
+/// The status with which a node that does not lead answers. The body is the leader's key, or `null`.
+pub const NOT_LEADER: StatusCode = StatusCode::MISDIRECTED_REQUEST;
+
+/// Answers that this node does not lead. It has done nothing with the request.
+pub fn not_leader(leader: Option<NodeId>) -> Response {
+    (NOT_LEADER, encode(&leader)).into_response()
+}
+
+pub fn encode(message: &impl Serialize) -> Bytes {
+    let encoded = serde_json::to_vec(message);
+    encoded.unwrap_or_else(|_| unreachable!("all keys of maps are strings")).into()
+}
+
+pub fn post(path: &'static str, body: Bytes) -> Request {
+    let mut request = Request::new(Body::from(body));
+    *request.method_mut() = Method::POST;
+    *request.uri_mut() = Uri::from_static(path);
+    request
+}
+
+/// Reads a whole body, within the limits of size and time.
+pub async fn read_body(body: Body) -> io::Result<Bytes> {
+    let read = tokio::time::timeout(REQUEST_BODY_WAIT_MAX, axum::body::to_bytes(body, REQUEST_BYTES_MAX)).await?;
+    read.map_err(|error| io::Error::other(format!("the body is incomplete, or over {REQUEST_BYTES_MAX} bytes: {error}")))
+}
+
+pub async fn read_json<T: DeserializeOwned>(body: Body) -> io::Result<T> {
+    Ok(serde_json::from_slice(&read_body(body).await?)?)
+}
+
+/// Replaces the prefix `from` of a request's path by `to`.
+pub fn reroot(uri: &Uri, from: &str, to: &str) -> Uri {
+    let rest = uri.path_and_query().map_or("/", |rest| rest.as_str());
+    let moved = format!("{to}{}", rest.strip_prefix(from).unwrap_or(rest));
+    moved.parse().unwrap_or_default()
+}

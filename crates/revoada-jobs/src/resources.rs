@@ -1,0 +1,231 @@
+//! Runs the Pods, Deployments and StatefulSets that users apply.
+//!
+//! An apply checks the user's permissions for the job, stores the resource, and then submits the job. The leader purges a job
+//! whose resource is gone. Rejected: a controller that watches the resources. It would start what was stored before this API
+//! was switched on or by a restore, and would not know on whose behalf.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use revoada_core::access::{AccessRequest, AccessSubject, AccessVerb, GROUP, HOST_ACCESS, OPERATOR};
+use revoada_core::resource::{KindSelector, Resource, ResourceRef};
+use revoada_core::versions::{Authorship, RecordedVersion};
+use revoada_jobspec::{JobTarget, PodJob, ReferencedDocuments, admit_job, host_options, job_of_resource, runs_kind};
+use revoada_plan::JobResource;
+use revoada_store::versions::ResourceVersions;
+use revoada_store::{
+    ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, ListRequest, ReadOptions, ResourcePage,
+    RestoreResult, SnapshotResult, StoreBackend, StoreError, StoredResource, WatchRequest, WatchStream,
+};
+
+use crate::leader::LeaderSettings;
+use crate::message::{ResourceJob, encode, path, post, read_body};
+use crate::service::JobsService;
+
+impl JobsService {
+    /// Returns `versions` with backends that run the resources which are applied to them.
+    pub fn running_resources_of(&self, versions: Arc<dyn ResourceVersions>) -> Arc<dyn ResourceVersions> {
+        match self.leader_settings().cloned() {
+            Some(settings) => Arc::new(RunningVersions {
+                versions,
+                settings,
+                service: self.clone(),
+            }),
+            None => versions,
+        }
+    }
+}
+
+struct RunningVersions {
+    versions: Arc<dyn ResourceVersions>,
+    settings: Arc<LeaderSettings>,
+    service: JobsService,
+}
+
+#[async_trait]
+impl ResourceVersions for RunningVersions {
+    fn backend_of(&self, author: &Arc<str>) -> Arc<dyn StoreBackend> {
+        Arc::new(RunningBackend {
+            inner: self.versions.backend_of(author),
+            author: author.clone(),
+            settings: self.settings.clone(),
+            service: self.service.clone(),
+        })
+    }
+
+    fn author_of(&self, stored: &StoredResource) -> Option<Authorship> {
+        self.versions.author_of(stored)
+    }
+
+    async fn confirm(&self) -> Result<(), StoreError> {
+        self.versions.confirm().await
+    }
+
+    fn versions_of(&self, reference: &ResourceRef) -> Vec<RecordedVersion> {
+        self.versions.versions_of(reference)
+    }
+
+    fn in_any_group(&self, reference: &ResourceRef) -> Vec<ResourceRef> {
+        self.versions.in_any_group(reference)
+    }
+}
+
+struct RunningBackend {
+    inner: Arc<dyn StoreBackend>,
+    author: Arc<str>,
+    settings: Arc<LeaderSettings>,
+    service: JobsService,
+}
+
+fn api_version(resource: &Resource) -> &str {
+    resource.content["apiVersion"].as_str().unwrap_or_default()
+}
+
+fn is_work(resource: &Resource) -> bool {
+    runs_kind(api_version(resource), &resource.reference.kind)
+}
+
+impl RunningBackend {
+    async fn apply_work(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
+        let mut jobs = Vec::new();
+        for (position, resource) in request.resources.iter().enumerate().filter(|(_, resource)| is_work(resource)) {
+            jobs.push((position, self.job_of(resource, &request.resources).await?));
+        }
+        let dry_run = request.dry_run;
+        let results = self.inner.apply(request).await?;
+        for (position, mut job) in jobs.into_iter().filter(|_| !dry_run) {
+            job.resource.revision = results[position].revision;
+            let body = encode(&job);
+            let answer = self.service.ask_leader(&mut || post(path::RESOURCE, body.clone()), true).await;
+            if !answer.status().is_success() {
+                let why = read_body(answer.into_body()).await.unwrap_or_default();
+                let (reference, why) = (&results[position].reference, String::from_utf8_lossy(&why));
+                return Err(StoreError::outcome_unknown(format_args!(
+                    "everything is stored, but {reference} and the work after it may not run ({why}): apply it again"
+                )));
+            }
+        }
+        Ok(results)
+    }
+
+    async fn job_of(&self, resource: &Resource, beside: &[Resource]) -> Result<ResourceJob, StoreError> {
+        let reference = &resource.reference;
+        let refused = |invalid: revoada_jobspec::InvalidJob| {
+            StoreError::invalid(format_args!("{reference} cannot run here: {}", invalid.problems.join("; ")))
+        };
+        let referenced = self.referenced_by(resource, beside).await?;
+        let PodJob { job, secrets, .. } = job_of_resource(&resource.content, &referenced).map_err(refused)?;
+        let target = JobTarget {
+            region: &self.settings.region,
+            namespace: Some(reference.namespace.as_str()).filter(|namespace| !namespace.is_empty()),
+        };
+        let job = admit_job(job, target).map_err(refused)?.job;
+        let options = host_options(&job);
+        if !options.is_empty() && !self.may_reach_hosts(&job.namespace).await? {
+            return Err(StoreError::denied(format_args!(
+                "{reference} reaches the host ({}), and {:?} may not create {HOST_ACCESS}.{GROUP} in the namespace {:?}",
+                options.join(", "),
+                self.author,
+                job.namespace
+            )));
+        }
+        Ok(ResourceJob {
+            job,
+            secrets,
+            resource: JobResource {
+                api_version: api_version(resource).to_owned(),
+                kind: reference.kind.clone(),
+                namespace: reference.namespace.clone(),
+                name: reference.name.clone(),
+                revision: 0,
+            },
+            author: self.author.to_string(),
+        })
+    }
+
+    /// Reads the ConfigMaps and Secrets of a resource: from the same request, or else from the store.
+    async fn referenced_by(&self, resource: &Resource, beside: &[Resource]) -> Result<ReferencedDocuments, StoreError> {
+        let mut documents = ReferencedDocuments::new();
+        for (kind, name) in PodJob::references(&resource.content) {
+            let wanted = ResourceRef { group: String::new(), kind: kind.clone(), namespace: resource.reference.namespace.clone(), name: name.clone() };
+            let content = match beside.iter().rfind(|other| other.reference == wanted) {
+                Some(other) => other.content.clone(),
+                None => match self.inner.get(&wanted, ReadOptions::LINEARIZABLE).await {
+                    Ok(stored) => stored.resource.content,
+                    Err(StoreError::NotFound(_)) => continue,
+                    Err(error) => return Err(error),
+                },
+            };
+            documents.insert((kind, name), content);
+        }
+        Ok(documents)
+    }
+
+    async fn may_reach_hosts(&self, namespace: &str) -> Result<bool, StoreError> {
+        // No user can have one of these names.
+        if matches!(&*self.author, "root" | OPERATOR) || self.author.starts_with("uid ") {
+            return Ok(true);
+        }
+        let request = AccessRequest {
+            verb: AccessVerb::Create,
+            group: GROUP,
+            resource: HOST_ACCESS,
+            namespace,
+            name: "",
+        };
+        let state = self.settings.access.newest().await?;
+        Ok(state.policy().authorize(AccessSubject::User(&self.author), &request).is_allowed())
+    }
+}
+
+#[async_trait]
+impl StoreBackend for RunningBackend {
+    fn name(&self) -> &str {
+        self.inner.name()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        self.inner.capabilities()
+    }
+
+    async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
+        match request.resources.iter().any(is_work) {
+            true => Box::pin(self.apply_work(request)).await,
+            false => self.inner.apply(request).await,
+        }
+    }
+
+    async fn get(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {
+        self.inner.get(reference, options).await
+    }
+
+    async fn list(&self, request: ListRequest) -> Result<ResourcePage, StoreError> {
+        self.inner.list(request).await
+    }
+
+    async fn kinds(&self, read: ReadOptions) -> Result<BTreeSet<KindSelector>, StoreError> {
+        self.inner.kinds(read).await
+    }
+
+    async fn delete(&self, reference: &ResourceRef, if_revision: Option<u64>) -> Result<DeleteResult, StoreError> {
+        self.inner.delete(reference, if_revision).await
+    }
+
+    async fn watch(&self, request: WatchRequest) -> Result<WatchStream, StoreError> {
+        self.inner.watch(request).await
+    }
+
+    async fn snapshot(&self, sink: &mut (dyn io::Write + Send)) -> Result<SnapshotResult, StoreError> {
+        self.inner.snapshot(sink).await
+    }
+
+    async fn restore(&self, source: &mut (dyn io::Read + Send)) -> Result<RestoreResult, StoreError> {
+        self.inner.restore(source).await
+    }
+
+    async fn health(&self) -> BackendHealth {
+        self.inner.health().await
+    }
+}

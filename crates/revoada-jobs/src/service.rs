@@ -1,0 +1,202 @@
+//! The jobs of one node: its agent, its links, and the leader's part while it leads.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, OnceLock, Weak};
+
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use revoada_agent::{AgentSettings, NodeAgent};
+use revoada_attest::NodeId;
+use revoada_mesh::transport::{ConnectionHandler, NodeTransport};
+use revoada_plan::WorkId;
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::heartbeat::AgentLink;
+use crate::leader::{self, LeaderSettings, LeadingTerm};
+use crate::limits::LOCATIONS_MAX;
+use crate::links::{WorkHandler, WorkLinks};
+use crate::message::{encode, not_leader, path, post, read_json, reroot};
+use crate::roster::WorkRoster;
+
+/// The settings of a node's jobs.
+pub struct JobsSettings {
+    /// The settings of its agent. The service replaces `peers`.
+    pub agent: AgentSettings,
+    /// Its connections.
+    pub transport: Arc<NodeTransport>,
+    /// The nodes of its cluster.
+    pub roster: Arc<dyn WorkRoster>,
+    /// The parts that it needs to lead; none on an untrusted node.
+    pub leader: Option<LeaderSettings>,
+}
+
+/// The jobs of a node. Cloning it is cheap.
+#[derive(Clone)]
+pub struct JobsService(Arc<SharedJobsService>);
+
+struct SharedJobsService {
+    link: AgentLink,
+    settings: Option<Arc<LeaderSettings>>,
+    term: watch::Sender<Option<Arc<LeadingTerm>>>,
+    /// The nodes of allocations that this node has connected to; none where the leader has to relay.
+    locations: Mutex<BTreeMap<WorkId, Option<NodeId>>>,
+    stop: CancellationToken,
+}
+
+/// The service, for the callbacks that it owns.
+#[derive(Clone, Default)]
+struct WeakJobsService(Arc<OnceLock<Weak<SharedJobsService>>>);
+
+impl WeakJobsService {
+    fn get(&self) -> Option<JobsService> {
+        self.0.get()?.upgrade().map(JobsService)
+    }
+}
+
+impl JobsService {
+    /// Starts the agent, which adopts the tasks that still run. Nothing is sent before [`Self::run`].
+    ///
+    /// # Errors
+    /// The agent's folder cannot be used.
+    pub async fn start(settings: JobsSettings) -> io::Result<Self> {
+        let JobsSettings {
+            mut agent,
+            transport,
+            roster,
+            leader,
+        } = settings;
+        let weak = WeakJobsService::default();
+        let service = weak.clone();
+        agent.peers = Arc::new(move |request| {
+            let service = service.get();
+            Box::pin(async move { service.ok_or(io::ErrorKind::NotConnected)?.dial(request).await })
+        });
+        let service = weak.clone();
+        let handler: WorkHandler = Arc::new(move |peer, request| match service.get() {
+            Some(service) => Box::pin(async move { service.answer_node(peer, request).await }),
+            None => Box::pin(async { not_leader(None) }),
+        });
+        let stop = CancellationToken::new();
+        let shared = Arc::new(SharedJobsService {
+            link: AgentLink {
+                agent: Box::pin(NodeAgent::start(agent)).await?,
+                links: Arc::new(WorkLinks::new(transport, roster.clone(), handler, stop.clone())),
+                roster,
+                leader: watch::Sender::new(None),
+                wants_lease: Notify::new(),
+            },
+            settings: leader.map(Arc::new),
+            term: watch::Sender::new(None),
+            locations: Mutex::default(),
+            stop,
+        });
+        weak.0.get_or_init(|| Arc::downgrade(&shared));
+        Ok(Self(shared))
+    }
+
+    /// Sends heartbeats, and does the leader's part while this node leads. Runs until it is dropped.
+    pub fn run(&self) -> BoxFuture<'static, ()> {
+        let shared = self.0.clone();
+        Box::pin(async move {
+            let link = &shared.link;
+            let lead = async {
+                if let Some(settings) = &shared.settings {
+                    leader::lead(settings, &link.links, &link.roster, &shared.term).await;
+                }
+            };
+            futures::join!(link.run(), Box::pin(lead));
+        })
+    }
+
+    /// Returns the handler of the protocol `Work`.
+    pub fn handler(&self) -> ConnectionHandler {
+        let links = self.links().clone();
+        Arc::new(move |connection| {
+            let links = links.clone();
+            Box::pin(async move { links.serve(connection).await })
+        })
+    }
+
+    /// Closes the links, after [`Self::run`] was dropped. The tasks run on for the node's next start, unless it `has_left`
+    /// the cluster.
+    pub async fn stop(&self, has_left: bool) {
+        self.0.stop.cancel();
+        match has_left {
+            true => Box::pin(self.0.link.agent.stop_tasks()).await,
+            false => Box::pin(self.0.link.agent.detach()).await,
+        }
+    }
+
+    /// Returns true if a node's agent sends heartbeats; none unless this node leads.
+    pub fn is_alive(&self, node: &NodeId) -> Option<bool> {
+        self.0.term.borrow().as_ref().map(|term| term.is_ready(node))
+    }
+
+    pub(crate) fn links(&self) -> &Arc<WorkLinks> {
+        &self.0.link.links
+    }
+
+    pub(crate) fn roster(&self) -> &dyn WorkRoster {
+        &*self.0.link.roster
+    }
+
+    pub(crate) fn leader_settings(&self) -> Option<&Arc<LeaderSettings>> {
+        self.0.settings.as_ref()
+    }
+
+    /// Returns the leader: the one that the cluster knows, or else the last that answered a heartbeat.
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        let answering = || self.0.link.leader.borrow().map(|leader| leader.node);
+        self.roster().leader().or_else(answering)
+    }
+
+    async fn answer_node(&self, peer: NodeId, request: Request) -> Response {
+        let standing = self.roster().standing(&peer);
+        if request.uri().path().starts_with(path::AGENT) {
+            return match peer == self.links().me() || standing.is_some_and(|standing| standing.trusted) {
+                true => Box::pin(self.0.link.agent.answer(request)).await,
+                false => StatusCode::FORBIDDEN.into_response(),
+            };
+        }
+        let term = self.0.term.borrow().clone().filter(|term| term.is_current());
+        match (term, standing) {
+            (Some(term), Some(standing)) => Box::pin(term.answer(peer, standing, request)).await,
+            (Some(_), None) => StatusCode::FORBIDDEN.into_response(),
+            (None, _) => not_leader(self.roster().leader()),
+        }
+    }
+
+    /// Connects to another allocation of a job: directly between trusted nodes, and otherwise through the leader.
+    async fn dial(&self, mut request: Request) -> io::Result<Response> {
+        let id = leader::connected_allocation(request.uri().path()).ok_or(io::ErrorKind::InvalidInput)?;
+        let known = self.0.locations.lock().get(&id).copied();
+        let location = match known {
+            Some(location) => location,
+            None => self.locate(id).await?,
+        };
+        let to = location.or_else(|| {
+            *request.uri_mut() = reroot(request.uri(), "", path::RELAY);
+            self.leader()
+        });
+        Ok(self.links().send(to.ok_or(io::ErrorKind::NotConnected)?, request).await?)
+    }
+
+    async fn locate(&self, id: WorkId) -> io::Result<Option<NodeId>> {
+        let answer = self.ask_leader(&mut || post(path::LOCATE, encode(&id)), true).await;
+        if !answer.status().is_success() {
+            return Err(io::Error::other(format!("the leader answered {}", answer.status())));
+        }
+        let location = read_json(answer.into_body()).await?;
+        let mut locations = self.0.locations.lock();
+        if locations.len() >= LOCATIONS_MAX {
+            locations.clear();
+        }
+        locations.insert(id, location);
+        Ok(location)
+    }
+}
