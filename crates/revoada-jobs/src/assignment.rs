@@ -53,7 +53,10 @@ fn by_version(version: Arc<JobVersion>) -> (VersionKey, Arc<JobVersion>) {
 /// Replaces a map, and returns the values that differ and the keys that are gone.
 fn replace<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, Arc<V>>, new: BTreeMap<K, Arc<V>>) -> (Vec<Arc<V>>, Vec<K>) {
     let mut old = std::mem::replace(map, new);
-    let differs = |(key, new): &(&K, &Arc<V>)| !old.remove(key).is_some_and(|old| Arc::ptr_eq(&old, new) || old == **new);
+    let differs = |(key, new): &(&K, &Arc<V>)| {
+        !old.remove(key)
+            .is_some_and(|old| Arc::ptr_eq(&old, new) || old == **new)
+    };
     let changed = map.iter().filter(differs).map(|(_, new)| new.clone()).collect();
     (changed, old.into_keys().collect())
 }
@@ -92,9 +95,14 @@ impl StreamedAssignment {
     /// Takes all complete items out of `received`, and returns the assignment after them; none without any.
     pub fn read(&mut self, received: &mut BytesMut) -> io::Result<Option<NodeAssignment>> {
         let mut has_changed = false;
-        while let Some(length) = received.first_chunk().map(|length| u32::from_le_bytes(*length) as usize) {
+        while let Some(length) = received
+            .first_chunk()
+            .map(|length| u32::from_le_bytes(*length) as usize)
+        {
             if length > ASSIGNMENT_BYTES_MAX {
-                return Err(io::Error::other(format!("the assignment has more than {ASSIGNMENT_BYTES_MAX} bytes")));
+                return Err(io::Error::other(format!(
+                    "the assignment has more than {ASSIGNMENT_BYTES_MAX} bytes"
+                )));
             }
             let Some(json) = received.get(4..4 + length) else { break };
             self.apply(serde_json::from_slice(json)?);

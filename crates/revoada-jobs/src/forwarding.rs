@@ -85,7 +85,9 @@ impl ForwardedCaller {
 
     /// Takes the caller out of the headers of a trusted node's request, and authenticates it.
     pub async fn take(headers: &mut HeaderMap, access: &AccessControl) -> Result<AuthenticatedCaller, StoreError> {
-        let json = headers.remove(CALLER_HEADER).and_then(|value| BASE64_STANDARD.decode(value).ok());
+        let json = headers
+            .remove(CALLER_HEADER)
+            .and_then(|value| BASE64_STANDARD.decode(value).ok());
         let forwarded: Option<Self> = json.and_then(|json| serde_json::from_slice(&json).ok());
         let forwarded = forwarded.ok_or_else(|| StoreError::unauthenticated("the request names no caller"))?;
         let credential = match forwarded.credential {
@@ -118,11 +120,15 @@ impl JobsService {
         let websocket = upgrade.zip(parts.headers.remove(header::SEC_WEBSOCKET_KEY));
         let sent = std::mem::take(&mut parts.headers);
         for name in FORWARDED_HEADERS {
-            parts.headers.extend(sent.get(&name).map(|value| (name.clone(), value.clone())));
+            parts
+                .headers
+                .extend(sent.get(&name).map(|value| (name.clone(), value.clone())));
         }
         let node = WorkId::of_bytes(self.links().me().as_bytes()).to_string().parse().ok();
         for (name, value) in [(CALLER_HEADER, ForwardedCaller::header(caller)), (NODE_HEADER, node)] {
-            parts.headers.extend(value.map(|value| (header::HeaderName::from_static(name), value)));
+            parts
+                .headers
+                .extend(value.map(|value| (header::HeaderName::from_static(name), value)));
         }
         parts.extensions.clear();
         parts.uri = reroot(&parts.uri, "", path::API);
@@ -141,7 +147,11 @@ impl JobsService {
 
     /// Sends a request to the leader, and waits for one if necessary. A request that may have arrived is sent again only if
     /// it `is_repeatable`.
-    pub(crate) async fn ask_leader(&self, request: &mut (dyn FnMut() -> Request + Send), is_repeatable: bool) -> Response {
+    pub(crate) async fn ask_leader(
+        &self,
+        request: &mut (dyn FnMut() -> Request + Send),
+        is_repeatable: bool,
+    ) -> Response {
         let mut deadline = Instant::now() + LEADER_WAIT_MAX;
         while Instant::now() < deadline {
             if let Some(leader) = self.leader() {
@@ -155,7 +165,9 @@ impl JobsService {
                         return nomad_refusal(ErrorKind::OutcomeUnknown, message);
                     }
                     // A blocking query has had a leader until now.
-                    _ if is_repeatable && began.elapsed() > LEADER_WAIT_MAX => deadline = Instant::now() + LEADER_WAIT_MAX,
+                    _ if is_repeatable && began.elapsed() > LEADER_WAIT_MAX => {
+                        deadline = Instant::now() + LEADER_WAIT_MAX
+                    }
                     _ => {}
                 }
             }
@@ -176,7 +188,10 @@ impl JobsService {
             return response;
         };
         tokio::spawn(carry_websocket(upgrade, to_agent, response.into_body()));
-        let digest = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), WEBSOCKET_GUID].concat());
+        let digest = ring::digest::digest(
+            &ring::digest::SHA1_FOR_LEGACY_USE_ONLY,
+            &[key.as_bytes(), WEBSOCKET_GUID].concat(),
+        );
         let headers = [
             (header::CONNECTION, "Upgrade".to_owned()),
             (header::UPGRADE, "websocket".to_owned()),

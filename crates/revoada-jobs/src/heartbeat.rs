@@ -75,11 +75,17 @@ impl AgentLink {
                 node: to,
                 epoch: answer.epoch,
             });
-            if self.leader.send_if_modified(|last| std::mem::replace(last, leader) != leader) {
+            if self
+                .leader
+                .send_if_modified(|last| std::mem::replace(last, leader) != leader)
+            {
                 (known, has_more) = (AcknowledgedReports::default(), true);
             }
             known.states.extend(heartbeat.states);
-            known.fingerprint = heartbeat.fingerprint.or(known.fingerprint).filter(|_| !answer.needs_fingerprint);
+            known.fingerprint = heartbeat
+                .fingerprint
+                .or(known.fingerprint)
+                .filter(|_| !answer.needs_fingerprint);
             if !has_more {
                 tokio::select! {
                     () = tokio::time::sleep(Duration::from_millis(answer.interval_ms)) => {}
@@ -107,7 +113,9 @@ impl AgentLink {
         let exchange = async {
             let response = self.links.send(to, post(path::HEARTBEAT, heartbeat)).await;
             match response.map_err(|_| None)? {
-                response if response.status() == NOT_LEADER => Err(read_json(response.into_body()).await.unwrap_or(None)),
+                response if response.status() == NOT_LEADER => {
+                    Err(read_json(response.into_body()).await.unwrap_or(None))
+                }
                 response if response.status().is_success() => read_json(response.into_body()).await.map_err(|_| None),
                 _ => Err(None),
             }
@@ -116,7 +124,11 @@ impl AgentLink {
         let is_replaced = async {
             loop {
                 tokio::time::sleep(LEADER_LOOK).await;
-                if let Some(leader) = self.roster.leader().filter(|leader| *leader != to && Some(*leader) != before) {
+                if let Some(leader) = self
+                    .roster
+                    .leader()
+                    .filter(|leader| *leader != to && Some(*leader) != before)
+                {
                     return leader;
                 }
             }
@@ -185,13 +197,24 @@ impl AgentLink {
 
 impl AcknowledgedReports {
     /// Returns the heartbeat with what the leader lacks.
-    fn difference(&mut self, fingerprint: &NodeFingerprint, states: &BTreeMap<WorkId, Arc<AllocationState>>) -> Heartbeat {
+    fn difference(
+        &mut self,
+        fingerprint: &NodeFingerprint,
+        states: &BTreeMap<WorkId, Arc<AllocationState>>,
+    ) -> Heartbeat {
         self.states.retain(|id, _| states.contains_key(id));
-        let is_known = |id, state| self.states.get(id).is_some_and(|known| Arc::ptr_eq(known, state) || known == state);
+        let is_known = |id, state| {
+            self.states
+                .get(id)
+                .is_some_and(|known| Arc::ptr_eq(known, state) || known == state)
+        };
         let changed = states.iter().filter(|(id, state)| !is_known(*id, *state));
         Heartbeat {
             fingerprint: (self.fingerprint.as_ref() != Some(fingerprint)).then(|| fingerprint.clone()),
-            states: changed.take(HEARTBEAT_STATES_MAX).map(|(id, state)| (*id, state.clone())).collect(),
+            states: changed
+                .take(HEARTBEAT_STATES_MAX)
+                .map(|(id, state)| (*id, state.clone()))
+                .collect(),
         }
     }
 }

@@ -110,7 +110,9 @@ impl WorkLinks {
         }
         let address = self.roster.address(&to);
         let address = address.ok_or_else(|| io::Error::other("its address is not known"))?;
-        let connected = self.transport.connect(address, Some(to), NodeProtocol::Work, CONNECT_WAIT_MAX);
+        let connected = self
+            .transport
+            .connect(address, Some(to), NodeProtocol::Work, CONNECT_WAIT_MAX);
         let NodeConnection { frames, held, .. } = Box::pin(connected).await.map_err(io::Error::other)?;
         let (sender, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
@@ -145,7 +147,10 @@ impl WorkLinks {
             .max_pending_accept_reset_streams(streams_max as usize)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .serve_connection(self.bytes_of(Box::new(frames), Box::pin(std::future::pending())), service);
+            .serve_connection(
+                self.bytes_of(Box::new(frames), Box::pin(std::future::pending())),
+                service,
+            );
         if let Err(error) = served.await {
             tracing::debug!(peer = %peer.short(), %error, "a connection for jobs failed");
         }

@@ -76,7 +76,9 @@ pub fn not_leader(leader: Option<NodeId>) -> Response {
 
 pub fn encode(message: &impl Serialize) -> Bytes {
     let encoded = serde_json::to_vec(message);
-    encoded.unwrap_or_else(|_| unreachable!("all keys of maps are strings")).into()
+    encoded
+        .unwrap_or_else(|_| unreachable!("all keys of maps are strings"))
+        .into()
 }
 
 pub fn post(path: &'static str, body: Bytes) -> Request {
@@ -89,7 +91,11 @@ pub fn post(path: &'static str, body: Bytes) -> Request {
 /// Reads a whole body, within the limits of size and time.
 pub async fn read_body(body: Body) -> io::Result<Bytes> {
     let read = tokio::time::timeout(REQUEST_BODY_WAIT_MAX, axum::body::to_bytes(body, REQUEST_BYTES_MAX)).await?;
-    read.map_err(|error| io::Error::other(format!("the body is incomplete, or over {REQUEST_BYTES_MAX} bytes: {error}")))
+    read.map_err(|error| {
+        io::Error::other(format!(
+            "the body is incomplete, or over {REQUEST_BYTES_MAX} bytes: {error}"
+        ))
+    })
 }
 
 pub async fn read_json<T: DeserializeOwned>(body: Body) -> io::Result<T> {

@@ -90,7 +90,12 @@ fn is_work(resource: &Resource) -> bool {
 impl RunningBackend {
     async fn apply_work(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
         let mut jobs = Vec::new();
-        for (position, resource) in request.resources.iter().enumerate().filter(|(_, resource)| is_work(resource)) {
+        for (position, resource) in request
+            .resources
+            .iter()
+            .enumerate()
+            .filter(|(_, resource)| is_work(resource))
+        {
             jobs.push((position, self.job_of(resource, &request.resources).await?));
         }
         let dry_run = request.dry_run;
@@ -98,7 +103,10 @@ impl RunningBackend {
         for (position, mut job) in jobs.into_iter().filter(|_| !dry_run) {
             job.resource.revision = results[position].revision;
             let body = encode(&job);
-            let answer = self.service.ask_leader(&mut || post(path::RESOURCE, body.clone()), true).await;
+            let answer = self
+                .service
+                .ask_leader(&mut || post(path::RESOURCE, body.clone()), true)
+                .await;
             if !answer.status().is_success() {
                 let why = read_body(answer.into_body()).await.unwrap_or_default();
                 let (reference, why) = (&results[position].reference, String::from_utf8_lossy(&why));
@@ -113,7 +121,10 @@ impl RunningBackend {
     async fn job_of(&self, resource: &Resource, beside: &[Resource]) -> Result<ResourceJob, StoreError> {
         let reference = &resource.reference;
         let refused = |invalid: revoada_jobspec::InvalidJob| {
-            StoreError::invalid(format_args!("{reference} cannot run here: {}", invalid.problems.join("; ")))
+            StoreError::invalid(format_args!(
+                "{reference} cannot run here: {}",
+                invalid.problems.join("; ")
+            ))
         };
         let referenced = self.referenced_by(resource, beside).await?;
         let PodJob { job, secrets, .. } = job_of_resource(&resource.content, &referenced).map_err(refused)?;
@@ -149,7 +160,12 @@ impl RunningBackend {
     async fn referenced_by(&self, resource: &Resource, beside: &[Resource]) -> Result<ReferencedDocuments, StoreError> {
         let mut documents = ReferencedDocuments::new();
         for (kind, name) in PodJob::references(&resource.content) {
-            let wanted = ResourceRef { group: String::new(), kind: kind.clone(), namespace: resource.reference.namespace.clone(), name: name.clone() };
+            let wanted = ResourceRef {
+                group: String::new(),
+                kind: kind.clone(),
+                namespace: resource.reference.namespace.clone(),
+                name: name.clone(),
+            };
             let content = match beside.iter().rfind(|other| other.reference == wanted) {
                 Some(other) => other.content.clone(),
                 None => match self.inner.get(&wanted, ReadOptions::LINEARIZABLE).await {
@@ -176,7 +192,10 @@ impl RunningBackend {
             name: "",
         };
         let state = self.settings.access.newest().await?;
-        Ok(state.policy().authorize(AccessSubject::User(&self.author), &request).is_allowed())
+        Ok(state
+            .policy()
+            .authorize(AccessSubject::User(&self.author), &request)
+            .is_allowed())
     }
 }
 

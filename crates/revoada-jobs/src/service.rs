@@ -183,7 +183,10 @@ impl JobsService {
             *request.uri_mut() = reroot(request.uri(), "", path::RELAY);
             self.leader()
         });
-        Ok(self.links().send(to.ok_or(io::ErrorKind::NotConnected)?, request).await?)
+        Ok(self
+            .links()
+            .send(to.ok_or(io::ErrorKind::NotConnected)?, request)
+            .await?)
     }
 
     async fn locate(&self, id: WorkId) -> io::Result<Option<NodeId>> {

@@ -54,7 +54,8 @@ impl JobsConfig {
 
     /// Returns the address that the node serves whenever no other program does.
     pub fn shared_address(&self) -> Option<SocketAddr> {
-        self.shared_listen.or(self.listen.is_none().then_some(Self::USUAL_ADDRESS))
+        self.shared_listen
+            .or(self.listen.is_none().then_some(Self::USUAL_ADDRESS))
     }
 }
 

@@ -54,7 +54,10 @@ impl NomadListeners {
                 _ if address.ip().is_loopback() => (None, origins.on(address, None)),
                 Some(certificates) => {
                     let server = tls::server_with(certificates.clone(), None, &[b"http/1.1"])?;
-                    (Some(TlsAcceptor::from(server)), origins.on_https(address, certificates.clone()))
+                    (
+                        Some(TlsAcceptor::from(server)),
+                        origins.on_https(address, certificates.clone()),
+                    )
                 }
                 None => {
                     let what = format!(
@@ -64,14 +67,22 @@ impl NomadListeners {
                     return Err(BootError::Certificate { what });
                 }
             };
-            Ok(NomadEntrance { address, acceptor, origins, access })
+            Ok(NomadEntrance {
+                address,
+                acceptor,
+                origins,
+                access,
+            })
         };
         let config = options.config.jobs.clone().unwrap_or_default();
         let mut own = None;
         if let Some(address) = config.listen {
             let (entrance, hint) = (entrance(address)?, "");
             let listener = crate::node::bind(address).await;
-            own = Some((listener.map_err(|source| BootError::Listen { address, hint, source })?, entrance));
+            own = Some((
+                listener.map_err(|source| BootError::Listen { address, hint, source })?,
+                entrance,
+            ));
         }
         let shared = config.shared_address().map(entrance).transpose()?;
         Ok(Self { own, shared })
@@ -142,10 +153,12 @@ impl NomadEntrance {
         let Some(token) = token_of(request.headers()) else {
             return Ok(cors.on(nomad_refusal(ErrorKind::Unauthenticated, "")));
         };
-        Ok(cors.on(match self.access.authenticate(token, client, CallerApi::Nomad).await {
-            Ok(caller) => Box::pin(service.answer(&caller, request)).await,
-            Err(error) => nomad_refusal(error.kind(), &error.to_string()),
-        }))
+        Ok(
+            cors.on(match self.access.authenticate(token, client, CallerApi::Nomad).await {
+                Ok(caller) => Box::pin(service.answer(&caller, request)).await,
+                Err(error) => nomad_refusal(error.kind(), &error.to_string()),
+            }),
+        )
     }
 }
 

@@ -11,7 +11,9 @@ use futures::future::BoxFuture;
 use revoada_attest::NodeId;
 use revoada_core::declaration::FaceSpec;
 use revoada_core::error::ErrorKind;
-use revoada_jobs::{AgentSettings, HostVolume, JobsService, JobsSettings, LeaderSettings, NOMAD_PATH, WorkId, WorkRoster};
+use revoada_jobs::{
+    AgentSettings, HostVolume, JobsService, JobsSettings, LeaderSettings, NOMAD_PATH, WorkId, WorkRoster,
+};
 use revoada_mesh::transport::{ConnectionHandler, NodeTransport};
 use revoada_store::access::AuthenticatedCaller;
 use revoada_store::versions::ResourceVersions;
@@ -43,7 +45,7 @@ impl NodeJobs {
     /// Starts the jobs of a trusted node; none unless its cluster declares the Nomad API.
     pub async fn start(node: JobsSurroundings<'_>) -> Result<Option<Self>, BootError> {
         let declaration = node.genesis.declaration();
-        let FaceSpec::Nomad { region } = &declaration.face().spec else {
+        let (FaceSpec::Nomad { region }, None) = (&declaration.face().spec, &node.options.store) else {
             return Ok(None);
         };
         let listeners = NomadListeners::bind(node.options, node.access.clone(), node.certificates).await?;
@@ -173,6 +175,9 @@ fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Re
 /// Returns the path of this program. After an upgrade has replaced the file, that is the new one (proc(5), `exe`).
 fn own_program() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
-    let replaced = path.to_str().and_then(|path| path.strip_suffix(" (deleted)")).map(PathBuf::from);
+    let replaced = path
+        .to_str()
+        .and_then(|path| path.strip_suffix(" (deleted)"))
+        .map(PathBuf::from);
     Ok(replaced.unwrap_or(path))
 }

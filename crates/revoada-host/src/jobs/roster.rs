@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use revoada_attest::NodeId;
 use revoada_core::genesis::Genesis;
+use revoada_core::roles::MemberLiveness;
 use revoada_core::roles::QuarantinedBy;
 use revoada_jobs::{JobsMember, WorkId, WorkRoster, WorkStanding};
 use revoada_mesh::addresses::{AddressBook, OwnAddress};
@@ -51,9 +52,11 @@ impl WorkRoster for MemberRoster {
     }
 
     fn trusted(&self) -> Vec<NodeId> {
-        let mut members: Vec<NodeId> = self.consensus.read(|state| state.roles().members().map(|record| record.id).collect());
+        let mut members: Vec<NodeId> = self
+            .consensus
+            .read(|state| state.roles().members().map(|record| record.id).collect());
         if members.is_empty() {
-            members.extend(self.view.borrow().members.keys());
+            members.extend(self.view.borrow().keys());
         }
         members
     }
@@ -66,14 +69,22 @@ impl WorkRoster for MemberRoster {
         };
         let recorded = self.consensus.read(|state| {
             let record = state.roles().get(node)?;
-            let is_quarantined = record.quarantined.as_ref().is_some_and(|by| by.by == QuarantinedBy::Operator);
+            let is_quarantined = record
+                .quarantined
+                .as_ref()
+                .is_some_and(|by| by.by == QuarantinedBy::Operator);
             Some(record.is_member().then(|| WorkStanding {
                 cordoned: record.drained || record.leaving || is_quarantined,
                 ..unlisted(record.name.clone())
             }))
         });
         recorded.unwrap_or_else(|| {
-            let initial = || self.initial.iter().find(|(id, _)| id == node).map(|(_, name)| name.clone());
+            let initial = || {
+                self.initial
+                    .iter()
+                    .find(|(id, _)| id == node)
+                    .map(|(_, name)| name.clone())
+            };
             self.directory.name(node).or_else(initial).map(unlisted)
         })
     }
@@ -82,21 +93,26 @@ impl WorkRoster for MemberRoster {
         if *node == self.me {
             return Some(self.address.get());
         }
-        let recorded = || self.consensus.read(|state| state.roles().get(node)?.location.address.parse().ok());
+        let recorded = || {
+            self.consensus
+                .read(|state| state.roles().get(node)?.location.address.parse().ok())
+        };
         self.book.address(node).or_else(recorded)
     }
 
     fn members(&self) -> Vec<JobsMember> {
         let (leader, view) = (self.leader(), self.view.borrow().clone());
         let describe = |id: NodeId| {
-            let seen = view.members.get(&id);
+            let seen = view.get(&id);
             Some(JobsMember {
                 id: WorkId::of_bytes(id.as_bytes()),
                 name: self.standing(&id)?.name,
                 address: self.address(&id)?,
                 datacenter: String::new(),
-                version: seen.map_or(revoada_node::VERSION, |seen| &seen.facts.version).to_owned(),
-                is_alive: id == self.me || seen.is_some_and(|seen| seen.is_alive()),
+                version: seen
+                    .map_or(revoada_node::VERSION, |seen| &seen.facts.version)
+                    .to_owned(),
+                is_alive: id == self.me || seen.is_some_and(|seen| seen.membership == MemberLiveness::Alive),
                 is_voter: self.consensus.votes(&id),
                 is_leader: leader == Some(id),
             })

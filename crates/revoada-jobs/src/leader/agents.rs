@@ -56,7 +56,9 @@ impl LeadingTerm {
         answered.unwrap_or_else(|failure| match failure {
             WorkFailure::Unavailable(_) => not_leader(None),
             WorkFailure::OutcomeUnknown => nomad_refusal(ErrorKind::OutcomeUnknown, &failure.to_string()),
-            WorkFailure::Refused(_) | WorkFailure::NotStored(_) => nomad_refusal(ErrorKind::Invalid, &failure.to_string()),
+            WorkFailure::Refused(_) | WorkFailure::NotStored(_) => {
+                nomad_refusal(ErrorKind::Invalid, &failure.to_string())
+            }
         })
     }
 
@@ -67,7 +69,9 @@ impl LeadingTerm {
             Err(error) => nomad_refusal(error.kind(), &error.to_string()),
         };
         if response.status().is_server_error() && !self.is_current() {
-            response.headers_mut().insert(DEPOSED_HEADER, HeaderValue::from_static("true"));
+            response
+                .headers_mut()
+                .insert(DEPOSED_HEADER, HeaderValue::from_static("true"));
         }
         response
     }
@@ -83,21 +87,33 @@ impl TermState {
         let is_registered = known.as_ref().is_some_and(|known| {
             known.status == WorkNodeStatus::Ready
                 && (&known.name, known.trusted) == (&standing.name, standing.trusted)
-                && fingerprint.as_ref().is_none_or(|fingerprint| *fingerprint == known.fingerprint)
+                && fingerprint
+                    .as_ref()
+                    .is_none_or(|fingerprint| *fingerprint == known.fingerprint)
         });
         let mut answer = HeartbeatAnswer {
             epoch: self.storage.epoch,
             needs_fingerprint: known.is_none() && fingerprint.is_none(),
-            interval_ms: u64::try_from(self.heartbeats().interval.min(self.timing.renew).as_millis()).unwrap_or(u64::MAX),
+            interval_ms: u64::try_from(self.heartbeats().interval.min(self.timing.renew).as_millis())
+                .unwrap_or(u64::MAX),
             leased: Vec::new(),
             hold_ms: self.timing.hold_ms(),
         };
         if !is_registered && let Some(fingerprint) = fingerprint.or_else(|| Some(known?.fingerprint.clone())) {
             let WorkStanding { name, trusted, .. } = standing;
-            self.execute(WorkCommand::RegisterNode { node, name, trusted, fingerprint }).await?;
+            self.execute(WorkCommand::RegisterNode {
+                node,
+                name,
+                trusted,
+                fingerprint,
+            })
+            .await?;
         }
         if !states.is_empty() && !answer.needs_fingerprint {
-            let states = states.into_iter().map(|(id, state)| (id, Arc::unwrap_or_clone(state))).collect();
+            let states = states
+                .into_iter()
+                .map(|(id, state)| (id, Arc::unwrap_or_clone(state)))
+                .collect();
             self.execute(WorkCommand::Report { node, states }).await?;
         }
         if self.restored.is_none() && !self.leasable(node).is_empty() {
@@ -152,7 +168,9 @@ impl TermState {
     async fn locate(&self, node: WorkId, standing: &WorkStanding, body: Body) -> Result<Response, WorkFailure> {
         let target = self.node_of_peer(node, read_json(body).await.ok())?;
         let is_trusted = |key: &NodeId| self.roster.standing(key).is_some_and(|target| target.trusted);
-        let direct = self.key_of(target).filter(|key| target == node || standing.trusted && is_trusted(key));
+        let direct = self
+            .key_of(target)
+            .filter(|key| target == node || standing.trusted && is_trusted(key));
         Ok(encode(&direct).into_response())
     }
 
@@ -163,23 +181,46 @@ impl TermState {
     }
 
     async fn run_resource(&self, body: Body) -> Result<Response, WorkFailure> {
-        let ResourceJob { job, secrets, resource, author } = read_json(body).await.map_err(|error| invalid(&error))?;
+        let ResourceJob {
+            job,
+            secrets,
+            resource,
+            author,
+        } = read_json(body).await.map_err(|error| invalid(&error))?;
         let (state, key) = (self.newest().await?, job.key());
-        match state.get::<JobRecord>(&key).map(|known| (&known.resource, known.status)) {
+        match state
+            .get::<JobRecord>(&key)
+            .map(|known| (&known.resource, known.status))
+        {
             Some((None, JobStatus::Pending | JobStatus::Running)) => {
-                let why = format!("another job has the name {:?}: stop it, or rename the resource", key.name);
+                let why = format!(
+                    "another job has the name {:?}: stop it, or rename the resource",
+                    key.name
+                );
                 return Err(WorkRefused::Conflict(why).into());
             }
             Some((Some(known), _)) if known.revision > resource.revision => return Ok(Response::default()),
             _ => {}
         }
         let variable = secrets_of(&key);
-        if !secrets.is_empty() && state.get::<JobVariable>(&variable).is_none_or(|known| known.items != secrets) {
+        if !secrets.is_empty()
+            && state
+                .get::<JobVariable>(&variable)
+                .is_none_or(|known| known.items != secrets)
+        {
             if state.get::<JobNamespace>(&key.namespace).is_none() {
-                let namespace = JobNamespace { name: key.namespace, ..JobNamespace::default() };
+                let namespace = JobNamespace {
+                    name: key.namespace,
+                    ..JobNamespace::default()
+                };
                 self.execute(WorkCommand::PutNamespace(namespace)).await?;
             }
-            self.execute(WorkCommand::PutVariable { key: variable, items: secrets, check_index: None }).await?;
+            self.execute(WorkCommand::PutVariable {
+                key: variable,
+                items: secrets,
+                check_index: None,
+            })
+            .await?;
         }
         let registration = JobRegistration {
             job,

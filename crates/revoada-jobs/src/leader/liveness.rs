@@ -111,7 +111,11 @@ mod tests {
             (Accepted, 5, Some(Disconnected)),
             (Accepted, 31, Some(Down)),
         ] {
-            assert_eq!(verdict(answer, Duration::from_secs(seconds)), status, "{answer:?} {seconds}");
+            assert_eq!(
+                verdict(answer, Duration::from_secs(seconds)),
+                status,
+                "{answer:?} {seconds}"
+            );
         }
     }
 
@@ -128,6 +132,9 @@ mod tests {
     #[test]
     fn heartbeats_slow_down_in_large_clusters_and_slow_networks() {
         let interval = |nodes, election_ms| HeartbeatTiming::of(nodes, Duration::from_millis(election_ms)).interval;
-        assert_eq!([interval(5, 150), interval(1_000, 150), interval(5, 1_000)].map(|one| one.as_millis()), [333, 500, 1_000]);
+        assert_eq!(
+            [interval(5, 150), interval(1_000, 150), interval(5, 1_000)].map(|one| one.as_millis()),
+            [333, 500, 1_000]
+        );
     }
 }

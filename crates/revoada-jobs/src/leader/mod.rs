@@ -32,7 +32,9 @@ use self::storage::WorkStorage;
 pub(crate) use self::term::LeadingTerm;
 use self::term::TermState;
 use self::upkeep::LeaderUpkeep;
-use crate::limits::{COMMANDS_PER_COMMIT_MAX, COMMANDS_WAITING_MAX, COMMIT_PAUSE, LEADER_LOOK, LIVENESS_LOOK, SILENCE_MIN};
+use crate::limits::{
+    COMMANDS_PER_COMMIT_MAX, COMMANDS_WAITING_MAX, COMMIT_PAUSE, LEADER_LOOK, LIVENESS_LOOK, SILENCE_MIN,
+};
 use crate::links::WorkLinks;
 use crate::roster::WorkRoster;
 
@@ -105,7 +107,12 @@ pub(crate) async fn lead(
         let Some(raft_term) = settings.leads_in() else {
             pauses.reset();
             // A channel that has closed would never wait.
-            tokio::join!(tokio::time::timeout(SILENCE_MIN, changes), tokio::time::sleep(LEADER_LOOK)).0.ok();
+            tokio::join!(
+                tokio::time::timeout(SILENCE_MIN, changes),
+                tokio::time::sleep(LEADER_LOOK)
+            )
+            .0
+            .ok();
             continue;
         };
         match TermLoop::start(settings, raft_term, (links, roster), waited_for).await {
@@ -213,7 +220,9 @@ impl TermLoop {
             if (is_due || !batch.is_empty()) && !self.commit(std::mem::take(&mut batch), now_ns).await {
                 break;
             }
-            let until_due = self.due_ns.map(|due_ns| due_ns.saturating_sub(self.term.settings.now_ns()));
+            let until_due = self
+                .due_ns
+                .map(|due_ns| due_ns.saturating_sub(self.term.settings.now_ns()));
             let pause = until_due.map_or(LIVENESS_LOOK, |pause| LIVENESS_LOOK.min(Duration::from_nanos(pause)));
             tokio::select! {
                 _ = self.commands.recv_many(&mut batch, COMMANDS_PER_COMMIT_MAX) => {}
@@ -282,7 +291,10 @@ impl TermLoop {
 
 /// Runs work on another thread. Its panic is this task's.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+    match tokio::task::spawn_blocking(work)
+        .await
+        .map_err(tokio::task::JoinError::try_into_panic)
+    {
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime shuts down.

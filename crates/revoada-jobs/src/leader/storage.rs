@@ -63,7 +63,9 @@ impl WorkStorage {
     ) -> Result<(Self, KeyspaceView), StoreError> {
         let before = keyspace.view(Consistency::Linearizable).await?;
         let former = before.get(space::JOBS_LEADER);
-        let mut record: JobsLeaderRecord = former.and_then(|former| serde_json::from_slice(&former.value).ok()).unwrap_or_default();
+        let mut record: JobsLeaderRecord = former
+            .and_then(|former| serde_json::from_slice(&former.value).ok())
+            .unwrap_or_default();
         record.hold_ms = record.hold_ms.max(u64::try_from(hold.as_millis()).unwrap_or(u64::MAX));
         let created = created_in(&before);
         if allows_leases == Some(created) {
@@ -74,16 +76,30 @@ impl WorkStorage {
             then.push(TxnOp::put(counters_key(), "{}"));
         }
         let compares = vec![
-            compare(space::JOBS_LEADER.into(), CompareTarget::Mod(former.map_or(0, |former| former.mod_revision))),
+            compare(
+                space::JOBS_LEADER.into(),
+                CompareTarget::Mod(former.map_or(0, |former| former.mod_revision)),
+            ),
             compare(counters_key(), CompareTarget::Create(created)),
         ];
-        let (epoch, answer) = keyspace.txn(Txn { compares, then, otherwise: Vec::new() }).await?;
+        let (epoch, answer) = keyspace
+            .txn(Txn {
+                compares,
+                then,
+                otherwise: Vec::new(),
+            })
+            .await?;
         if !answer.succeeded {
             return Err(StoreError::unavailable("another leader took the jobs at the same time"));
         }
         let view = keyspace.view(Consistency::Linearizable).await?;
         let created = if created == 0 { epoch } else { created };
-        let storage = Self { keyspace, record, epoch, created };
+        let storage = Self {
+            keyspace,
+            record,
+            epoch,
+            created,
+        };
         Ok((storage, view))
     }
 
@@ -91,8 +107,12 @@ impl WorkStorage {
     pub fn load(view: &KeyspaceView, seed: [u8; 32]) -> Result<WorkState, StoreError> {
         const UNREAD: &str = "the jobs cannot be read";
         let read = view.range(&RangeQuery::of(KeyRange::Prefix(space::JOBS.into())));
-        let entries = read.map_err(|error| StoreError::unavailable_because(UNREAD, error))?.entries;
-        let mut stored = entries.iter().map(|entry| (&entry.key[space::JOBS.len()..], &entry.version.value[..]));
+        let entries = read
+            .map_err(|error| StoreError::unavailable_because(UNREAD, error))?
+            .entries;
+        let mut stored = entries
+            .iter()
+            .map(|entry| (&entry.key[space::JOBS.len()..], &entry.version.value[..]));
         WorkState::load(seed, &mut stored).map_err(|error| StoreError::invalid_because(UNREAD, error))
     }
 
@@ -103,13 +123,17 @@ impl WorkStorage {
 
     /// Returns the revision that created the records, if leases for other records may still be valid: after a restore.
     pub fn restored(&self, view: &KeyspaceView) -> Option<Revision> {
-        let is_first = view.get(space::JOBS_LEADER).is_some_and(|record| record.create_revision == self.created);
+        let is_first = view
+            .get(space::JOBS_LEADER)
+            .is_some_and(|record| record.create_revision == self.created);
         (!is_first && self.record.leased_for != self.created).then_some(self.created)
     }
 
     /// Returns true if neither another leader nor a restore has taken the records in a view.
     pub fn is_own(&self, view: &KeyspaceView) -> bool {
-        view.get(space::JOBS_LEADER).is_some_and(|record| record.mod_revision == self.epoch) && created_in(view) == self.created
+        view.get(space::JOBS_LEADER)
+            .is_some_and(|record| record.mod_revision == self.epoch)
+            && created_in(view) == self.created
     }
 
     /// Commits changes. Returns false if the records are no longer this leader's.
@@ -130,7 +154,14 @@ impl WorkStorage {
             compare(space::JOBS_LEADER.into(), CompareTarget::Mod(self.epoch)),
             compare(counters_key(), CompareTarget::Create(self.created)),
         ];
-        let (_, answer) = self.keyspace.txn(Txn { compares, then, otherwise: Vec::new() }).await?;
+        let (_, answer) = self
+            .keyspace
+            .txn(Txn {
+                compares,
+                then,
+                otherwise: Vec::new(),
+            })
+            .await?;
         Ok(answer.succeeded)
     }
 }

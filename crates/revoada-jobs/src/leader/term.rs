@@ -74,7 +74,9 @@ pub struct TermState {
 impl TermState {
     pub fn is_current(&self) -> bool {
         let mut is_own = false;
-        self.settings.keyspace.look(&mut |view| is_own = self.storage.is_own(view));
+        self.settings
+            .keyspace
+            .look(&mut |view| is_own = self.storage.is_own(view));
         is_own && self.settings.leads_in() == Some(self.raft_term)
     }
 
@@ -97,7 +99,11 @@ impl TermState {
 
     /// Returns the time since a node's last heartbeat, or since the start of the term.
     pub fn silence_of(&self, node: WorkId) -> Duration {
-        self.contacts.lock().get(&node).map_or(self.began, |contact| contact.arrived).elapsed()
+        self.contacts
+            .lock()
+            .get(&node)
+            .map_or(self.began, |contact| contact.arrived)
+            .elapsed()
     }
 
     /// Returns the silence after which no lease of any leader is valid on a node.
@@ -107,7 +113,12 @@ impl TermState {
 
     pub fn key_of(&self, node: WorkId) -> Option<NodeId> {
         let known = self.contacts.lock().get(&node).map(|contact| contact.key);
-        known.or_else(|| self.roster.nodes().into_iter().find(|key| WorkId::of_bytes(key.as_bytes()) == node))
+        known.or_else(|| {
+            self.roster
+                .nodes()
+                .into_iter()
+                .find(|key| WorkId::of_bytes(key.as_bytes()) == node)
+        })
     }
 
     pub fn reassign(&self, nodes: &BTreeSet<WorkId>) {
@@ -141,7 +152,9 @@ impl JobsCluster for TermState {
     }
 
     async fn ask_agent(&self, node: WorkId, request: Request) -> io::Result<Response> {
-        let key = self.key_of(node).ok_or_else(|| io::Error::other("it no longer belongs to the cluster"))?;
+        let key = self
+            .key_of(node)
+            .ok_or_else(|| io::Error::other("it no longer belongs to the cluster"))?;
         Ok(self.links.send(key, request).await?)
     }
 
@@ -149,7 +162,8 @@ impl JobsCluster for TermState {
         // A wrong report must not start exclusive work a second time, so a node that still listens is not believed dead.
         let address = self.key_of(node).and_then(|key| self.roster.address(&key));
         let limit = self.heartbeats().interval;
-        if address.is_some() && super::liveness::probe(address, limit).await == super::liveness::MachineAnswer::Accepted {
+        if address.is_some() && super::liveness::probe(address, limit).await == super::liveness::MachineAnswer::Accepted
+        {
             let why = "the node still accepts connections, so it is not dead";
             return Err(revoada_plan::WorkRefused::Invalid(why.to_owned()).into());
         }

@@ -40,7 +40,12 @@ pub struct LeaderUpkeep {
 
 fn key_of_resource(resource: &JobResource) -> bytes::Bytes {
     let group = resource.api_version.split_once('/').map_or("", |(group, _)| group);
-    key(&ResourceRef { group: group.to_owned(), kind: resource.kind.clone(), namespace: resource.namespace.clone(), name: resource.name.clone() })
+    key(&ResourceRef {
+        group: group.to_owned(),
+        kind: resource.kind.clone(),
+        namespace: resource.namespace.clone(),
+        name: resource.name.clone(),
+    })
 }
 
 fn next_launch(state: &WorkState, job: &NamespacedName, after_ns: u64) -> Option<u64> {
@@ -68,7 +73,14 @@ impl LeaderUpkeep {
     /// Takes note of the jobs that a commit has changed.
     pub fn follow(&mut self, before: &WorkState, after: &WorkState) {
         for change in after.changes_since::<JobRecord>(before) {
-            let unchanged = |job: &Arc<JobRecord>| (job.indexes.create, job.version, job.last_launch_ns, job.resource.clone());
+            let unchanged = |job: &Arc<JobRecord>| {
+                (
+                    job.indexes.create,
+                    job.version,
+                    job.last_launch_ns,
+                    job.resource.clone(),
+                )
+            };
             if change.before.map(unchanged) == change.after.map(unchanged) {
                 continue;
             }
@@ -80,7 +92,11 @@ impl LeaderUpkeep {
             let submitted_ns = after.newest_version(&job.key).map_or(0, |version| version.submit_ns);
             let next = next_launch(after, &job.key, job.last_launch_ns.max(submitted_ns));
             self.launches.extend(next.map(|next| (job.key.clone(), next)));
-            self.resources.extend(job.resource.as_ref().map(|resource| (job.key.clone(), key_of_resource(resource))));
+            self.resources.extend(
+                job.resource
+                    .as_ref()
+                    .map(|resource| (job.key.clone(), key_of_resource(resource))),
+            );
         }
     }
 
@@ -147,7 +163,11 @@ impl LeaderUpkeep {
                 let began = Instant::now();
                 self.probes.push(Box::pin(async move {
                     let answer = probe(address, timing.silence * 3 / 4).await;
-                    FinishedProbe { node: id, began, answer }
+                    FinishedProbe {
+                        node: id,
+                        began,
+                        answer,
+                    }
                 }));
             }
         }
@@ -171,7 +191,10 @@ impl LeaderUpkeep {
     /// Drains the nodes that are out of service, and forgets those that were removed.
     fn follow_members(&mut self, state: &WorkState, commands: &mut Vec<WorkCommand>) {
         let roster = &self.term.roster;
-        let keys = roster.nodes().into_iter().map(|key| (WorkId::of_bytes(key.as_bytes()), key));
+        let keys = roster
+            .nodes()
+            .into_iter()
+            .map(|key| (WorkId::of_bytes(key.as_bytes()), key));
         let keys: BTreeMap<_, _> = keys.collect();
         for node in state.all::<WorkNode>() {
             match keys.get(&node.id).and_then(|key| roster.standing(key)) {
@@ -182,7 +205,8 @@ impl LeaderUpkeep {
                 }),
                 None => {
                     self.term.assignments.lock().remove(&node.id);
-                    if node.status != WorkNodeStatus::Down || self.term.silence_of(node.id) > self.term.fence_silence() {
+                    if node.status != WorkNodeStatus::Down || self.term.silence_of(node.id) > self.term.fence_silence()
+                    {
                         commands.push(WorkCommand::PurgeNode(node.id));
                     }
                 }

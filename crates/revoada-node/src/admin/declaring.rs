@@ -77,7 +77,9 @@ fn prepare<R: Runtime>(
     let observed = driver.observe();
     let nodes = planned.count_after(observed.roles.staying());
     let differences = compare(&in_force, next, nodes)?;
-    if next.face().kind() == FaceKind::Nomad && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::JOBS {
+    if next.face().kind() == FaceKind::Nomad
+        && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::JOBS
+    {
         let why = "the API nomad needs a cluster whose upgrade is finished: run `revoada upgrade finish`";
         return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
     }

@@ -193,6 +193,8 @@ pub(super) struct CheckedKeys {
     leases: BTreeSet<LeaseId>,
     last: Bytes,
     count: usize,
+    /// Number of those that are records of jobs.
+    pub(super) of_jobs: usize,
 }
 
 impl CheckedKeys {
@@ -245,6 +247,7 @@ impl CheckedKeys {
                 "with a lease that is not in the snapshot"
             } else {
                 self.count += 1;
+                self.of_jobs += usize::from(key.starts_with(space::JOBS));
                 self.last = key;
                 continue;
             };
