@@ -17,6 +17,7 @@ mod failpoints;
 mod failures;
 mod folders;
 mod histories;
+mod jobs;
 mod joining;
 mod kills;
 mod kubernetes;

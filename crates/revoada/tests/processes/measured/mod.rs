@@ -4,5 +4,6 @@ mod addresses;
 mod crowds;
 mod declarations;
 mod hand_over;
+mod jobs;
 mod upgrades;
 mod writer;

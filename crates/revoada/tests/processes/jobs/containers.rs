@@ -1,0 +1,114 @@
+//! Compose files and Pods, on hosts that each have a podman of their own.
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::JobsRig;
+use super::rig::{printed, succeeds};
+use crate::support::{Hosts, PATIENCE, missing, not_run, until};
+
+/// Both services listen on port 80, and neither publishes it.
+const COMPOSE: &str = "\
+name: shop
+services:
+  db:
+    image: localhost/bb:1
+    command: sh -c 'test -e /data/index.html || echo stock-$$RANDOM > /data/index.html; exec httpd -f -h /data'
+    volumes: [stock:/data]
+    stop_signal: SIGKILL
+    deploy: {placement: {constraints: ['node.hostname == HOST']}}
+  web:
+    image: localhost/bb:1
+    command: sh -c 'httpd -h /tmp; until wget -qO- http://db/; do sleep 0.2; done; exec sleep 600'
+    depends_on: [db]
+    stop_signal: SIGKILL
+    deploy: {mode: global}
+volumes: {stock: {}}
+";
+
+const DEPLOYMENT: &str = "\
+apiVersion: v1
+kind: Secret
+metadata: {name: greeting}
+stringData: {word: 'hello ${NOMAD_DC} {{ . }}'}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: greeter}
+spec:
+  replicas: 1
+  selector: {matchLabels: {app: greeter}}
+  template:
+    metadata: {labels: {app: greeter}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers:
+        - name: main
+          image: localhost/bb:1
+          command: [sh, -c, 'echo $WORD; exec sleep 600']
+          env: [{name: WORD, valueFrom: {secretKeyRef: {name: greeting, key: word}}}]
+";
+
+/// Gives each node a podman whose store is in the cluster's folder, with an image of busybox.
+fn with_podman(rig: &mut JobsRig) {
+    let folder = rig.cluster.path().to_owned();
+    let image = "mkdir -p bb/bin bb/tmp bb/etc && cp /bin/busybox bb/bin/ && bb/bin/busybox --install bb/bin && tar -C bb -cf bb.tar .";
+    succeeds(Command::new("sh").args(["-c", image]).current_dir(&folder).output().unwrap());
+    for node in &mut rig.cluster.nodes {
+        let own = folder.join(format!("podman-{}", node.name()));
+        fs::create_dir(&own).unwrap();
+        let (at, conf, storage) = (own.display(), own.join("containers.conf"), own.join("storage.conf"));
+        let limits = "default_ulimits=['nofile=20000:20000','nproc=32768:32768']\npids_limit=0";
+        let engine = format!("cgroup_manager='cgroupfs'\nevents_logger='file'\nruntime='runc'\nlock_type='file'\ntmp_dir='{at}/tmp'");
+        fs::write(&conf, format!("[containers]\n{limits}\n[engine]\n{engine}\n")).unwrap();
+        fs::write(&storage, format!("[storage]\ndriver='vfs'\ngraphroot='{at}/store'\nrunroot='{at}/run'\n")).unwrap();
+        for (name, path) in [("CONTAINERS_CONF", conf), ("CONTAINERS_STORAGE_CONF", storage)] {
+            node.environment.push((name.to_owned(), path.display().to_string()));
+        }
+        let mut import = Command::new("podman");
+        import.args(["import", "bb.tar", "localhost/bb:1"]).envs(node.environment.clone());
+        succeeds(import.current_dir(&folder).output().unwrap());
+        node.config.jobs.get_or_insert_default().engine = Some("podman".into());
+    }
+}
+
+/// Waits until the logs of a job have so many lines with a text, and returns those.
+async fn logged(rig: &JobsRig, job: &str, text: &str, count: usize) -> Vec<String> {
+    until(&format!("{job} logs {text:?}"), 3 * PATIENCE, async || {
+        let log = printed(&rig.command(0, &["logs", job]).output().unwrap());
+        let found: Vec<String> = log.lines().filter_map(|line| Some(line[line.find(text)?..].to_owned())).collect();
+        (found.len() >= count).then_some(found).ok_or(log)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deployment_runs() {
+    if let Some(why) = Hosts::missing().or_else(|| missing(&["podman", "runc", "busybox"], &["podman", "--version"])) {
+        return not_run("jobs::containers", &why);
+    }
+    let hosts = Hosts::new(3);
+    let mut rig = JobsRig::prepare_on(&hosts, "quorum-3m");
+    with_podman(&mut rig);
+    rig.start().await;
+    rig.file("compose.yaml", &COMPOSE.replace("HOST", "node-2"));
+    rig.revoada(0, &["apply", "-f", "compose.yaml"]);
+    let answers = logged(&rig, "job/shop", "stock-", 3).await;
+    assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:?}");
+    rig.revoada(0, &["delete", "-f", "compose.yaml"]);
+
+    rig.file("deployment.yaml", DEPLOYMENT);
+    let applied = rig.revoada(1, &["apply", "-f", "deployment.yaml"]);
+    assert!(!applied.contains("nothing here runs it"), "{applied}");
+    assert_eq!(logged(&rig, "deployment/greeter", "hello", 1).await, ["hello ${NOMAD_DC} {{ . }}"]);
+    let job = rig.call(0, "GET", "/v1/job/deployment-greeter", &Value::Null).unwrap();
+    assert!(!job.to_string().contains("hello"), "the Secret is in the job: {job}");
+    rig.revoada(1, &["delete", "Deployment", "greeter"]);
+    until("the job is purged with its resource", PATIENCE, async || {
+        let jobs = rig.call(0, "GET", "/v1/jobs?prefix=deployment", &Value::Null)?;
+        (jobs == json!([])).then_some(()).ok_or(jobs.to_string())
+    })
+    .await;
+}

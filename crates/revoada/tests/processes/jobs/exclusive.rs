@@ -1,0 +1,74 @@
+//! Exclusive work under partitions and power losses.
+//!
+//! All hosts share this machine's files, so each copy of the task holds one lock for as long as it lives, and one that cannot
+//! get the lock writes that down.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::{JobsRig, raw_job};
+use crate::support::{Hosts, not_run, until};
+
+/// The leader waits for 24 s.
+const MOVES_WITHIN: Duration = Duration::from_secs(90);
+
+async fn never_twice(rounds: usize) {
+    if let Some(why) = Hosts::missing() {
+        return not_run("jobs::exclusive", &why);
+    }
+    let hosts = Hosts::new(3);
+    let mut rig = JobsRig::prepare_on(&hosts, "quorum-3m");
+    rig.start().await;
+    let (lock, starts) = (rig.file("lock", ""), rig.file("starts", ""));
+    // It ignores its stop signal.
+    let script = format!(
+        "trap '' INT TERM; exec 9< {}; if flock -n 9; then echo alone; else echo twice; fi >> {}; exec sleep 3600",
+        lock.display(),
+        starts.display()
+    );
+    let mut job = raw_job("db", &script);
+    job["Meta"] = json!({"exclusive": "true"});
+    rig.submit(0, &job).await;
+    let mut started = started_after(&starts, 0).await;
+    for round in 0..rounds {
+        let lost = rig.node_of(&rig.runs(0, "db", 1).await[0]);
+        hosts.cut(&[lost]);
+        // In turns: a partition, a power loss, and a partition in which the node's process dies too.
+        match round % 3 {
+            0 => {}
+            1 => rig.power_off(lost),
+            _ => rig.cluster.nodes[lost].kill(),
+        }
+        started = started_after(&starts, started).await;
+        hosts.heal();
+        if !rig.cluster.nodes[lost].is_running() {
+            rig.cluster.nodes[lost].start();
+        }
+        rig.all_are_ready().await;
+    }
+    println!("{started} starts in {rounds} rounds, none beside another");
+}
+
+/// Waits for another start of the task, and returns the number of all. None may have run beside another.
+async fn started_after(starts: &Path, before: usize) -> usize {
+    until("the task starts elsewhere", MOVES_WITHIN, async || {
+        let text = fs::read_to_string(starts).unwrap();
+        assert!(!text.contains("twice"), "{text}");
+        Some(text.lines().count()).filter(|count| *count > before).ok_or(text)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn exclusive_work_of_a_machine_that_is_cut_off_is_dead_before_it_starts_elsewhere() {
+    never_twice(1).await;
+}
+
+#[tokio::test]
+#[ignore = "long: cargo xtask test --long"]
+async fn exclusive_work_never_runs_twice_in_thirty_power_losses_and_partitions() {
+    never_twice(30).await;
+}

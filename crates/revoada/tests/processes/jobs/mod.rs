@@ -1,0 +1,8 @@
+//! Jobs on real nodes: Nomad's own command, failures of processes and machines, and containers.
+
+mod containers;
+mod exclusive;
+mod nomad;
+mod rig;
+
+pub use rig::{JobsRig, raw_job};

@@ -1,0 +1,182 @@
+//! A cluster with the Nomad API, and the ways in which its users reach it.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::IpAddr;
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::{Command, Output, Stdio};
+
+use revoada::core::declaration::{DraftDeclaration, FabricFace, FaceSpec};
+use revoada::node::config::JobsConfig;
+use serde_json::{Value, json};
+
+use crate::support::{Hosts, PATIENCE, TestCluster, free_address, own_loopback, patient, program, until};
+
+/// A cluster that runs jobs. Dropping it kills its tasks too.
+pub struct JobsRig {
+    pub cluster: TestCluster,
+}
+
+/// Returns a service of one group `g` with one task `t`, which runs a script and is healthy at once.
+pub fn raw_job(id: &str, script: &str) -> Value {
+    let task = json!({
+        "Name": "t",
+        "Driver": "raw_exec",
+        "Config": {"command": "/bin/sh", "args": ["-c", script]},
+        "Resources": {"CPU": 1, "MemoryMB": 32},
+    });
+    let group = json!({"Name": "g", "Update": {"MaxParallel": 0}, "EphemeralDisk": {"SizeMB": 10}, "Tasks": [task]});
+    json!({"ID": id, "Name": id, "TaskGroups": [group]})
+}
+
+fn declare(draft: &mut DraftDeclaration) {
+    let region = "global".to_owned();
+    draft.face = FabricFace::new(FaceSpec::Nomad { region });
+}
+
+impl JobsRig {
+    /// Prepares nodes on loopback, whose roles a busy machine does not change.
+    pub fn prepare(topology: &str, count: usize) -> Self {
+        let host = own_loopback();
+        let mut cluster = TestCluster::prepare_as_at(topology, &vec![host; count], |draft| {
+            declare(draft);
+            patient(draft);
+        });
+        for node in &mut cluster.nodes {
+            node.config.jobs = Some(JobsConfig {
+                listen: free_address(host),
+                ..JobsConfig::default()
+            });
+        }
+        Self { cluster }.without_engine()
+    }
+
+    /// Prepares a node on each host.
+    pub fn prepare_on(hosts: &Hosts, topology: &str) -> Self {
+        let addresses: Vec<IpAddr> = hosts.addresses();
+        let mut cluster = TestCluster::prepare_as_at(topology, &addresses, declare);
+        for (host, node) in cluster.nodes.iter_mut().enumerate() {
+            // Unlike `ip netns exec`, it leaves the cgroups in sight.
+            node.launcher = vec!["nsenter".to_owned(), format!("--net=/run/netns/{}", hosts.name(host))];
+        }
+        Self { cluster }.without_engine()
+    }
+
+    /// Keeps the nodes away from the machine's own containers.
+    fn without_engine(mut self) -> Self {
+        for node in &mut self.cluster.nodes {
+            node.config.jobs.get_or_insert_default().engine = Some("/bin/false".into());
+        }
+        self
+    }
+
+    pub async fn start(&mut self) {
+        self.cluster.start_all();
+        self.all_are_ready().await;
+    }
+
+    pub async fn all_are_ready(&self) {
+        until("all nodes are ready for work", PATIENCE, async || {
+            let nodes = self.call(0, "GET", "/v1/nodes", &Value::Null)?;
+            let ready = nodes.as_array().into_iter().flatten().filter(|node| node["Status"] == "ready");
+            (ready.count() == self.cluster.nodes.len()).then_some(()).ok_or(nodes.to_string())
+        })
+        .await;
+        self.cluster.settled().await;
+    }
+
+    /// Calls Nomad's API on a node's control socket.
+    pub fn call(&self, node: usize, method: &str, path: &str, body: &Value) -> Result<Value, String> {
+        let exchange = || {
+            let mut socket = UnixStream::connect(self.cluster.nodes[node].config.control_socket())?;
+            socket.set_read_timeout(Some(PATIENCE))?;
+            let body = if body.is_null() { String::new() } else { body.to_string() };
+            let request = format!("{method} /v1/nomad{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            socket.write_all(request.as_bytes())?;
+            let mut answer = String::new();
+            socket.read_to_string(&mut answer).map(|_| answer)
+        };
+        let answer = exchange().map_err(|error| error.to_string())?;
+        match answer.split_once("\r\n\r\n") {
+            Some((head, body)) if head.contains(" 200 ") => Ok(serde_json::from_str(body).unwrap_or(json!(body))),
+            _ => Err(answer),
+        }
+    }
+
+    pub async fn submit(&self, node: usize, job: &Value) {
+        let body = json!({"Job": job});
+        until("the job is taken", PATIENCE, async || self.call(node, "PUT", "/v1/jobs", &body)).await;
+    }
+
+    /// Returns the allocations of a job that should run and do.
+    pub fn running(&self, node: usize, job: &str) -> Result<Vec<Value>, String> {
+        let all = self.call(node, "GET", &format!("/v1/job/{job}/allocations"), &Value::Null)?;
+        let all = all.as_array().into_iter().flatten();
+        Ok(all.filter(|one| one["ClientStatus"] == "running" && one["DesiredStatus"] == "run").cloned().collect())
+    }
+
+    /// Waits until so many allocations of a job run.
+    pub async fn runs(&self, node: usize, job: &str, count: usize) -> Vec<Value> {
+        until(&format!("{count} allocations of {job} run"), 3 * PATIENCE, async || {
+            let running = self.running(node, job)?;
+            let all = || self.call(node, "GET", &format!("/v1/job/{job}/allocations"), &Value::Null);
+            (running.len() == count).then_some(running).ok_or_else(|| format!("{:?}", all().map(|all| all.to_string())))
+        })
+        .await
+    }
+
+    /// Returns the node of an allocation.
+    pub fn node_of(&self, allocation: &Value) -> usize {
+        self.cluster.index_of(allocation["NodeName"].as_str().unwrap())
+    }
+
+    /// Writes a file beside the nodes' folders.
+    pub fn file(&self, name: &str, text: &str) -> PathBuf {
+        let path = self.cluster.path().join(name);
+        fs::write(&path, text).unwrap();
+        path
+    }
+
+    /// Returns the command `revoada`, as root on a node.
+    pub fn command(&self, node: usize, arguments: &[&str]) -> Command {
+        let mut command = Command::new(program());
+        command.arg("--endpoint").arg(self.cluster.nodes[node].config.control_socket());
+        command.args(arguments).current_dir(self.cluster.path()).stdin(Stdio::null());
+        command
+    }
+
+    /// Runs `revoada`, which has to succeed, and returns both its outputs.
+    pub fn revoada(&self, node: usize, arguments: &[&str]) -> String {
+        succeeds(self.command(node, arguments).output().unwrap())
+    }
+
+    /// Ends a node's process and its tasks at once.
+    pub fn power_off(&mut self, node: usize) {
+        let node = &mut self.cluster.nodes[node];
+        node.kill();
+        revoada_agent::kill_tasks(&node.config.folder.join(JobsConfig::FOLDER), false).unwrap();
+    }
+}
+
+/// Returns both outputs of a command.
+pub fn printed(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
+}
+
+/// Returns both outputs of a command that has to succeed.
+pub fn succeeds(output: Output) -> String {
+    assert!(output.status.success(), "{}: {}", output.status, printed(&output));
+    printed(&output)
+}
+
+impl Drop for JobsRig {
+    fn drop(&mut self) {
+        for node in &mut self.cluster.nodes {
+            node.kill();
+            if let Err(error) = revoada_agent::kill_tasks(&node.config.folder.join(JobsConfig::FOLDER), false) {
+                eprintln!("tasks of {} are left behind: {error}", node.name());
+            }
+        }
+    }
+}
