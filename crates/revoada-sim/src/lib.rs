@@ -4,6 +4,14 @@
 //! production on another runtime, and the network, the disk and the clock implement production's traits. [`fleet`]
 //! simulates the policy alone: years instead of minutes, and a thousand nodes. Without the feature `clusters` the crate
 //! contains nothing else.
+//!
+//! | real | simulated |
+//! |---|---|
+//! | tokio | one queue on virtual time, whose processes can be killed, stopped and slowed down |
+//! | TCP and TLS | connections with delay, loss, resets and cuts in either direction; keys are not authenticated |
+//! | file system | a disk that loses any unsynced sectors when the power fails |
+//! | gossip (chitchat) | heartbeats that spread in the same way |
+//! | sockets, HTTP, the audit log | nothing; clients call the store directly |
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 

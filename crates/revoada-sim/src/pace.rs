@@ -7,7 +7,8 @@
 //! 4.8 s, close to Consul's default (raft_multiplier 5, heartbeat and election timeouts of 5 s).
 //!
 //! Most seeds are slow because those cost less, and so more of them run: a cluster at rest does the same again and
-//! again. Coarse timers make events coincide that otherwise never do.
+//! again. Coarse timers make events coincide that otherwise never do. A slow cluster costs a tenth and finds nearly as
+//! much.
 
 use std::time::Duration;
 

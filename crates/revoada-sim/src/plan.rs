@@ -253,35 +253,41 @@ pub fn newcomers(plan: &[PlannedFault]) -> usize {
 /// The kinds of faults in a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scenario {
-    /// One of the other scenarios or faults of all kinds, as the seed draws.
+    /// One of the other scenarios or faults of all kinds, as the seed draws; never `Births` or `Fences`.
     Everything,
     /// No faults.
     Calm,
     /// Faults of processes: kills, pauses, flapping.
     Processes,
-    /// Faults of the network.
+    /// Faults of the network: isolated nodes, one-way cuts, partitions between some or all, delay, loss, and
+    /// connections that break for one side or both.
     Network,
-    /// Faults of processes, and of disks that keep all synced data.
+    /// Faults of processes, and of disks that keep all synced data: power loss of one machine or all, with torn and
+    /// lost unsynced writes; slow, failing and full disks.
     Disks,
-    /// Faults of clocks and of the network.
+    /// Faults of clocks (jumps in both directions, wrong rates) and of the network.
     Clocks,
     /// One disk that loses synced data, other disks that are replaced afterwards, and faults of processes and the
-    /// network.
+    /// network. The disk comes back empty, old or with a flipped bit.
     Amnesia,
-    /// Faults of members: hasty operators, copied keys, other declarations; and faults of processes and the network.
+    /// Faults of members: operators who change roles at the same time, copied keys, other declarations; and faults of
+    /// processes and the network.
     Members,
     /// Faults of processes, the network and disks, only while the cluster is bootstrapped.
     Births,
     /// Machines that get other addresses, one by one and all at once; and faults of processes and the network.
     Addresses,
-    /// Machines that join, are removed and are replaced; and faults of processes and the network.
+    /// Machines that join, are removed and are replaced; and faults of processes and the network. The machine or the
+    /// leader may be killed during a join.
     Joins,
-    /// Operators who change the declaration; and faults of processes and the network.
+    /// Operators who change the declaration, two at the same time, also to one with which no node can start; and faults
+    /// of processes and the network.
     Declarations,
-    /// Work that must not run twice; and faults of processes, the network and the power supply.
+    /// Work that must not run twice, instead of clients; and faults of processes, the network and the power supply.
+    /// The clocks run up to 8 % too fast or too slow.
     Fences,
     /// Nodes that run a version without feature levels, operators who upgrade them and change the declaration; and faults
-    /// of processes and the network.
+    /// of processes and the network. Some nodes go back to the old version.
     Upgrades,
 }
 

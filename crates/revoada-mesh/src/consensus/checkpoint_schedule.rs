@@ -2,6 +2,9 @@
 //!
 //! A checkpoint costs as much as the state is large, so it is due when the log has grown by as much. Rejected: openraft's
 //! own policy, which counts entries only.
+//!
+//! It is due after `snapshotInterval` entries, once the log has grown by 16 MiB and by the size of the state; in any
+//! case when it has grown by the size of the state and 128 MiB. So a restart applies a bounded log.
 
 use std::sync::Arc;
 

@@ -2,6 +2,15 @@
 //!
 //! A node starts consensus from its folder alone: the voters are stored in the log and the checkpoint, never in the
 //! configuration. Only the first membership is passed in, once, to [`Consensus::form`].
+//!
+//! These defaults of openraft are changed:
+//!
+//! - Pre-vote is on, and our network implements it, because the trait's default grants every pre-vote.
+//! - A leader is not restored: the state machine is rebuilt from the log at start, so it has to be elected again.
+//! - The append streams are our own, because the default waits for each answer before it sends the next request.
+//! - A term has one leader, so that the term of a block names its proposer.
+//! - The back-off is short, because the default of 200 ms is longer than an election.
+//! - Checkpoints are built from a clone, because building them under the state machine's lock stops applying.
 
 mod appending;
 mod checkpoint;

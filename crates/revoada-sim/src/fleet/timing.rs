@@ -2,6 +2,9 @@
 //!
 //! The measurements are in docs/benchmarks.md, with five nodes on one machine. Rejected: drawing these times at random.
 //! They are fractions of a second, and the drawn times beside them are hours.
+//!
+//! By default a silent node counts as dead after 0.5 s and an election takes 340 ms; both follow the declared timeouts.
+//! A change of voters takes 249 ms and the start of a node 660 ms. The 1.5 s for a learner to catch up are assumed.
 
 use std::time::{Duration, Instant};
 

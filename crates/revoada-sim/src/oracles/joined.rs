@@ -1,5 +1,6 @@
 //! A machine that joined is exactly one member, and a removed node is none any more. The chain has the members; the
-//! machines have the answers that they got.
+//! machines have the answers that they got. Whatever interrupts a join, no token admits two machines, and a removed
+//! node neither leads nor stays connected.
 
 use std::collections::{BTreeMap, BTreeSet};
 

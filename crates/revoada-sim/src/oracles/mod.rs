@@ -1,4 +1,8 @@
 //! The oracles: one property per file. Those of Raft are checked while the cluster runs, those of clients at the end.
+//!
+//! The simulation also checks that fenced work never runs on two machines at once, and runs again when the faults stop
+//! (`crate::fencing`); that in the end every node runs with the acknowledged declaration; and that at most two nodes
+//! try a declaration with which no node can start.
 
 pub mod caught_up;
 pub mod damping;

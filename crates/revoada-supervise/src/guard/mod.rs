@@ -4,6 +4,9 @@
 //! start them elsewhere. `revoada_core::fencing` decides, and this module acts. It uses plain threads and no runtime, and
 //! touches no disk once it has started. Rejected: a thread of the node, which ends with it, and a unit of systemd, which not
 //! every machine has.
+//!
+//! To try the reset by a watchdog on a virtual machine, run `modprobe softdog`, set `watchdog: /dev/watchdog`, start an
+//! annotated Pod, and stop the guard with `kill -STOP`. The machine should restart after 4 s.
 
 mod folder;
 mod groups;
