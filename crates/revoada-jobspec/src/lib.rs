@@ -8,9 +8,11 @@
 mod admission;
 pub mod compose;
 mod diff;
+mod duration;
 mod job_file;
 mod periodic;
 mod pods;
+mod schema;
 
 pub use admission::{AdmittedJob, InvalidJob, JobTarget, admit_job, canonical_job, host_options};
 pub use diff::diff_jobs;
