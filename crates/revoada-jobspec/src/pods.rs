@@ -1,8 +1,43 @@
-//! STUB: replace the bodies, and keep the signatures.
-#![allow(unused, clippy::unimplemented, clippy::missing_errors_doc, missing_docs)]
+//! Makes a job of a Pod, a Deployment or a StatefulSet.
+//!
+//! A Pod is a group whose tasks share one network, so the scheduler and the container driver run it as they run any job. Each
+//! field is translated, or gets a warning if the Pod works without it, or is refused by name. Rejected: ignoring unknown fields,
+//! which would run a Pod with less isolation or less data than its author asked for.
 
-use serde_json::Value;
-use std::collections::BTreeMap;
+mod container;
+mod environment;
+mod reader;
+#[cfg(test)]
+mod tests;
+mod volumes;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use revoada_plan::META_RESTART;
+use revoada_plan::limits::VARIABLE_BYTES_MAX;
+use serde_json::{Value, json};
+
+use crate::InvalidJob;
+use crate::admission::{is_zero, items, text};
+use crate::duration::SECOND_NS;
+use reader::{PodReader, seconds_ns};
+
+/// The annotation with which a Pod asks never to run twice.
+const FENCE_ANNOTATION: &str = "revoada.dev/fence";
+/// The key in a group's metadata with which the agent starts its prestart tasks one after the other.
+const META_ORDERED_INIT: &str = "revoada.ordered-init";
+/// The most containers of a Pod, of each kind.
+const CONTAINERS_MAX: usize = 64;
+
+const POD_FIELDS: &str = "containers:list initContainers:list volumes:list restartPolicy:text nodeName:text nodeSelector:map \
+    terminationGracePeriodSeconds:number hostNetwork:flag hostPID:flag hostIPC:flag hostname:text hostAliases:list \
+    dnsConfig:map securityContext:map affinity:map ~dnsPolicy ~serviceAccount ~serviceAccountName ~enableServiceLinks \
+    ~automountServiceAccountToken ~imagePullSecrets ~tolerations ~schedulerName ~priority ~priorityClassName \
+    ~preemptionPolicy ~topologySpreadConstraints ~subdomain ~setHostnameAsFQDN ~os !shareProcessNamespace";
+const DEPLOYMENT_FIELDS: &str = "replicas:number selector:map template:map strategy:map minReadySeconds:number \
+    progressDeadlineSeconds:number ~revisionHistoryLimit !paused";
+const STATEFUL_SET_FIELDS: &str = "replicas:number selector:map template:map updateStrategy:map minReadySeconds:number \
+    volumeClaimTemplates:list ~serviceName ~podManagementPolicy ~revisionHistoryLimit ~persistentVolumeClaimRetentionPolicy";
 
 /// ConfigMaps and Secrets of a resource's namespace, by kind and name.
 pub type ReferencedDocuments = BTreeMap<(String, String), Value>;
@@ -21,16 +56,254 @@ pub struct PodJob {
 impl PodJob {
     /// Returns the kinds and names of the ConfigMaps and Secrets that a resource refers to.
     pub fn references(resource: &Value) -> Vec<(String, String)> {
-        unimplemented!()
+        let pod = &template_of(resource)["spec"];
+        let mut names = Vec::new();
+        for container in items(&pod["initContainers"]).iter().chain(items(&pod["containers"])) {
+            for source in items(&container["envFrom"]) {
+                names.push([&source["configMapRef"]["name"], &source["secretRef"]["name"]]);
+            }
+            for source in items(&container["env"]).iter().map(|variable| &variable["valueFrom"]) {
+                names.push([&source["configMapKeyRef"]["name"], &source["secretKeyRef"]["name"]]);
+            }
+        }
+        for volume in items(&pod["volumes"]) {
+            names.push([&volume["configMap"]["name"], &volume["secret"]["secretName"]]);
+        }
+        let named = names
+            .into_iter()
+            .flat_map(|pair| ["ConfigMap", "Secret"].into_iter().zip(pair));
+        let unique: BTreeSet<_> = named
+            .filter_map(|(kind, name)| Some((kind.to_owned(), name.as_str()?.to_owned())))
+            .collect();
+        unique.into_iter().collect()
     }
 }
 
 /// Returns true for Pods, Deployments and StatefulSets.
 pub fn runs_kind(api_version: &str, kind: &str) -> bool {
-    unimplemented!()
+    matches!(
+        (api_version, kind),
+        ("v1", "Pod") | ("apps/v1", "Deployment" | "StatefulSet")
+    )
+}
+
+/// Returns the object with the Pod's `metadata` and `spec`.
+fn template_of(resource: &Value) -> &Value {
+    if resource["kind"] == "Pod" {
+        resource
+    } else {
+        &resource["spec"]["template"]
+    }
 }
 
 /// Makes the job `pod-NAME`, `deployment-NAME` or `statefulset-NAME` of a resource.
-pub fn job_of_resource(resource: &Value, referenced: &ReferencedDocuments) -> Result<PodJob, crate::InvalidJob> {
-    unimplemented!()
+///
+/// # Errors
+/// It has fields that revoada cannot honour, or refers to a ConfigMap or a Secret that is missing.
+pub fn job_of_resource(resource: &Value, referenced: &ReferencedDocuments) -> Result<PodJob, InvalidJob> {
+    let (kind, name) = (text(&resource["kind"]), text(&resource["metadata"]["name"]));
+    if !runs_kind(text(&resource["apiVersion"]), kind) {
+        return Err(InvalidJob::of(&format!(
+            "{kind:?} is not a Pod, a Deployment or a StatefulSet"
+        )));
+    }
+    if !name.split('.').all(reader::is_label) || name.len() > 200 {
+        return Err(InvalidJob::of(&format!(
+            "metadata.name {name:?} must be a DNS name of at most 200 characters"
+        )));
+    }
+    let mut reader = PodReader::new(resource, template_of(resource), referenced);
+    let mut group = reader.group();
+    reader.add_rollout(&mut group);
+    let bytes: usize = reader.secrets.iter().map(|(key, value)| key.len() + value.len()).sum();
+    reader.found.require(
+        bytes <= VARIABLE_BYTES_MAX,
+        format_args!("the values from Secrets have {bytes} bytes, and the limit is {VARIABLE_BYTES_MAX}"),
+    );
+    let job = json!({"ID": reader.job_id, "Namespace": resource["metadata"]["namespace"], "Type": "service", "TaskGroups": [group]});
+    Ok(PodJob {
+        job,
+        secrets: reader.secrets,
+        warnings: reader.found.finish()?,
+    })
+}
+
+impl PodReader<'_> {
+    fn group(&mut self) -> Value {
+        let pod = self.pod;
+        self.fields(pod, &self.path.clone(), POD_FIELDS);
+        self.check_volumes();
+        let restart = match text(&pod["restartPolicy"]) {
+            "" | "Always" => "always",
+            "OnFailure" if self.kind == "Pod" => "on-failure",
+            "Never" if self.kind == "Pod" => "never",
+            other => {
+                self.refuse(
+                    "restartPolicy",
+                    format_args!("cannot be {other:?} in a {}", text(&self.resource["kind"])),
+                );
+                "always"
+            }
+        };
+        let tasks = self.tasks(restart);
+        let mut meta = json!({META_RESTART: restart, META_ORDERED_INIT: "true", environment::DOLLAR_KEY: "$"});
+        if self.metadata["annotations"][FENCE_ANNOTATION] == "true" {
+            meta["exclusive"] = "true".into();
+        }
+        json!({
+            "Name": self.name,
+            "Meta": meta,
+            "Constraints": self.constraints(),
+            "Networks": [self.network()],
+            // As a kubelet does, the node never gives up.
+            "RestartPolicy": {"Attempts": 6, "Delay": 5 * SECOND_NS, "Interval": 120 * SECOND_NS, "Mode": "delay"},
+            "Tasks": tasks,
+        })
+    }
+
+    fn tasks(&mut self, restart: &str) -> Vec<Value> {
+        let mut tasks: Vec<Value> = Vec::new();
+        if items(&self.pod["containers"]).is_empty() {
+            self.refuse("containers", format_args!("is required"));
+        }
+        for list in ["initContainers", "containers"] {
+            let containers = items(&self.pod[list]);
+            if containers.len() > CONTAINERS_MAX {
+                self.refuse(list, format_args!("has more than {CONTAINERS_MAX} items"));
+                continue;
+            }
+            for (at, container) in containers.iter().enumerate() {
+                let is_init = list == "initContainers";
+                let mut task = self.task(container, &format!("{list}[{at}]"), !is_init && at == 0);
+                let is_sidecar = container["restartPolicy"] == "Always";
+                if !(container["restartPolicy"].is_null() || is_init && is_sidecar) {
+                    self.refuse(
+                        &format!("{list}[{at}].restartPolicy"),
+                        format_args!("can only be Always, in an init container"),
+                    );
+                }
+                if is_init {
+                    let once = if restart == "never" { "never" } else { "on-failure" };
+                    task["Lifecycle"] = json!({"Hook": "prestart", "Sidecar": is_sidecar});
+                    task["Meta"][META_RESTART] = if is_sidecar { "always" } else { once }.into();
+                }
+                tasks.push(task);
+            }
+        }
+        tasks
+    }
+
+    fn constraints(&mut self) -> Vec<Value> {
+        let pod = self.pod;
+        let selector = pod["nodeSelector"].as_object().into_iter().flatten();
+        let named = Some(("kubernetes.io/hostname", &pod["nodeName"])).filter(|(_, name)| !is_zero(name));
+        let constraints = selector
+            .map(|(label, value)| (label.as_str(), value))
+            .chain(named)
+            .map(|(label, value)| {
+                let attribute = match label {
+                    "kubernetes.io/hostname" => "node.unique.name".to_owned(),
+                    "kubernetes.io/os" => "attr.kernel.name".to_owned(),
+                    "kubernetes.io/arch" => "attr.cpu.arch".to_owned(),
+                    _ => format!("meta.{label}"),
+                };
+                let operator = if value == "" { "is_set" } else { "=" };
+                json!({"LTarget": format!("${{{attribute}}}"), "Operand": operator, "RTarget": reader::scalar(value)})
+            });
+        for (kind, rules) in pod["affinity"].as_object().into_iter().flatten() {
+            let known = "~preferredDuringSchedulingIgnoredDuringExecution";
+            self.fields(rules, &self.at(&format!("affinity.{kind}")), known);
+        }
+        constraints.collect()
+    }
+
+    fn network(&mut self) -> Value {
+        let dns = &self.pod["dnsConfig"];
+        self.fields(
+            dns,
+            &self.at("dnsConfig"),
+            "nameservers:list searches:list options:list",
+        );
+        let option = |option: &Value| match &option["value"] {
+            Value::Null => text(&option["name"]).to_owned(),
+            value => format!("{}:{}", text(&option["name"]), reader::scalar(value)),
+        };
+        let options: Vec<_> = items(&dns["options"]).iter().map(option).collect();
+        let dns = dns
+            .is_object()
+            .then(|| json!({"Servers": dns["nameservers"], "Searches": dns["searches"], "Options": options}));
+        let (reserved, dynamic): (Vec<_>, Vec<_>) = self.ports.values().partition(|port| !is_zero(&port["Value"]));
+        let mut network = json!({"Mode": "host", "DNS": dns, "ReservedPorts": reserved, "DynamicPorts": dynamic});
+        if self.pod["hostNetwork"] != true {
+            network["Mode"] = "bridge".into();
+            network["Hostname"] = match self.pod["hostname"].as_str() {
+                Some(hostname) => environment::literal(hostname),
+                None => environment::interpolated(&self.pod_name()),
+            }
+            .into();
+        }
+        network
+    }
+
+    /// Adds the number of replicas, and the rule for replacing them.
+    fn add_rollout(&mut self, group: &mut Value) {
+        let spec = &self.resource["spec"];
+        let (known, key) = match self.kind {
+            "Deployment" => (DEPLOYMENT_FIELDS, "strategy"),
+            "StatefulSet" => (STATEFUL_SET_FIELDS, "updateStrategy"),
+            _ => return group["Update"] = json!({"MaxParallel": 0}),
+        };
+        let (strategy, rolling) = (&spec[key], &spec[key]["rollingUpdate"]);
+        self.fields(spec, "spec", known);
+        self.fields(strategy, &format!("spec.{key}"), "type:text rollingUpdate:map");
+        self.fields(
+            rolling,
+            &format!("spec.{key}.rollingUpdate"),
+            "maxUnavailable:text maxSurge:text !partition",
+        );
+        let replicas = spec["replicas"].as_u64().unwrap_or(1);
+        let share = |key: &str| share_of(&rolling[key], replicas);
+        let (parallel, canaries) = match (
+            self.kind,
+            text(&strategy["type"]),
+            share("maxUnavailable"),
+            share("maxSurge"),
+        ) {
+            ("Deployment", "Recreate", ..) => (0, 0),
+            ("StatefulSet", "" | "RollingUpdate", ..) => (1, 0),
+            ("Deployment", "" | "RollingUpdate", Some(unavailable), Some(surge)) => {
+                // A new Pod beside the old one would wait for its port, or write to its data.
+                let has_room = !self.has_data
+                    && is_zero(&group["Networks"][0]["ReservedPorts"])
+                    && group["Meta"]["exclusive"].is_null();
+                let surges = has_room && unavailable < 1.0;
+                (
+                    (unavailable as u64).max(1),
+                    if surges { (surge.ceil() as u64).min(replicas) } else { 0 },
+                )
+            }
+            _ => {
+                return self.found.refuse(format_args!(
+                    "spec.{key} is not supported; use RollingUpdate with numbers or percentages, or Recreate in a Deployment"
+                ));
+            }
+        };
+        let ready_ns = seconds_ns(&spec["minReadySeconds"], 0).max(SECOND_NS);
+        let deadline_ns = seconds_ns(&spec["progressDeadlineSeconds"], 600).max(ready_ns + SECOND_NS);
+        group["Count"] = replicas.into();
+        group["Update"] = json!({
+            "MaxParallel": parallel, "Canary": canaries, "AutoPromote": canaries > 0,
+            "MinHealthyTime": ready_ns, "HealthyDeadline": deadline_ns, "ProgressDeadline": deadline_ns + SECOND_NS,
+        });
+    }
+}
+
+/// Reads a number of replicas or a percentage of them, which is 25 % by default.
+fn share_of(share: &Value, replicas: u64) -> Option<f64> {
+    let percent = match share {
+        Value::Null => 25,
+        Value::String(percent) => percent.strip_suffix('%')?.parse::<u8>().ok()?,
+        _ => return share.as_u64().map(|count| count as f64),
+    };
+    Some(replicas as f64 * f64::from(percent) / 100.0)
 }

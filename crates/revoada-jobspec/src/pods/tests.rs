@@ -1,0 +1,208 @@
+use revoada_plan::JobDocument;
+
+use super::*;
+use crate::admission::tests::TARGET;
+use crate::{admit_job, host_options};
+
+fn yaml(text: &str) -> Value {
+    serde_saphyr::from_str(text).unwrap()
+}
+
+fn translate(resource: &Value) -> Result<PodJob, InvalidJob> {
+    let documents = [
+        (
+            "ConfigMap",
+            "settings",
+            json!({"data": {"page.html": "{{ .x }} ${y}", "MODE": "${NOMAD_DC}"}}),
+        ),
+        ("Secret", "login", json!({"data": {"password": "aHVudGVyMg=="}})),
+    ];
+    let referenced = documents.map(|(kind, name, document)| ((kind.to_owned(), name.to_owned()), document));
+    job_of_resource(resource, &referenced.into())
+}
+
+fn admitted(resource: &Value) -> JobDocument {
+    admit_job(translate(resource).unwrap().job, TARGET).unwrap().job
+}
+
+/// Returns a Pod with more fields in its `spec` and its container.
+fn pod(of_spec: &str, of_container: &str) -> Value {
+    let spec = format!("{{containers: [{{name: c, image: web, {of_container}}}], {of_spec}}}");
+    json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": yaml(&spec)})
+}
+
+const DATABASE: &str = r#"
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db, namespace: team}
+spec:
+  replicas: 3
+  volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce]}}]
+  template:
+    metadata: {annotations: {revoada.dev/fence: "true"}}
+    spec:
+      tolerations: [{key: a}]
+      securityContext: {runAsUser: 70, fsGroup: 70}
+      initContainers: [{name: first, image: tools}, {name: second, image: tools, restartPolicy: Always}]
+      volumes:
+        - {name: pages, configMap: {name: settings, items: [{key: page.html, path: index.html}]}}
+        - {name: login, secret: {secretName: login}}
+        - {name: scratch, emptyDir: {}}
+      containers:
+        - name: main
+          image: db
+          args: ["$(URL)", "$$(URL)", "$(UNKNOWN)", "$(POD)", "${HOME}"]
+          envFrom: [{configMapRef: {name: settings}}]
+          env:
+            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: PASSWORD, valueFrom: {secretKeyRef: {name: login, key: password}}}
+            - {name: URL, value: "db://u:$(PASSWORD)@$(POD)"}
+          ports: [{name: sql, containerPort: 5432}]
+          resources: {requests: {cpu: 100m, memory: 64Mi}, limits: {memory: 1Gi}}
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          livenessProbe: {tcpSocket: {port: sql}}
+          readinessProbe: {httpGet: {port: 8080}}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: pages, mountPath: /pages}
+            - {name: login, mountPath: /login}
+            - {name: scratch, mountPath: /tmp}
+"#;
+
+#[test]
+fn a_stateful_set_becomes_a_job_that_needs_no_host_access() {
+    let job = admitted(&yaml(DATABASE));
+    let group = &job.task_groups[0];
+    let [_, second, main] = &group.tasks[..] else {
+        panic!("{group:?}")
+    };
+    assert_eq!(
+        (job.id.as_str(), job.namespace.as_str(), group.count),
+        ("statefulset-db", "team", 3)
+    );
+    assert!(job.is_exclusive(group) && second.lifecycle.as_ref().unwrap().sidecar);
+    assert_eq!(group.meta[META_ORDERED_INIT], "true");
+    assert_eq!(
+        (
+            main.resources.cpu_mhz,
+            main.resources.memory_mb,
+            main.resources.memory_max_mb
+        ),
+        (100, 64, 1_024)
+    );
+    assert_eq!(main.config["mount"][0]["source"], "data-db-${NOMAD_ALLOC_INDEX}");
+    assert_eq!(
+        group.networks[0]
+            .dynamic_ports
+            .iter()
+            .map(|port| port.to)
+            .collect::<Vec<_>>(),
+        [5_432, 8_080]
+    );
+    assert_eq!(main.services[0].checks[1].check_restart.as_ref().unwrap().limit, 3);
+    assert_eq!(host_options(&job), [""; 0]);
+    assert_eq!(
+        translate(&yaml(DATABASE)).unwrap().warnings,
+        ["spec.template.spec.tolerations has no effect"]
+    );
+}
+
+#[test]
+fn secrets_stay_out_of_the_job_and_text_stays_literal() {
+    let resource = yaml(DATABASE);
+    let job = admitted(&resource);
+    let main = &job.task_groups[0].tasks[2];
+    assert_eq!(PodJob::references(&resource).len(), 2);
+    assert_eq!(
+        translate(&resource).unwrap().secrets.into_values().collect::<Vec<_>>(),
+        ["hunter2"]
+    );
+    assert!(!job.text().contains("hunter2") && !job.text().contains("aHVudGVyMg"));
+    assert_eq!(main.env["MODE"], "${NOMAD_META_dollar}{NOMAD_DC}");
+    assert_eq!(
+        main.config["args"],
+        json!([
+            "${URL}",
+            "$(URL)",
+            "$(UNKNOWN)",
+            "db-${NOMAD_ALLOC_INDEX}",
+            "${NOMAD_META_dollar}{HOME}"
+        ]),
+    );
+    let page = &main.templates[0];
+    assert!(page.embedded_tmpl == "{{ .x }} ${y}" && !page.embedded_tmpl.contains(&page.left_delim));
+}
+
+#[test]
+fn fields_that_reach_the_host_become_host_options() {
+    for (of_spec, of_container) in [
+        ("hostNetwork: true", ""),
+        ("hostPID: true", ""),
+        ("hostIPC: true", ""),
+        ("securityContext: {seccompProfile: {type: Unconfined}}", ""),
+        ("securityContext: {sysctls: [{name: a, value: b}]}", ""),
+        (
+            "volumes: [{name: v, hostPath: {path: /srv}}]",
+            "volumeMounts: [{name: v, mountPath: /v}]",
+        ),
+        ("", "securityContext: {privileged: true}"),
+        ("", "securityContext: {capabilities: {add: [NET_ADMIN]}}"),
+        ("", "ports: [{containerPort: 80, hostPort: 80}]"),
+    ] {
+        assert_eq!(
+            host_options(&admitted(&pod(of_spec, of_container))).len(),
+            1,
+            "{of_spec}{of_container}"
+        );
+    }
+}
+
+#[test]
+fn fields_that_cannot_be_honoured_are_refused_by_name() {
+    let doubling: Vec<_> = (0..60).map(|_| "{name: A, value: \"x$(A)$(A)\"}").collect();
+    for (of_spec, of_container, reason) in [
+        ("hostUsers: false", "", "spec.hostUsers is not supported"),
+        ("hostPID: \"true\"", "", "spec.hostPID must be true or false"),
+        (
+            "volumes: [{name: v, nfs: {}}]",
+            "",
+            "spec.volumes[0].nfs is not supported",
+        ),
+        (
+            "volumes: [{name: v}]",
+            "volumeMounts: [{name: v, mountPath: /v, subPath: ../x}]",
+            "relative subPath",
+        ),
+        ("", "lifecycle: {preStop: {}}", "lifecycle.preStop is not supported"),
+        (
+            "",
+            "envFrom: [{secretRef: {name: other}}]",
+            "Secret \"other\", which does not exist",
+        ),
+        ("", "resources: {limits: {memory: much}}", "not a quantity"),
+        (
+            "",
+            "livenessProbe: {tcpSocket: {port: 1, host: db}}",
+            "tcpSocket.host is not supported",
+        ),
+        ("", &format!("env: [{}]", doubling.join(", ")), "more than"),
+    ] {
+        let error = translate(&pod(of_spec, of_container)).unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn a_deployment_surges_only_where_a_second_pod_fits() {
+    let update = |of_container| {
+        let spec = json!({"template": pod("", of_container)});
+        let job =
+            admitted(&json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "d"}, "spec": spec}));
+        job.task_groups[0]
+            .update
+            .as_ref()
+            .map(|update| (update.max_parallel, update.canary))
+    };
+    assert_eq!(update(""), Some((1, 1)));
+    assert_eq!(update("ports: [{containerPort: 80, hostPort: 8080}]"), Some((1, 0)));
+}
