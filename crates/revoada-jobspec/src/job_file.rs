@@ -25,7 +25,7 @@ use crate::InvalidJob;
 /// The stack of the thread that reads a file. The parser and the evaluator recurse, each up to a limit of its own.
 const READER_STACK_BYTES: usize = 32 << 20;
 /// The most `=` and `:` in a file. The parser's time grows with the square of an object's keys.
-const SEPARATORS_MAX: usize = 20_000;
+const SEPARATORS_MAX: usize = 10_000;
 
 /// The values of a job file's variables.
 #[derive(Debug, Clone, Default)]

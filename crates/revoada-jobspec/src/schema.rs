@@ -34,7 +34,7 @@ pub(crate) enum JobFieldKind {
     TextsMap,
     /// An object of any shape.
     Free,
-    /// A block that admission refuses by its name.
+    /// A block that revoada does not have: admission names it, and its fields do not matter.
     Refused,
     Block(BlockSchema),
     Blocks(BlockSchema),
@@ -326,8 +326,10 @@ pub(crate) const TASK: BlockSchema = &[
     field("KillSignal", "kill_signal", Text, ""),
     field("Kind", "kind", Text, ""),
     field("CSIPluginConfig", "csi_plugin", Refused, ""),
-    field("Identity", "identity", Refused, ""),
+    field("Identity", "identity", Block(IDENTITY), ""),
 ];
+
+const IDENTITY: BlockSchema = &[field("Env", "env", Flag, ""), field("File", "file", Flag, "")];
 
 const RESOURCES: BlockSchema = &[
     field("CPU", "cpu", COUNT, "100"),

@@ -92,7 +92,6 @@ fn check_name(name: &str, found: &mut JobFindings) {
 
 fn check_unsupported(task: &TaskSpec, fields: &Value, found: &mut JobFindings) {
     refuse_block(fields, "Vault", "vault", found);
-    refuse_block(fields, "Identity", "identity", found);
     refuse_block(fields, "CSIPluginConfig", "csi_plugin (CSI)", found);
     refuse_block(&fields["Resources"], "Devices", "device", found);
     found.require(
@@ -102,6 +101,8 @@ fn check_unsupported(task: &TaskSpec, fields: &Value, found: &mut JobFindings) {
     let name = &task.name;
     let any = |list: &str, has: &dyn Fn(&Value) -> bool| items(&fields[list]).iter().any(has);
     for (is_set, option) in [
+        // The example of `nomad job init` has this block, and runs without a token.
+        (!fields["Identity"].is_null(), "identity (a task gets no token)"),
         (!is_zero(&fields["ScalingPolicies"]), "scaling"),
         (!is_zero(&fields["Resources"]["IOPS"]), "iops"),
         (!is_zero(&fields["Resources"]["DiskMB"]), "disk"),
@@ -121,7 +122,8 @@ fn check_unsupported(task: &TaskSpec, fields: &Value, found: &mut JobFindings) {
     }
     if !task.resources.networks.is_empty() {
         found.warn(format_args!(
-            "Task {name:?}: task network resources have been deprecated as of Nomad 0.12.0. Please configure networking via group network block."
+            "Task {name:?}: task network resources have been deprecated as of Nomad 0.12.0. \
+             Please configure networking via group network block."
         ));
     }
 }

@@ -147,6 +147,15 @@ fn an_invalid_job_is_refused_with_the_reason() {
 }
 
 #[test]
+fn blocks_without_effect_get_a_warning() {
+    let admitted = admit_job(job_of(r#"task {"Identity": {"Env": true}}"#), TARGET).unwrap();
+    assert_eq!(
+        admitted.warnings,
+        ["Task \"t\": identity (a task gets no token) has no effect"]
+    );
+}
+
+#[test]
 fn a_job_that_its_defaults_would_blow_up_is_refused() {
     let job = job_with(json!({}), json!({"Tasks": vec![json!({}); 20_000]}), json!({}));
     assert_eq!(canonical_job(job, TARGET), Err(too_large()));

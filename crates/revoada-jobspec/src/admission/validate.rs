@@ -547,9 +547,13 @@ fn check_networks(group: &TaskGroup, found: &mut JobFindings) {
 fn check_volumes(group: &TaskGroup, found: &mut JobFindings) {
     for (name, volume) in &group.volumes {
         match volume.kind.as_str() {
-            "host" => found.require(!volume.source.is_empty(), format_args!("Volume {name:?} has an empty source")),
+            "host" => found.require(
+                !volume.source.is_empty(),
+                format_args!("Volume {name:?} has an empty source"),
+            ),
             "csi" => found.refuse(format_args!(
-                "Volume {name:?}: CSI (type \"csi\") is not supported by revoada; use type \"host\" with a volume of the node's configuration"
+                "Volume {name:?}: CSI (type \"csi\") is not supported by revoada; \
+                 use type \"host\" with a volume of the node's configuration"
             )),
             kind => found.refuse(format_args!("Volume {name:?} has unrecognized type {kind:?}")),
         }

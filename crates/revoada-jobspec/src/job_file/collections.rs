@@ -50,11 +50,8 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Computed<Option<Value>> {
             items[count(at)?.checked_rem(items.len()).ok_or("the list is empty")?].clone()
         }
         ("flatten", [items]) => flattened(list(items)?).into(),
-        ("index", [items, item]) => list(items)?
-            .iter()
-            .position(|other| other == item)
-            .ok_or("item not found")?
-            .into(),
+        ("index", [Value::Object(fields), key]) => fields.get(&string(key)?).ok_or("invalid key")?.clone(),
+        ("index", [items, at]) => list(items)?.get(count(at)?).ok_or("invalid index")?.clone(),
         ("keys", [fields]) => object(fields)?.keys().cloned().collect(),
         ("values", [fields]) => object(fields)?.values().cloned().collect(),
         ("lookup", [fields, key, default]) => object(fields)?.get(&string(key)?).unwrap_or(default).clone(),

@@ -235,9 +235,9 @@ impl JobFileScope<'_> {
             }
             Expression::StringTemplate(template) => match template.as_single_element() {
                 Some(Element::Interpolation(only)) => self.value(&only.expr)?,
-                _ => self.text(template)?,
+                _ => self.text(template, 0)?,
             },
-            Expression::HeredocTemplate(heredoc) => self.text(&heredoc.template)?,
+            Expression::HeredocTemplate(heredoc) => self.text(&heredoc.template, heredoc.indent().unwrap_or(0))?,
             Expression::Parenthesis(inner) => self.value(inner.inner())?,
             Expression::Variable(name) => self.named(name.as_str(), &[])?,
             Expression::Traversal(path) => match path.expr.as_variable() {
@@ -325,6 +325,9 @@ impl JobFileScope<'_> {
                 "can" => Ok(first.is_some().into()),
                 _ => first.ok_or_else(|| "no argument of \"try\" has a value".to_owned().into()),
             };
+        }
+        if let ("convert", Some(value), Some(kind)) = (name, call.args.get(0), call.args.get(1)) {
+            return Ok(super::variables::convert(&self.value(value)?, kind)?);
         }
         let mut arguments = call
             .args
@@ -436,41 +439,46 @@ impl JobFileScope<'_> {
         Ok(value)
     }
 
-    fn text(&mut self, template: &Template) -> JobFileResult<Value> {
-        let mut text = String::new();
-        self.render(template, (Strip::None, Strip::None), &mut text)?;
-        Ok(text.into())
+    /// Renders a string or a heredoc, from whose lines outside directives the parser has removed `margin` characters.
+    fn text(&mut self, template: &Template, margin: usize) -> JobFileResult<Value> {
+        let mut output = TemplateOutput {
+            text: String::new(),
+            margin,
+            directives: 0,
+        };
+        self.render(template, (Strip::None, Strip::None), &mut output)?;
+        Ok(output.text.into())
     }
 
     /// Appends a template's text. The marks are those of the directives before and after it.
-    fn render(&mut self, template: &Template, (before, after): (Strip, Strip), text: &mut String) -> JobFileResult<()> {
+    fn render(
+        &mut self,
+        template: &Template,
+        (before, after): (Strip, Strip),
+        output: &mut TemplateOutput,
+    ) -> JobFileResult<()> {
         let mut previous = before;
         for (at, element) in template.iter().enumerate() {
             match element {
                 Element::Literal(literal) => {
                     self.spend(VALUE_BYTES_MIN + literal.len())?;
                     let next = template.get(at + 1).map_or(after, |next| marks(next).0);
-                    let literal = if previous.strip_end() {
-                        strip_start(literal)
-                    } else {
-                        literal.as_str()
-                    };
-                    text.push_str(if next.strip_start() {
-                        strip_end(literal)
-                    } else {
-                        literal
-                    });
+                    output.push_literal(literal, previous.strip_end(), next.strip_start());
                 }
-                Element::Interpolation(inner) => text.push_str(&string(&self.value(&inner.expr)?)?),
-                Element::Directive(directive) => self.directive(directive, text)?,
+                Element::Interpolation(inner) => output.text.push_str(&string(&self.value(&inner.expr)?)?),
+                Element::Directive(directive) => {
+                    output.directives += 1;
+                    self.directive(directive, output)?;
+                    output.directives -= 1;
+                }
             }
-            room(text.len())?;
+            room(output.text.len())?;
             previous = marks(element).1;
         }
         Ok(())
     }
 
-    fn directive(&mut self, directive: &Directive, text: &mut String) -> JobFileResult<()> {
+    fn directive(&mut self, directive: &Directive, output: &mut TemplateOutput) -> JobFileResult<()> {
         match directive {
             Directive::If(choice) => {
                 let (then, otherwise, end) = (&choice.if_expr, choice.else_expr.as_ref(), choice.endif_expr.strip);
@@ -478,17 +486,17 @@ impl JobFileScope<'_> {
                     return self.render(
                         &then.template,
                         (then.strip, otherwise.map_or(end, |other| other.strip)),
-                        text,
+                        output,
                     );
                 }
-                otherwise.map_or(Ok(()), |other| self.render(&other.template, (other.strip, end), text))
+                otherwise.map_or(Ok(()), |other| self.render(&other.template, (other.strip, end), output))
             }
             Directive::For(each) => {
                 let (head, end) = (&each.for_expr, each.endfor_expr.strip);
                 self.repeat(
                     (head.key_var.as_ref(), &head.value_var),
                     &head.collection_expr,
-                    &mut |scope| scope.render(&head.template, (head.strip, end), text),
+                    &mut |scope| scope.render(&head.template, (head.strip, end), output),
                 )
             }
         }
@@ -507,16 +515,35 @@ fn marks(element: &Element) -> (Strip, Strip) {
     }
 }
 
-/// Strips the white space of the first line. HCL's `~` reaches no further, since each line is a literal of its own there.
-fn strip_start(literal: &str) -> &str {
-    let line = literal.split_inclusive('\n').next().unwrap_or_default();
-    &literal[line.len() - line.trim_start().len()..]
+/// The text of a template that is being rendered.
+struct TemplateOutput {
+    text: String,
+    /// The indentation that `<<-` removes.
+    margin: usize,
+    /// Number of the directives around the current element.
+    directives: usize,
 }
 
-/// Strips the white space of the last line.
-fn strip_end(literal: &str) -> &str {
-    let line = literal.split_inclusive('\n').next_back().unwrap_or_default();
-    &literal[..literal.len() - line.len() + line.trim_end().len()]
+impl TemplateOutput {
+    /// Appends a literal. A `~` strips only its first or last line, since each line is a literal of its own in HCL.
+    fn push_literal(&mut self, literal: &str, strips_start: bool, strips_end: bool) {
+        // The parser may have removed all of the indentation that `~` would strip.
+        let was_stripped = self.margin > 0 && self.directives == 0 && literal.ends_with('\n');
+        let mut lines = literal.split_inclusive('\n').enumerate().peekable();
+        while let Some((at, mut line)) = lines.next() {
+            if at > 0 && self.directives > 0 {
+                let indentation = line.len() - line.trim_start_matches([' ', '\t']).len();
+                line = &line[indentation.min(self.margin)..];
+            }
+            if at == 0 && strips_start {
+                line = line.trim_start();
+            }
+            if lines.peek().is_none() && strips_end && !was_stripped {
+                line = line.trim_end();
+            }
+            self.text.push_str(line);
+        }
+    }
 }
 
 fn item(mut collection: Value, key: &Value) -> JobFileResult<Value> {

@@ -41,7 +41,7 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Computed {
         "file" | "filebase64" | "fileexists" | "fileset" | "abspath" | "pathexpand" | "templatefile" => {
             "filesystem function disabled: revoada reads no other file; `nomad job run` does".to_owned()
         }
-        "bcrypt" | "rsadecrypt" | "convert" => "revoada does not have this function; `nomad job run` does".to_owned(),
+        "bcrypt" | "rsadecrypt" => "revoada does not have this function; `nomad job run` does".to_owned(),
         _ => format!("there is no function of this name with {} arguments", arguments.len()),
     })
 }

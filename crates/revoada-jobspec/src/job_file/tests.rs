@@ -163,6 +163,12 @@ fn expressions_have_the_values_that_nomad_computes() {
 }
 
 #[test]
+fn a_heredoc_loses_its_margin_inside_directives_too() {
+    let heredoc = "<<-END\n    a\n    %{~ for v in [1, 2] ~}\n      b ${v}\n    %{~ endfor ~}\n    c\n  END";
+    assert_eq!(computed(heredoc).unwrap(), r#""a\n  b 1\n  b 2\nc\n""#);
+}
+
+#[test]
 fn deep_and_growing_files_are_refused() {
     let locals = |step: &dyn Fn(usize) -> String| {
         let steps: String = (0..2_000).map(|at| format!("l{at} = {}\n", step(at + 1))).collect();

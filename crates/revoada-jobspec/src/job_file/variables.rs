@@ -145,7 +145,7 @@ fn validate(rule: &Block, scope: &mut JobFileScope<'_>) -> JobFileResult<()> {
 }
 
 /// Converts a value to a type such as `list(string)`.
-fn convert(value: &Value, kind: &Expression) -> Computed {
+pub(super) fn convert(value: &Value, kind: &Expression) -> Computed {
     let (name, inner) = match kind {
         Expression::Variable(name) => (name.as_str(), None),
         Expression::FuncCall(call) if call.args.len() == 1 => (call.name.name.as_str(), call.args.get(0)),

@@ -213,7 +213,10 @@ impl PodReader<'_> {
             );
         }
         let template = (!lines.is_empty()).then(|| {
-            json!({"EmbeddedTmpl": self.with_secrets(&lines), "DestPath": "secrets/.env", "Envvars": true, "ChangeMode": "noop", "Perms": "0600"})
+            json!({
+                "EmbeddedTmpl": self.with_secrets(&lines), "DestPath": "secrets/.env", "Perms": "0600",
+                "Envvars": true, "ChangeMode": "noop",
+            })
         });
         (plain.into(), template)
     }
