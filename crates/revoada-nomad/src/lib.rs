@@ -6,8 +6,36 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
+#[macro_use]
+mod json;
+
+mod acl;
+mod agent;
+mod allocations;
+mod call;
+mod client;
 mod cluster;
+mod deployments;
+mod events;
+mod filter;
+mod job_changes;
+mod jobs;
+mod limits;
+mod listing;
+mod namespaces;
+mod nodes;
+mod permission;
+mod query;
+mod read;
+mod refusal;
+mod render;
 mod routes;
+mod search;
+mod streams;
+mod submission;
+#[cfg(test)]
+mod tests;
+mod variables;
 
 pub use cluster::{JobsCluster, JobsMember, JobsUnavailable, WorkFailure};
 pub use routes::NomadApi;

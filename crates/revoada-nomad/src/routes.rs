@@ -1,24 +1,316 @@
-//! STUB: replace the bodies, and keep the signatures.
-#![allow(unused, clippy::unimplemented, clippy::missing_errors_doc, missing_docs)]
+//! The one table from method and path to handler.
+//!
+//! Rejected: a router with a type for each handler. It compiles slowly, and it cannot match the id of a job, which may
+//! contain slashes and is followed by more segments.
 
 use std::sync::Arc;
 
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use futures::future::BoxFuture;
+use http_body_util::BodyExt as _;
+use revoada_core::access::cluster_resource::{METRICS, NODES};
+use revoada_core::error::ErrorKind;
+use revoada_plan::WorkTable::{
+    self, Allocations, Deployments, Evaluations, Jobs, Namespaces, Nodes, Variables, Versions,
+};
+use revoada_store::access::{AccessControl, AuthenticatedCaller};
+use revoada_store::audit::AuditTrail;
+use tokio::sync::{RwLock, Semaphore};
+
+use crate::agent::MembershipRequest;
+use crate::call::{AuditedChange, NomadAnswer, NomadCall, NomadServer};
+use crate::deployments::DeploymentAction;
+use crate::events::EventBuffer;
+use crate::limits::{REQUESTS_MAX, WORKERS_MAX};
+use crate::nodes::WorkNodeAction;
+use crate::permission::{JOB_SCALE, JOBS};
+use crate::query::{NomadQuery, decoded};
+use crate::read::{ReadRoute, ReadSubject, ReadView};
+use crate::refusal::NomadRefusal;
+use crate::{
+    JobsCluster, acl, agent, allocations, client, deployments, events, job_changes, jobs, namespaces, nodes, search,
+    submission, variables,
+};
+
+/// The segments that may follow the id of a job.
+const JOB_SUFFIXES: [&str; 16] = [
+    "allocations",
+    "deployment",
+    "deployments",
+    "dispatch",
+    "evaluate",
+    "evaluations",
+    "periodic/force",
+    "plan",
+    "release-data",
+    "revert",
+    "scale",
+    "services",
+    "stable",
+    "submission",
+    "summary",
+    "versions",
+];
+
 /// The API of a leader, for one term. Cloning it is cheap.
 #[derive(Clone)]
-pub struct NomadApi {}
+pub struct NomadApi(Arc<NomadServer>);
 
 impl NomadApi {
-    /// Starts to record events, until the cluster's channel of states closes.
-    pub fn start(cluster: Arc<dyn crate::JobsCluster>, audit: revoada_store::audit::AuditTrail) -> Self {
-        unimplemented!()
+    /// Starts to record events, until the cluster's channel of states closes. `access` creates the token of a bootstrap.
+    pub fn start(cluster: Arc<dyn JobsCluster>, audit: AuditTrail, access: AccessControl) -> Self {
+        Self(Arc::new(NomadServer {
+            events: EventBuffer::start(cluster.states()),
+            cluster,
+            audit,
+            access,
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            workers: Arc::new(Semaphore::new(WORKERS_MAX)),
+            versions: RwLock::new(()),
+        }))
     }
 
     /// Answers a request whose path begins with `/v1/`.
-    pub async fn answer(
-        &self,
-        caller: revoada_store::access::AuthenticatedCaller,
-        request: axum::extract::Request,
-    ) -> axum::response::Response {
-        unimplemented!()
+    ///
+    /// The header `X-Revoada-Node` has the id of the node that the client called. `/v1/acl/token/self` returns the secret
+    /// in `X-Nomad-Token` or `Authorization`, if the request still has one.
+    pub async fn answer(&self, caller: AuthenticatedCaller, request: Request) -> Response {
+        let Ok(permit) = Arc::clone(&self.0.requests).try_acquire_owned() else {
+            let text = format!("Too many requests: the leader has {REQUESTS_MAX} in progress; try again");
+            return NomadRefusal::new(StatusCode::TOO_MANY_REQUESTS, ErrorKind::Exhausted, text).into_response();
+        };
+        let (head, body) = request.into_parts();
+        let query = head.uri.query().unwrap_or_default();
+        let mut call = NomadCall {
+            server: Arc::clone(&self.0),
+            caller,
+            query: NomadQuery::parse(query),
+            headers: head.headers,
+            change: None,
+        };
+        let path = segments_of(head.uri.path());
+        let segments: Vec<&str> = path.iter().map(String::as_str).collect();
+        let response = match dispatch(&mut call, &head.method, &segments, query, body).await {
+            Ok(response) => response,
+            Err(refusal) => {
+                if matches!(refusal.kind, ErrorKind::Denied | ErrorKind::Unauthenticated) {
+                    let verb = if head.method == Method::GET { "get" } else { "request" };
+                    let reference = format!("Nomad {}", head.uri.path());
+                    (call.change).get_or_insert_with(|| AuditedChange::of_cluster(verb, &reference));
+                    call.record(refusal.kind.name()).await;
+                }
+                refusal.into_response()
+            }
+        };
+        if axum::body::HttpBody::size_hint(response.body()).exact().is_some() {
+            return response;
+        }
+        // A stream counts as a request for as long as it is open.
+        response.map(|body| {
+            Body::new(body.map_frame(move |frame| {
+                let _open = &permit;
+                frame
+            }))
+        })
     }
+}
+
+/// Splits and decodes a path below `/v1/`. The id of a job and the path of a variable are one segment each.
+fn segments_of(path: &str) -> Vec<String> {
+    let path = path.strip_prefix("/v1/").unwrap_or_default();
+    let segments = match path.split_once('/') {
+        Some(("var", variable)) => vec!["var", variable],
+        // The suffix is found before decoding, so `%2F` keeps a slash in the id.
+        Some(("job", rest)) => {
+            let split = |suffix| Some(vec!["job", rest.strip_suffix(suffix)?.strip_suffix('/')?, suffix]);
+            JOB_SUFFIXES.into_iter().find_map(split).unwrap_or(vec!["job", rest])
+        }
+        _ => path.split('/').collect(),
+    };
+    segments.into_iter().map(decoded).collect()
+}
+
+async fn dispatch(call: &mut NomadCall, method: &Method, path: &[&str], query: &str, body: Body) -> NomadAnswer {
+    let region = call.cluster().region();
+    if let Some(other) = call
+        .query
+        .get("region")
+        .filter(|other| ![region, "global"].contains(other))
+    {
+        let text = format!("No path to region {other:?}: this cluster's region is {region:?}");
+        return Err(NomadRefusal::of_server(ErrorKind::Invalid, text));
+    }
+    let read = read_route(path);
+    if let Some((route, name)) = read.filter(|_| *method == Method::GET) {
+        let response = Box::pin(route.answer(call, name)).await?;
+        if matches!(route.subject, ReadSubject::Variable) && call.server.audit.is_full() {
+            call.change = Some(AuditedChange::of_data("get", variables::AUDITED_KIND, &call.key(name)));
+            let outcome = if response.status().is_success() {
+                "ok"
+            } else {
+                ErrorKind::NotFound.name()
+            };
+            call.record(outcome).await;
+        }
+        return Ok(response);
+    }
+    if let ["client", rest @ ..] = path
+        && read.is_none()
+    {
+        return Box::pin(client::pass_on(call, method, rest, query, body)).await;
+    }
+    // Finding a handler runs nothing, so the other methods tell a wrong method from a wrong path.
+    let has_route =
+        [Method::GET, Method::PUT, Method::DELETE].map(|other| handler(call, &other, path, Body::empty()).is_some());
+    let refusal = refused_route(path);
+    match handler(call, method, path, body) {
+        Some(answer) => answer.await,
+        None => Err(
+            refusal.unwrap_or_else(|| match read.is_some() || has_route.contains(&true) {
+                true => NomadRefusal::invalid_method(),
+                false => NomadRefusal::no_route(),
+            }),
+        ),
+    }
+}
+
+/// Returns the read at a path, and the id or name in the path.
+fn read_route<'a>(path: &[&'a str]) -> Option<(ReadRoute, &'a str)> {
+    use ReadSubject::{Allocation, Cluster, Deployment, Evaluation, Job, Visible};
+    type ReadParts<'a> = (&'a str, ReadSubject, &'static [WorkTable], fn(&ReadView) -> NomadAnswer);
+    let (name, subject, tables, render): ReadParts<'a> = match *path {
+        ["jobs"] => ("", ReadSubject::Jobs, &[Jobs, Versions], jobs::list),
+        ["job", id] => (id, Job(JOBS), &[Jobs, Versions], jobs::get),
+        ["job", id, "summary"] => (id, Job(JOBS), &[Jobs], jobs::summary),
+        ["job", id, "versions"] => (id, Job(JOBS), &[Jobs, Versions], jobs::versions),
+        ["job", id, "submission"] => (id, Job(JOBS), &[Versions], jobs::submission),
+        ["job", id, "allocations"] => (id, Job(JOBS), &[Allocations], jobs::allocations),
+        ["job", id, "evaluations"] => (id, Job(JOBS), &[Evaluations], jobs::evaluations),
+        ["job", id, "deployments"] => (id, Job(JOBS), &[Deployments], jobs::deployments),
+        ["job", id, "deployment"] => (id, Job(JOBS), &[Deployments], jobs::last_deployment),
+        ["job", id, "services"] => (id, Job(JOBS), &[Allocations], jobs::services),
+        ["job", id, "scale"] => (id, Job(JOB_SCALE), &[Jobs, Allocations], jobs::scale_status),
+        ["evaluations"] => ("", ReadSubject::Jobs, &[Evaluations], allocations::evaluations),
+        ["evaluation", id] => (id, Evaluation, &[Evaluations], allocations::evaluation),
+        ["evaluation", id, "allocations"] => (id, Evaluation, &[Allocations], allocations::of_evaluation),
+        ["allocations"] => ("", ReadSubject::Jobs, &[Allocations], allocations::list),
+        ["allocation", id] => (id, Allocation, &[Allocations], allocations::get),
+        ["allocation", id, "services"] => (id, Allocation, &[Allocations], allocations::services),
+        ["deployments"] => ("", ReadSubject::Jobs, &[Deployments], deployments::list),
+        ["deployment", id] => (id, Deployment, &[Deployments], deployments::get),
+        ["deployment", "allocations", id] => (id, Deployment, &[Allocations], deployments::allocations),
+        ["services"] => ("", ReadSubject::Jobs, &[Allocations], allocations::service_names),
+        ["service", name] => (name, ReadSubject::Jobs, &[Allocations], allocations::service),
+        ["nodes"] => ("", Cluster(NODES), &[Nodes], nodes::list),
+        ["node", "pools"] => ("", Cluster(NODES), &[Nodes], nodes::pools),
+        ["node", "pool", name] => (name, Cluster(NODES), &[Nodes], nodes::pool),
+        ["node", "pool", name, "nodes"] => (name, Cluster(NODES), &[Nodes], nodes::pool_nodes),
+        ["node", "pool", name, "jobs"] => (name, ReadSubject::Jobs, &[Jobs], nodes::pool_jobs),
+        ["node", id] => (id, Cluster(NODES), &[Nodes], nodes::get),
+        ["node", id, "allocations"] => (id, Cluster(NODES), &[Allocations], nodes::allocations),
+        ["client", "metadata"] => ("", Cluster(NODES), &[Nodes], nodes::metadata),
+        ["vars"] => ("", ReadSubject::Variables, &[Variables], variables::list),
+        ["var", path] => (path, ReadSubject::Variable, &[Variables], variables::get),
+        ["namespaces"] => ("", Visible, &[Namespaces], namespaces::list),
+        ["namespace", name] => (name, ReadSubject::Namespace, &[Namespaces], namespaces::get),
+        ["agent", "members"] => ("", Cluster(NODES), &[], agent::members),
+        ["agent", "self"] => ("", Cluster(NODES), &[], agent::describe_self),
+        ["agent", "servers"] | ["status", "peers"] => ("", Cluster(NODES), &[], agent::peers),
+        ["agent", "health"] => ("", Visible, &[], agent::health),
+        ["status", "leader"] => ("", Visible, &[], agent::leader),
+        ["regions"] => ("", Visible, &[], agent::regions),
+        ["metrics"] => ("", Cluster(METRICS), &[], agent::metrics),
+        ["operator", "raft", "configuration"] => ("", Cluster(NODES), &[], agent::raft_configuration),
+        ["operator", "scheduler", "configuration"] => ("", Cluster(NODES), &[], agent::scheduler_configuration),
+        // These never change, and a blocking query must still wait.
+        ["scaling", "policies"] | ["plugins" | "volumes"] => ("", ReadSubject::Jobs, &[Namespaces], agent::nothing),
+        _ => return None,
+    };
+    let route = ReadRoute {
+        subject,
+        tables,
+        render,
+    };
+    Some((route, name))
+}
+
+/// Returns the handler of everything but plain reads and the routes of agents.
+fn handler<'a>(
+    call: &'a mut NomadCall,
+    method: &Method,
+    path: &[&'a str],
+    body: Body,
+) -> Option<BoxFuture<'a, NomadAnswer>> {
+    Some(match (method, path) {
+        (&Method::PUT | &Method::POST, _) => return put_handler(call, path, body),
+        (&Method::GET, ["event", "stream"]) => Box::pin(events::stream(call)),
+        (&Method::GET, ["agent", "monitor"]) => Box::pin(events::monitor(call)),
+        (&Method::GET, ["acl", "token", "self"]) => Box::pin(acl::own_token(call)),
+        (&Method::DELETE, ["job", id]) => Box::pin(job_changes::deregister(call, id)),
+        (&Method::DELETE, ["var", path]) => Box::pin(variables::change(call, None, path)),
+        (&Method::DELETE, ["namespace", name]) => Box::pin(namespaces::delete(call, name)),
+        (&Method::DELETE, ["operator", "raft", "peer"]) => {
+            Box::pin(agent::change_membership(call, MembershipRequest::RemovePeer))
+        }
+        _ => return None,
+    })
+}
+
+fn put_handler<'a>(call: &'a mut NomadCall, path: &[&'a str], body: Body) -> Option<BoxFuture<'a, NomadAnswer>> {
+    Some(match *path {
+        ["jobs"] => Box::pin(submission::register(call, body, None)),
+        ["jobs", "parse"] => Box::pin(submission::parse(call, body)),
+        ["validate", "job"] => Box::pin(submission::validate(call, body)),
+        ["job", id] => Box::pin(submission::register(call, body, Some(id))),
+        ["job", id, "plan"] => Box::pin(submission::plan(call, body, id)),
+        ["job", id, "revert"] => Box::pin(job_changes::revert(call, body, id)),
+        ["job", id, "stable"] => Box::pin(job_changes::set_stable(call, body, id)),
+        ["job", id, "evaluate"] => Box::pin(job_changes::evaluate(call, body, id)),
+        ["job", id, "scale"] => Box::pin(job_changes::scale(call, body, id)),
+        ["job", id, "dispatch"] => Box::pin(job_changes::dispatch(call, body, id)),
+        ["job", id, "periodic/force"] => Box::pin(job_changes::force_launch(call, id)),
+        ["job", id, "release-data"] => Box::pin(job_changes::release_data(call, body, id)),
+        ["allocation", id, "stop"] => Box::pin(allocations::stop(call, id)),
+        ["deployment", action, id] => Box::pin(deployments::change(call, body, id, DeploymentAction::parse(action)?)),
+        ["node", id, action] => Box::pin(nodes::change(call, body, id, WorkNodeAction::parse(action)?)),
+        ["var", path] => Box::pin(variables::change(call, Some(body), path)),
+        ["namespace"] => Box::pin(namespaces::put(call, body, "")),
+        ["namespace", name] => Box::pin(namespaces::put(call, body, name)),
+        ["search"] => Box::pin(search::search(call, body, false)),
+        ["search", "fuzzy"] => Box::pin(search::search(call, body, true)),
+        ["system", "gc"] => Box::pin(agent::collect_garbage(call)),
+        ["system", "reconcile", "summaries"] => Box::pin(agent::reconcile_summaries(call)),
+        ["operator", "scheduler", "configuration"] => Box::pin(agent::configure_scheduler(call, body)),
+        ["agent", "join"] => Box::pin(agent::change_membership(call, MembershipRequest::Join)),
+        ["agent", "force-leave"] => Box::pin(agent::change_membership(call, MembershipRequest::ForceLeave)),
+        ["agent", "servers"] => Box::pin(agent::change_membership(call, MembershipRequest::SetServers)),
+        ["acl", "bootstrap"] => Box::pin(acl::bootstrap(call, body)),
+        _ => return None,
+    })
+}
+
+/// Returns the refusal of a route of Nomad that has no handler here.
+fn refused_route(path: &[&str]) -> Option<NomadRefusal> {
+    let unsupported = NomadRefusal::unsupported;
+    Some(match *path {
+        ["acl", "bootstrap"] => return None,
+        ["acl", ..] => acl::disabled(),
+        [
+            "quota" | "quotas" | "quota-usages" | "sentinel" | "recommendation" | "recommendations",
+            ..,
+        ]
+        | ["operator", "license"] => unsupported("Nomad Enterprise only endpoint"),
+        ["scaling", "policy", _] => NomadRefusal::not_found("policy not found"),
+        ["volume" | "plugin", ..] => NomadRefusal::not_found("not found: CSI is not supported; use host volumes"),
+        ["operator", "snapshot"] => unsupported("jobs are part of the cluster's snapshot: run `revoada snapshot`"),
+        ["client", "metadata"] => unsupported("a node's metadata is set by `jobs.meta` in its configuration"),
+        ["node", "pools"] | ["node", "pool", _] => {
+            unsupported("a pool exists while a node names it by `jobs.pool` in its configuration")
+        }
+        ["service", _, _] => unsupported("a service is registered for as long as its allocation runs: stop that"),
+        _ => return None,
+    })
 }

@@ -1,0 +1,44 @@
+//! The limits of the API.
+
+use std::time::Duration;
+
+/// The largest body with a job: its JSON, its file and the file's variables.
+pub(crate) const JOB_BODY_BYTES_MAX: usize = 3 * revoada_plan::limits::JOB_BYTES_MAX;
+/// The largest body of any other request. JSON may spell one byte of a variable with six.
+pub(crate) const BODY_BYTES_MAX: usize = 8 * revoada_plan::limits::VARIABLE_BYTES_MAX;
+/// The largest body that is parsed on the runtime's own thread.
+pub(crate) const BODY_BYTES_INLINE_MAX: usize = 16 << 10;
+/// The longest time that a client may take to send a body.
+pub(crate) const BODY_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The most threads that parse, plan and render at a time.
+pub(crate) const WORKERS_MAX: usize = 4;
+/// The most requests in progress, with blocking queries and streams.
+pub(crate) const REQUESTS_MAX: usize = 8_192;
+/// The wait of a blocking query that names none.
+pub(crate) const QUERY_WAIT_DEFAULT: Duration = Duration::from_secs(300);
+/// The longest wait of a blocking query.
+pub(crate) const QUERY_WAIT_MAX: Duration = Duration::from_secs(600);
+/// The longest filter.
+pub(crate) const FILTER_BYTES_MAX: usize = 4 << 10;
+/// The deepest nesting in a filter.
+pub(crate) const FILTER_DEPTH_MAX: usize = 32;
+/// The largest compiled regular expression in a filter.
+pub(crate) const FILTER_REGEX_BYTES_MAX: usize = 64 << 10;
+/// The most commits whose events are kept.
+pub(crate) const EVENT_BATCHES_KEPT: usize = 512;
+/// The most events that are kept, beside those of the newest commit.
+pub(crate) const EVENTS_KEPT: usize = 16_384;
+/// The most events in one line of a stream.
+pub(crate) const EVENTS_PER_LINE_MAX: usize = 512;
+/// The most topics of one stream.
+pub(crate) const EVENT_TOPICS_MAX: usize = 256;
+/// Time between two signs of life in an idle stream.
+pub(crate) const STREAM_HEARTBEAT: Duration = Duration::from_secs(30);
+/// The longest wait for the head of an agent's response. A restart takes the task's `kill_timeout`.
+pub(crate) const AGENT_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The most matches of a search by prefix, in each context.
+pub(crate) const PREFIX_MATCHES_MAX: usize = 20;
+/// The most matches of a fuzzy search, in each context.
+pub(crate) const FUZZY_MATCHES_MAX: usize = 100;
+/// The longest reference in a line of the audit log.
+pub(crate) const AUDIT_REFERENCE_CHARS_MAX: usize = 512;

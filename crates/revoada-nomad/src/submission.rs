@@ -1,0 +1,255 @@
+//! The routes that receive a job: register, plan, validate and parse.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use revoada_core::access::AccessVerb;
+use revoada_core::error::ErrorKind;
+use revoada_jobspec::{AdmittedJob, InvalidJob, JobFileVariables, JobTarget};
+use revoada_plan::limits::JOB_BYTES_MAX;
+use revoada_plan::{
+    DEFAULT_NAMESPACE, JobDocument, JobNamespace, JobRecord, JobRegistration, JobSource, JobVersion, NamespacedName,
+    WorkCommand, WorkState,
+};
+use serde_json::Value;
+use serde_json::Value::Null;
+
+use crate::call::{AuditedChange, NomadAnswer, NomadCall, read_body, with_index};
+use crate::job_changes::registration_fields;
+use crate::json::{RequestFields, map_of, merged, null_if_empty, time_of};
+use crate::limits::JOB_BODY_BYTES_MAX;
+use crate::permission::{JOBS, NeededPermission};
+use crate::refusal::NomadRefusal;
+use crate::render;
+
+/// A request with a job.
+struct SubmittedJob {
+    /// The job's key; if it is not valid, the key that it asks for.
+    key: NamespacedName,
+    admitted: Result<AdmittedJob, InvalidJob>,
+    host_options: Vec<String>,
+    /// The request's other fields.
+    fields: RequestFields,
+}
+
+impl SubmittedJob {
+    /// Reads and validates the job of a request. `path_id` is the id in the path, on the routes that have one.
+    async fn read(call: &NomadCall, body: Body, path_id: Option<&str>) -> Result<Self, NomadRefusal> {
+        let bytes = read_body(body, JOB_BODY_BYTES_MAX).await?;
+        let (region, path_id) = (call.cluster().region().to_owned(), path_id.map(str::to_owned));
+        let namespace = call.query.get("namespace").map(str::to_owned);
+        let read = move || {
+            let (region, namespace) = (&*region, namespace.as_deref());
+            Self::admit(&bytes, JobTarget { region, namespace }, path_id.as_deref())
+        };
+        call.server.offload(Box::new(read)).await
+    }
+
+    fn admit(body: &[u8], target: JobTarget<'_>, path_id: Option<&str>) -> Result<Self, NomadRefusal> {
+        let mut fields = RequestFields::parse(body)?;
+        let job = fields.take("Job").filter(Value::is_object);
+        let job = job.ok_or_else(|| NomadRefusal::bad_request("Job must be specified"))?;
+        let text = |name: &str| job[name].as_str().filter(|text| !text.is_empty());
+        let namespace = target.namespace.or(text("Namespace")).unwrap_or(DEFAULT_NAMESPACE);
+        let asked = NamespacedName::new(namespace, text("ID").or(path_id).unwrap_or_default());
+        let asks_to_stop = job["Stop"] == true;
+
+        let mut admitted = revoada_jobspec::admit_job(job, target);
+        let key = admitted.as_ref().map_or(asked, |admitted| admitted.job.key());
+        if path_id.is_some_and(|id| id != key.name) {
+            return Err(NomadRefusal::bad_request("Job ID does not match name"));
+        }
+        if let (Ok(admitted), true) = (&mut admitted, asks_to_stop) {
+            let warning = "the field Stop is ignored: a job that is submitted runs, and `nomad job stop` stops it";
+            admitted.warnings.push(warning.to_owned());
+        }
+        let host_options = admitted.as_ref().map(|valid| revoada_jobspec::host_options(&valid.job));
+        Ok(Self {
+            key,
+            host_options: host_options.unwrap_or_default(),
+            admitted,
+            fields,
+        })
+    }
+}
+
+/// Returns the verb of a submission: it creates a job, or updates one.
+fn verb_of(state: &WorkState, job: &NamespacedName) -> AccessVerb {
+    match state.get::<JobRecord>(job) {
+        Some(_) => AccessVerb::Update,
+        None => AccessVerb::Create,
+    }
+}
+
+fn warnings_text(warnings: &[String]) -> String {
+    let list = warnings.join("\n* ");
+    match warnings.len() {
+        0 => String::new(),
+        1 => format!("1 warning:\n\n* {list}"),
+        count => format!("{count} warnings:\n\n* {list}"),
+    }
+}
+
+fn source_of(fields: &mut RequestFields, warnings: &mut Vec<String>) -> Result<Option<JobSource>, NomadRefusal> {
+    let Some(mut fields) = fields.object("Submission")? else {
+        return Ok(None);
+    };
+    let source = JobSource {
+        source: fields.text("Source")?,
+        format: fields.text("Format")?,
+        variables: fields.text("Variables")?,
+        variable_flags: fields.text_map("VariableFlags")?,
+    };
+    let flags = source.variable_flags.iter().flat_map(|(name, value)| [name, value]);
+    let texts = flags.chain([&source.source, &source.format, &source.variables]);
+    if texts.map(String::len).sum::<usize>() > JOB_BYTES_MAX {
+        warnings.push(format!(
+            "the job's source is not kept: it is larger than {JOB_BYTES_MAX} bytes"
+        ));
+        return Ok(None);
+    }
+    Ok(Some(source))
+}
+
+pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&str>) -> NomadAnswer {
+    let submitted = SubmittedJob::read(call, body, path_id).await?;
+    let (key, mut fields, before) = (submitted.key, submitted.fields, call.committed());
+    let verb = verb_of(&before, &key);
+    let needed = NeededPermission::on_job(verb, JOBS, &key);
+    let standing = call.authorize(AuditedChange::of_job(verb.name(), &key), needed).await?;
+    let AdmittedJob { job, mut warnings } = submitted.admitted?;
+    call.require_host_access(&key, &submitted.host_options).await?;
+    let create_namespace = fields.flag("CreateNamespace")? && before.get::<JobNamespace>(&key.namespace).is_none();
+    if create_namespace {
+        let needed = NeededPermission::on_own_namespace(AccessVerb::Create, &key.namespace);
+        call.require(needed).await?;
+    }
+
+    let asked_index = fields.number("JobModifyIndex")?.unwrap_or(0);
+    let present_index = before.newest_version(&key).map_or(0, |version| version.indexes.create);
+    drop(before);
+    let may = |verb| NeededPermission::on_job(verb, JOBS, &key).is_granted(&standing);
+    let enforce_index = match fields.flag("EnforceIndex")? {
+        true => {
+            let verb = [AccessVerb::Update, AccessVerb::Create][usize::from(asked_index == 0)];
+            call.require(NeededPermission::on_job(verb, JOBS, &key)).await?;
+            Some(asked_index)
+        }
+        // A caller who may only create, or only update, must not do the other because the job came or went meanwhile.
+        false => (!may(AccessVerb::Create) || !may(AccessVerb::Update)).then_some(present_index),
+    };
+    let registration = JobRegistration {
+        job,
+        source: source_of(&mut fields, &mut warnings)?,
+        enforce_index,
+        preserve_counts: fields.flag("PreserveCounts")?,
+        create_namespace,
+        resource: None,
+        author: call.caller.user().to_string(),
+    };
+    let _versions = call.server.versions.read().await;
+    let outcome = call.execute(WorkCommand::Register(registration)).await?;
+    let changed = match (outcome.job_modify_index == outcome.index, verb) {
+        (false, _) => "unchanged",
+        (true, AccessVerb::Create) => "created",
+        (true, _) => "updated",
+    };
+    let more = object! { Warnings: warnings_text(&warnings), Changed: changed };
+    call.written(&outcome, merged(registration_fields(&outcome), more))
+}
+
+/// Answers with the effect that a submission would have. It starts nothing, so it needs no host access.
+pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> NomadAnswer {
+    let mut submitted = SubmittedJob::read(call, body, Some(path_id)).await?;
+    let state = call.newest().await?;
+    let verbs = [verb_of(&state, &submitted.key), AccessVerb::Get];
+    let needed = verbs.map(|verb| NeededPermission::on_job(verb, JOBS, &submitted.key));
+    call.require_all(&needed).await?;
+    let AdmittedJob { job, warnings } = submitted.admitted?;
+    let (with_diff, now_ns, index) = (submitted.fields.flag("Diff")?, call.cluster().now_ns(), state.index());
+    let plan = move || plan_of(&state, job, with_diff, now_ns);
+    let plan = call.server.offload(Box::new(plan)).await?;
+    let more = object! { Warnings: warnings_text(&warnings), Index: index };
+    Ok(with_index(call.json(&merged(plan, more)), index))
+}
+
+fn plan_of(state: &WorkState, job: JobDocument, with_diff: bool, now_ns: u64) -> Result<Value, NomadRefusal> {
+    let plan = state.plan(job.clone(), now_ns)?;
+    let old = state.newest_version(&job.key()).map(Arc::as_ref);
+    let schedule = job.periodic.as_ref();
+    let launch_ns = schedule.and_then(|schedule| revoada_jobspec::next_launch_ns(schedule, now_ns));
+    let new = JobVersion {
+        job,
+        version: old.map_or(0, |old| old.version + 1),
+        ..JobVersion::default()
+    };
+    let updates = map_of(&plan.updates, &|group| {
+        object! {
+            Ignore: group.ignore, Place: group.place, Migrate: group.migrate, Stop: group.stop,
+            InPlaceUpdate: group.in_place, DestructiveUpdate: group.destructive, Canary: group.canary, Preemptions: 0,
+        }
+    });
+    Ok(object! {
+        Annotations: object! { DesiredTGUpdates: updates, PreemptedAllocs: Null },
+        FailedTGAllocs: render::failed_groups(&plan.failed), JobModifyIndex: old.map_or(0, |old| old.indexes.create),
+        CreatedEvals: Null, NextPeriodicLaunch: time_of(launch_ns.unwrap_or(0)),
+        Diff: with_diff.then(|| revoada_jobspec::diff_jobs(old, &new, Some(&plan.updates))),
+    })
+}
+
+pub(crate) async fn validate(call: &mut NomadCall, body: Body) -> NomadAnswer {
+    let submitted = SubmittedJob::read(call, body, None).await?;
+    call.require(NeededPermission::on_job(AccessVerb::Get, JOBS, &submitted.key))
+        .await?;
+    let (invalid, warnings) = match submitted.admitted {
+        Ok(admitted) => (None, admitted.warnings),
+        Err(invalid) => (Some(invalid), Vec::new()),
+    };
+    let fields = object! {
+        DriverConfigValidated: true, Error: invalid.as_ref().map(ToString::to_string).unwrap_or_default(),
+        ValidationErrors: invalid.map(|invalid| null_if_empty(invalid.problems.into())),
+        Warnings: warnings_text(&warnings),
+    };
+    Ok(with_index(call.json(&fields), call.committed().index()))
+}
+
+/// Returns an error unless the caller may list the jobs of some namespace: tools name none when they send a file.
+async fn require_any_jobs(call: &NomadCall) -> Result<(), NomadRefusal> {
+    match call.require(NeededPermission::list_jobs(call.query.namespace())).await {
+        Err(refusal) if refusal.kind == ErrorKind::Denied => {
+            let (standing, state) = (call.require_all(&[]).await?, call.committed());
+            let mut namespaces = state.all::<JobNamespace>();
+            let has_one = namespaces.any(|one| NeededPermission::list_jobs(&one.name).is_granted(&standing));
+            has_one.then_some(()).ok_or(refusal)
+        }
+        checked => checked.map(drop),
+    }
+}
+
+pub(crate) async fn parse(call: &mut NomadCall, body: Body) -> NomadAnswer {
+    require_any_jobs(call).await?;
+    let bytes = read_body(body, JOB_BODY_BYTES_MAX).await?;
+    let region = call.cluster().region().to_owned();
+    let parse = move || parse_file(&bytes, &region);
+    let job = call.server.offload(Box::new(parse)).await?;
+    Ok(with_index(call.json(&job), call.committed().index()))
+}
+
+fn parse_file(body: &[u8], region: &str) -> Result<Value, NomadRefusal> {
+    let mut fields = RequestFields::parse(body)?;
+    let text = fields.text("JobHCL")?;
+    if text.is_empty() {
+        return Err(NomadRefusal::bad_request("Job spec is empty"));
+    }
+    let variables = JobFileVariables {
+        file: fields.text("Variables")?,
+        flags: fields.text_map("VariableFlags")?,
+    };
+    let invalid = |invalid| NomadRefusal::bad_request(format_args!("Failed to parse job: {invalid}"));
+    let job = revoada_jobspec::parse_job_file(&text, &variables).map_err(invalid)?;
+    let namespace = None;
+    match fields.flag("Canonicalize")? {
+        true => revoada_jobspec::canonical_job(job, JobTarget { region, namespace }).map_err(invalid),
+        false => Ok(job),
+    }
+}
