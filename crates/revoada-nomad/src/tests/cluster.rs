@@ -12,7 +12,7 @@ use http_body_util::BodyExt as _;
 use revoada_plan::{DriverHealth, NodeFingerprint, WorkCommand, WorkId, WorkOutcome, WorkState};
 use revoada_store::access::{AccessControl, AuthenticatedCaller, testing};
 use revoada_store::audit::{AuditLog, AuditTrail};
-use revoada_store::memory::MemoryKeyspace;
+use revoada_store::MemoryKeyspace;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
