@@ -305,7 +305,9 @@ fn refused_route(path: &[&str]) -> Option<NomadRefusal> {
         | ["operator", "license"] => unsupported("Nomad Enterprise only endpoint"),
         ["scaling", "policy", _] => NomadRefusal::not_found("policy not found"),
         ["volume" | "plugin", ..] => NomadRefusal::not_found("not found: CSI is not supported; use host volumes"),
-        ["operator", "snapshot"] => unsupported("jobs are part of the cluster's snapshot: run `revoada snapshot`"),
+        ["operator", "snapshot"] => {
+            unsupported("jobs are part of the cluster's snapshot: run `revoada snapshot save FILE`")
+        }
         ["client", "metadata"] => unsupported("a node's metadata is set by `jobs.meta` in its configuration"),
         ["node", "pools"] | ["node", "pool", _] => {
             unsupported("a pool exists while a node names it by `jobs.pool` in its configuration")

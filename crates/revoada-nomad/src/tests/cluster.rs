@@ -10,9 +10,9 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use http_body_util::BodyExt as _;
 use revoada_plan::{DriverHealth, NodeFingerprint, WorkCommand, WorkId, WorkOutcome, WorkState};
+use revoada_store::MemoryKeyspace;
 use revoada_store::access::{AccessControl, AuthenticatedCaller, testing};
 use revoada_store::audit::{AuditLog, AuditTrail};
-use revoada_store::MemoryKeyspace;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
