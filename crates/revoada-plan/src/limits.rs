@@ -20,3 +20,43 @@ pub const TASK_MESSAGE_BYTES_MAX: usize = 1_024;
 pub const DYNAMIC_PORTS: std::ops::RangeInclusive<u16> = 20_000..=32_000;
 /// The longest time for which tasks outlive the process of their node.
 pub const TASKS_OUTLIVE_NODE: Duration = Duration::from_secs(30);
+/// The number of changed records after which one run of the scheduler leaves the rest for the next commit.
+pub const SETTLE_RECORDS_MAX: u64 = 12_000;
+/// The most nodes with room that are ranked for one allocation without a spread or an affinity.
+pub const RANKED_NODES_MAX: usize = 16;
+/// The most children of one job that are pending or running.
+pub const LIVE_CHILDREN_MAX: u32 = 10_000;
+/// The most replacements of failed allocations that count within one interval of a `reschedule` block.
+pub const RESCHEDULE_ATTEMPTS_MAX: u32 = 256;
+/// The most scaling events of a group that are kept.
+pub const SCALING_EVENTS_KEPT: usize = 20;
+/// The most events of a node that are kept.
+pub const NODE_EVENTS_KEPT: usize = 10;
+/// The deadline of the drain of a node that the cluster takes out of service.
+pub const CORDON_DEADLINE: Duration = Duration::from_secs(3_600);
+/// The time for which a batch job that has ended, or a stopped job, is kept.
+pub const ENDED_JOB_KEPT: Duration = Duration::from_secs(4 * 3_600);
+/// The most of those jobs that are kept, without children.
+pub const ENDED_JOBS_MAX: usize = 2_000;
+/// The most ended children of one job that are kept.
+pub const ENDED_CHILDREN_MAX: usize = 500;
+/// The time for which an allocation, an evaluation or a deployment that has ended is kept.
+pub const ENDED_RECORD_KEPT: Duration = Duration::from_secs(3_600);
+/// The same for those of a purged job: commands that watch them have to see their end.
+pub const PURGED_RECORD_KEPT: Duration = Duration::from_secs(300);
+/// The most ended allocations of a job that are kept, beside one for each that should run.
+pub const ENDED_ALLOCATIONS_MAX: usize = 50;
+/// The most ended evaluations of a job that are kept.
+pub const ENDED_EVALUATIONS_MAX: usize = 256;
+/// The most ended deployments of a job that are kept, beside the newest.
+pub const ENDED_DEPLOYMENTS_MAX: usize = 20;
+/// The longest name, key or value in a node's report or fingerprint.
+pub const REPORTED_TEXT_BYTES_MAX: usize = 512;
+/// The most details of a task's event.
+pub const EVENT_DETAILS_MAX: usize = 12;
+/// The most ports on which an allocation reports to listen.
+pub const LISTENING_PORTS_MAX: usize = 1_024;
+/// The most attributes of a node; also the most metadata, drivers and volumes.
+pub const FINGERPRINT_ENTRIES_MAX: usize = 256;
+/// The most volumes that a claim of data names.
+pub const CLAIM_VOLUMES_MAX: usize = 256;

@@ -43,6 +43,8 @@ pub struct JobRecord {
     pub version: u64,
     /// Its status.
     pub status: JobStatus,
+    /// Time of the last change of that.
+    pub status_ns: u64,
     /// Numbers of its allocations, by group.
     pub summary: BTreeMap<String, GroupSummary>,
     /// Numbers of the jobs that it has launched.
@@ -591,6 +593,8 @@ pub struct WorkNode {
     pub drain: Option<NodeDrain>,
     /// `revoada drain` or `revoada quarantine` took it out of service, which drains it too.
     pub cordoned: bool,
+    /// It is forgotten as soon as none of its exclusive allocations may run.
+    pub purged: bool,
     /// Its agent's description of it.
     pub fingerprint: NodeFingerprint,
     /// Its newest events, oldest first.
@@ -686,10 +690,12 @@ pub struct DataClaim {
     pub node: WorkId,
     /// That node's name.
     pub node_name: String,
-    /// The names of the volumes, and the paths on the node.
+    /// The names of host volumes, `volume:NAME` for named volumes, paths on the node, and `ephemeral disk`.
     pub volumes: Vec<String>,
     /// The node declared all of them as shared.
     pub shared: bool,
+    /// No task has started there yet, so the claim ends with its allocation.
+    pub provisional: bool,
 }
 
 /// An instance of a group.

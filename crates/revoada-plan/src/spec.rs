@@ -127,7 +127,7 @@ pub struct JobSpec {
     pub spreads: Vec<GroupSpread>,
     /// Its groups.
     pub task_groups: Vec<TaskGroup>,
-    /// Its schedule. A job with an enabled one does not run itself: it launches children.
+    /// Its schedule. A job with one does not run itself: it launches children while the schedule is enabled.
     pub periodic: Option<PeriodicSpec>,
     /// Its parameters. Unless it is `dispatched`, such a job only has children.
     pub parameterized_job: Option<DispatchSpec>,

@@ -116,6 +116,8 @@ pub struct WorkState {
     counters: WorkCounters,
     seed: [u8; 32],
     drawn: u64,
+    /// Number of writes since the load, in which a record counts once for each index.
+    written: u64,
     jobs: RecordTable<JobRecord>,
     versions: RecordTable<JobVersion>,
     evaluations: RecordTable<JobEvaluation>,
@@ -345,6 +347,16 @@ impl WorkState {
         self.counters.index
     }
 
+    /// Takes back an index at which nothing was written.
+    pub(super) fn retreat(&mut self) {
+        self.counters.index -= 1;
+    }
+
+    /// Returns a number that grows by one with each record that changes at an index.
+    pub(super) const fn written(&self) -> u64 {
+        self.written
+    }
+
     /// Returns an id that was never used. It also serves as a random number.
     pub(super) fn draw(&mut self) -> WorkId {
         self.drawn += 1;
@@ -365,16 +377,30 @@ impl WorkState {
         if present.is_some_and(|present| **present == record) {
             return false;
         }
+        self.written += u64::from(record.indexes().modify != index);
         record.indexes_mut().modify = index;
         self.insert(record);
         self.mark::<R>(key);
         true
     }
 
+    /// Marks a record as changed and lends it, without a copy unless a snapshot shares it. Its key has to stay.
+    pub(super) fn edit<R: WorkRecord>(&mut self, key: &R::Key) -> Option<&mut R> {
+        let index = self.index();
+        if self.get::<R>(key)?.indexes().modify != index || !R::table(self).changed.contains(key) {
+            self.written += 1;
+            self.mark::<R>(key.clone());
+        }
+        let record = Arc::make_mut(R::table_mut(self).records.get_mut(key)?);
+        record.indexes_mut().modify = index;
+        Some(record)
+    }
+
     /// Deletes a record.
     pub(super) fn remove<R: WorkRecord>(&mut self, key: &R::Key) -> Option<Arc<R>> {
         let removed = R::table_mut(self).records.remove(key)?;
         removed.link(self, false);
+        self.written += 1;
         self.mark::<R>(key.clone());
         Some(removed)
     }
