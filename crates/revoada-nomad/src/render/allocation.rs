@@ -198,13 +198,18 @@ pub(crate) fn allocation(state: &WorkState, allocation: &Allocation, with_job: b
     let (cpu_mhz, memory_mb) = allocation.reserved.values().fold((0, 0), |(cpu, memory), task| {
         (task.cpu_mhz.saturating_add(cpu), task.memory_mb.saturating_add(memory))
     });
+    // The metrics of a placement that succeeds are not kept. With no node, the command would print that none was eligible.
+    let placement = PlacementMetrics {
+        nodes_evaluated: 1,
+        ..PlacementMetrics::default()
+    };
     let with_networks = |resources| merged(resources, object! { Networks: networks(allocation, group) });
     let more = object! {
         Job: with_job.then(|| job_of(state, allocation)),
         Resources: with_networks(resources(cpu_mhz, memory_mb, allocation.disk_mb)),
         SharedResources: with_networks(resources(0, 0, allocation.disk_mb)), TaskResources: object_of(tasks.collect()),
         AllocatedResources: allocated_resources(allocation, group),
-        Metrics: super::job::metrics(&PlacementMetrics::default()), DeploymentID: id_of(allocation.deployment),
+        Metrics: super::job::metrics(&placement), DeploymentID: id_of(allocation.deployment),
         PreviousAllocation: id_of(allocation.previous), AllocStates: empty_list(), NetworkStatus: Null,
         AllocModifyIndex: allocation.indexes.modify,
     };

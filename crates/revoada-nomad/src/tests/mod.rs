@@ -137,7 +137,9 @@ async fn pages_follow_each_other_in_both_directions_behind_the_filter() {
 async fn a_stream_has_the_buffered_and_the_new_events_of_its_topics() {
     let api = Fixture::start().await;
     api.run(job("other", "docker")).await;
-    let id = api.run(job("web", "docker")).await;
+    let mut web = job("web", "docker");
+    web["TaskGroups"][0]["Services"] = json!([{"Name": "front", "Provider": "nomad"}]);
+    let id = api.run(web).await;
     let request = "GET /v1/event/stream?topic=Job:web&topic=Service";
     let mut stream = api.open(&api.root, request, "").await.into_body();
     let mut next = async || {
