@@ -1,16 +1,71 @@
-//! STUB: replace the bodies, and keep the signatures.
-#![allow(unused, clippy::unimplemented, clippy::missing_errors_doc, missing_docs)]
+//! The drivers `docker` and `podman`, which are one: containers by whichever engine answers on the machine.
+//!
+//! A start takes three calls of the engine's command: a look at the image, `create`, and `start --attach`, which the task's
+//! supervisor runs and which has the container's output and exit code. Rejected: a single `run`, whose refusals would land in
+//! the task's log instead of its events.
 
-use crate::agent::AgentSettings;
-use crate::driver::TaskDriver;
-use crate::task::AllocationContext;
-use revoada_plan::{DriverHealth, NodeAssignment, StringMap, WorkId};
+mod arguments;
+mod credentials;
+mod engine;
+mod environment;
+mod forward;
+mod holder;
+mod identity;
+mod images;
+mod mounts;
+mod names;
+mod network;
+mod nftables;
+mod options;
+#[cfg(test)]
+mod tests;
+mod usage;
+
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use tokio::sync::watch;
+use std::ffi::OsString;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use revoada_net::backoff::Backoff;
+use revoada_plan::{AllocatedPort, DriverHealth, NodeAssignment, StringMap, WorkId};
+use tokio::sync::{OnceCell, watch};
+
+use self::engine::{CHANGE_TIME, ContainerEngine};
+use self::environment::EngineVariables;
+use self::images::ImagePulls;
+use self::network::SharedNetwork;
+use self::options::ContainerOptions;
+use crate::agent::AgentSettings;
+use crate::driver::{CommandLine, ContainerControl, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage};
+use crate::duplex::ByteStream;
+use crate::task::{AllocationContext, RunningTask, TaskContext};
+
+/// The names of the driver.
+const DRIVER_NAMES: [&str; 2] = ["docker", "podman"];
+/// The file with a task's environment, among the agent's files about it. It exists only during `create`.
+const ENV_FILE: &str = "env";
+/// The file there with the first process and the id of the task's container.
+const PROCESS_FILE: &str = "process";
 
 /// The drivers `docker` and `podman` of a node, and the networks of its allocations.
-pub(crate) struct ContainerDrivers {}
+pub(crate) struct ContainerDrivers {
+    own: Weak<Self>,
+    settings: Arc<AgentSettings>,
+    assignment: watch::Receiver<Arc<NodeAssignment>>,
+    /// The environment of the engine's command.
+    env: StringMap,
+    /// The first engine that answers stays, because it has the containers.
+    engine: OnceCell<Arc<ContainerEngine>>,
+    pulls: ImagePulls,
+    networks: Mutex<BTreeMap<WorkId, Arc<SharedNetwork>>>,
+}
 
 /// The result of a look at the engine.
 #[derive(Debug, Clone, Default)]
@@ -24,41 +79,337 @@ pub(crate) struct EngineFingerprint {
 impl ContainerDrivers {
     /// Makes them, without asking the engine.
     pub fn new(settings: Arc<AgentSettings>, assignment: watch::Receiver<Arc<NodeAssignment>>) -> Arc<Self> {
-        unimplemented!()
+        Self::with_environment(settings, assignment, engine::inherited_environment())
     }
+
+    fn with_environment(
+        settings: Arc<AgentSettings>,
+        assignment: watch::Receiver<Arc<NodeAssignment>>,
+        env: StringMap,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|own| Self {
+            own: own.clone(),
+            settings,
+            assignment,
+            env,
+            engine: OnceCell::new(),
+            pulls: ImagePulls::default(),
+            networks: Mutex::default(),
+        })
+    }
+
+    /// Returns the engine. The error has the reason why none answers, and nothing if none is installed.
+    async fn find_engine(&self) -> Result<&Arc<ContainerEngine>, Option<String>> {
+        let finding = || async {
+            let found = ContainerEngine::find(self.settings.engine.as_deref(), &self.settings.folder, &self.env);
+            Box::pin(found).await?.map(Arc::new).ok_or(None)
+        };
+        self.engine.get_or_try_init(finding).await
+    }
+
+    async fn engine(&self) -> Result<Arc<ContainerEngine>, TaskSetupError> {
+        self.find_engine().await.cloned().map_err(|reason| {
+            let reason = reason.as_deref().unwrap_or("install podman or docker");
+            recoverable(format!("No container engine answers on this node: {reason}"))
+        })
+    }
+
     /// Finds the engine, or checks that it still answers. It has a time limit. Call it at the start, and now and then.
     pub async fn fingerprint(&self) -> EngineFingerprint {
-        unimplemented!()
+        let mut fingerprint = EngineFingerprint::default();
+        let was_found = self.engine.initialized();
+        let problem = match self.find_engine().await {
+            Err(None) => return fingerprint,
+            Err(reason) => reason,
+            Ok(engine) => {
+                for name in DRIVER_NAMES {
+                    let kind = DRIVER_NAMES[usize::from(engine.is_podman)];
+                    for (suffix, value) in [("", "1"), (".version", &engine.version), (".engine", kind)] {
+                        fingerprint
+                            .attributes
+                            .insert(format!("driver.{name}{suffix}"), value.to_owned());
+                    }
+                }
+                if was_found { self.problem_of(engine).await } else { None }
+            }
+        };
+        let health = DriverHealth {
+            healthy: problem.is_none(),
+            description: problem.unwrap_or_else(|| "Healthy".to_owned()),
+        };
+        fingerprint.drivers = DRIVER_NAMES.map(|name| (name.to_owned(), health.clone())).into();
+        fingerprint
     }
+
+    async fn problem_of(&self, engine: &ContainerEngine) -> Option<String> {
+        // The label is one that no container has, so the answer is short however many there are.
+        let answer = engine.ask(&["ps", "--quiet", "--filter=label=dev.revoada.none"]).await;
+        let has_hung = engine.has_hung.swap(false, Ordering::Relaxed);
+        let late = || format!("A call of {} has passed its time limit", engine.program.display());
+        answer.err().map(|error| error.message).or_else(|| has_hung.then(late))
+    }
+
     /// Returns the driver for both names.
     pub fn driver(self: &Arc<Self>) -> Arc<dyn TaskDriver> {
-        unimplemented!()
+        Arc::clone(self) as _
     }
+
+    fn network(&self, of: &AllocationContext) -> Arc<SharedNetwork> {
+        let mut networks = self.networks.lock();
+        let network = networks.entry(of.allocation.id);
+        Arc::clone(network.or_insert_with(|| Arc::new(SharedNetwork::new(of))))
+    }
+
     /// Keeps an allocation's way to the other groups of its job, and publishes the ports on which it listens. Runs from the
     /// allocation's start or adoption until it is dropped.
     pub async fn keep_network(&self, allocation: Arc<AllocationContext>, listening: watch::Sender<Vec<u16>>) {
-        unimplemented!()
+        match self.own.upgrade().filter(|_| network::is_shared(&allocation)) {
+            Some(drivers) => Box::pin(self.network(&allocation).keep(&drivers, &allocation, &listening)).await,
+            None => std::future::pending().await,
+        }
     }
+
     /// Connects to a port inside an allocation's network.
-    pub async fn connect(
-        &self,
-        allocation: &AllocationContext,
-        port: u16,
-    ) -> std::io::Result<Box<dyn crate::duplex::ByteStream>> {
-        unimplemented!()
+    pub async fn connect(&self, allocation: &AllocationContext, port: u16) -> io::Result<Box<dyn ByteStream>> {
+        forward::connect_inside(&network::socket_of(allocation), port).await
     }
+
     /// Deletes what the engine has of an allocation whose tasks have ended, except named volumes.
     pub async fn release(&self, allocation: &AllocationContext) {
-        unimplemented!()
+        self.networks.lock().remove(&allocation.allocation.id);
+        let (files, socket) = (allocation_files(allocation), network::socket_of(allocation));
+        let has_containers = blocking(move || {
+            drop(std::fs::remove_file(socket));
+            let tasks = std::fs::read_dir(files).map_err(unwritable)?;
+            tasks.flatten().for_each(|task| mounts::unpin(&task.path()));
+            Ok(())
+        });
+        if has_containers.await.is_ok()
+            && let Ok(engine) = self.engine().await
+            && let Err(error) = engine.remove_labelled(&identity::allocation_label(allocation)).await
+        {
+            tracing::warn!(allocation = %allocation.allocation.id, %error, "cannot delete the containers of an allocation");
+        }
     }
+
+    /// Returns the first process and the id of a task's container, and records them. Returns none before it has started.
+    async fn process_of(&self, task: &TaskContext) -> Option<String> {
+        let name = identity::container_name(&task.of, &task.spec.name);
+        let question = [
+            "container",
+            "inspect",
+            "--format={{.State.Status}} {{.State.Pid}} {{.Id}}",
+            &name,
+        ];
+        let answer = self.engine().await.ok()?.ask(&question).await.ok()?;
+        let (status, process) = answer.split_once(' ')?;
+        if matches!(status, "configured" | "created" | "initialized") {
+            return None;
+        }
+        drop(tokio::fs::write(task_files(task).join(PROCESS_FILE), process).await);
+        Some(process.to_owned())
+    }
+}
+
+#[async_trait]
+impl TaskDriver for ContainerDrivers {
+    fn has_own_root(&self) -> bool {
+        true
+    }
+
+    async fn prepare(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError> {
+        let engine = self.engine().await?;
+        let flags = arguments::container_flags(task, &engine).map_err(invalid)?;
+        let variables = EngineVariables::of(&task.env).map_err(invalid)?;
+        if !variables.skipped.is_empty() {
+            progress(format!("The engine accepts no variables named {:?}", variables.skipped));
+        }
+        let (own_engine, own_task) = (Arc::clone(&engine), task.clone());
+        blocking(move || begin_files(&own_engine, &own_task).map_err(unwritable)).await?;
+        let image = Box::pin(self.pulls.ensure(&engine, task, progress)).await?;
+        let mut hosts = None;
+        if arguments::joins_group(task).map_err(invalid)? {
+            hosts = Some(Box::pin(self.network(&task.of).join(self, &engine, task)).await?);
+        }
+        let (own_engine, own_task, image_id) = (Arc::clone(&engine), task.clone(), image.id);
+        let command = blocking(move || creation(&own_engine, &own_task, flags, variables, hosts, &image_id)).await?;
+        let name = identity::container_name(&task.of, &task.spec.name);
+        let ports = arguments::own_ports(task).map_err(invalid)?;
+        let created = Box::pin(create(&engine, &command, &name, &ports, "create container")).await;
+        drop(tokio::fs::remove_file(task_files(task).join(ENV_FILE)).await);
+        let id = created?;
+        Ok(TaskLaunch {
+            run: engine.command(&["start", "--attach", &id]),
+            stop_signal: image.stop_signal,
+            container: Some(ContainerControl {
+                signal: engine.command(&["kill", "--signal={signal}", &id]),
+                remove: engine.removal(&[&id]),
+                id,
+            }),
+        })
+    }
+
+    async fn started(&self, task: &TaskContext, _launch: &TaskLaunch) {
+        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
+        while self.process_of(task).await.is_none() {
+            backoff.wait().await;
+        }
+        let files = task_files(task);
+        drop(tokio::task::spawn_blocking(move || mounts::unpin(&files)).await);
+    }
+
+    async fn exec(&self, task: &RunningTask, command: &[String], tty: bool) -> Result<CommandLine, String> {
+        let engine = self.engine().await.map_err(|error| error.message)?;
+        let name = identity::container_name(&task.task.of, &task.task.spec.name);
+        let mut line = engine.command(&["exec", "--interactive", &format!("--tty={tty}"), &name]);
+        line.arguments.extend_from_slice(command);
+        Ok(line)
+    }
+
+    async fn usage(&self, task: &RunningTask) -> Option<TaskUsage> {
+        let process = match tokio::fs::read_to_string(task_files(&task.task).join(PROCESS_FILE)).await {
+            Ok(process) => process,
+            Err(_) => self.process_of(&task.task).await?,
+        };
+        let measuring = tokio::task::spawn_blocking(move || {
+            let (pid, id) = process.split_once(' ')?;
+            usage::measure(pid.parse().ok()?, id)
+        });
+        measuring.await.ok()?
+    }
+}
+
+/// Records that the engine is about to have a container of this task. It blocks.
+fn begin_files(engine: &ContainerEngine, task: &TaskContext) -> io::Result<()> {
+    let files = task_files(task);
+    drop(std::fs::remove_file(files.join(PROCESS_FILE)));
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(files)?;
+    engine.record(&task.of.settings.folder)
+}
+
+/// Returns the command that creates a task's container, and prepares its mounts and its environment. It blocks.
+fn creation(
+    engine: &ContainerEngine,
+    task: &TaskContext,
+    mut flags: arguments::EngineFlags,
+    variables: EngineVariables,
+    hosts: Option<PathBuf>,
+    image_id: &str,
+) -> Result<CommandLine, TaskSetupError> {
+    mounts::add_flags(task, hosts, &mut flags).map_err(invalid)?;
+    let program = arguments::program_arguments(ContainerOptions(&task.spec.config), image_id, engine.is_podman);
+    let program = program.map_err(invalid)?;
+    let file = task_files(task).join(ENV_FILE);
+    write_private(&file, &variables.file).map_err(unwritable)?;
+    flags.set("env-file", &file.to_string_lossy());
+    variables.forwarded.keys().for_each(|name| flags.set("env", name));
+    let mut command = engine.command(&["create"]);
+    command.arguments.extend(flags.0.into_iter().chain(program));
+    command.env.extend(variables.forwarded);
+    Ok(command)
+}
+
+/// Runs a command that creates a container with these published ports, and returns its id. A container that a crash has left
+/// with this name is deleted.
+async fn create(
+    engine: &ContainerEngine,
+    command: &CommandLine,
+    name: &str,
+    ports: &[AllocatedPort],
+    action: &str,
+) -> Result<String, TaskSetupError> {
+    if network::taken_port(ports).is_some() {
+        engine.remove(&[name]).await.map_err(|error| error.during(action))?;
+        network::taken_port(ports).map_or(Ok(()), Err)?;
+    }
+    let mut created = engine.call(command, CHANGE_TIME).await;
+    if created
+        .as_ref()
+        .is_err_and(|error| error.mentions(&["already in use by"]))
+    {
+        engine.remove(&[name]).await.map_err(|error| error.during(action))?;
+        created = engine.call(command, CHANGE_TIME).await;
+    }
+    let output = created.map_err(|error| error.during(action))?;
+    Ok(output.lines().next_back().unwrap_or(name).to_owned())
+}
+
+/// Returns the folder with the agent's files about the containers of an allocation.
+fn allocation_files(of: &AllocationContext) -> PathBuf {
+    of.runtime.join("containers")
+}
+
+/// Returns the folder with the agent's files about a task's container.
+fn task_files(task: &TaskContext) -> PathBuf {
+    allocation_files(&task.of).join(identity::digest(task.spec.name.as_bytes()))
+}
+
+/// Writes a file that only the node's user reads, and that is of no use after a restart of the machine.
+fn write_private(path: &Path, text: &str) -> io::Result<()> {
+    let folder = path.parent().unwrap_or(path);
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    let mut options = std::fs::OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(path)?.write_all(text.as_bytes())
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, TaskSetupError> + Send + 'static,
+) -> Result<T, TaskSetupError> {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|error| recoverable(error.to_string()))?
+}
+
+/// Returns the error of a task that no further attempt can start.
+fn invalid(reason: String) -> TaskSetupError {
+    TaskSetupError {
+        message: format!("Failed to create container configuration: {reason}"),
+        is_recoverable: false,
+    }
+}
+
+fn recoverable(message: String) -> TaskSetupError {
+    TaskSetupError {
+        message,
+        is_recoverable: true,
+    }
+}
+
+fn unwritable(error: io::Error) -> TaskSetupError {
+    recoverable(format!(
+        "Failed to write the container's files in the node's folder: {error}"
+    ))
 }
 
 /// Deletes all containers of the agent with this folder, without a runtime: for [`crate::kill_tasks`].
-pub(crate) fn remove_all(folder: &std::path::Path) -> std::io::Result<()> {
-    unimplemented!()
+pub(crate) fn remove_all(folder: &Path) -> io::Result<()> {
+    let Some(engine) = ContainerEngine::recorded(folder) else {
+        return Ok(());
+    };
+    let label = identity::agent_label(folder);
+    // The caller's thread may have a runtime already.
+    let removing = std::thread::Builder::new().spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime
+            .block_on(engine.remove_labelled(&label))
+            .map_err(io::Error::other)
+    });
+    removing?
+        .join()
+        .map_err(|_| io::Error::other("the removal of containers panicked"))?
 }
 
-/// Runs `revoada task network ARGUMENTS…`.
-pub(crate) fn network_main(arguments: &[std::ffi::OsString]) -> std::process::ExitCode {
-    unimplemented!()
+/// Runs `revoada task network SOCKET`, the holder of an allocation's network.
+pub(crate) fn network_main(arguments: &[OsString]) -> ExitCode {
+    let [socket] = arguments else {
+        eprintln!("usage: revoada task network SOCKET");
+        return ExitCode::from(2);
+    };
+    match holder::serve(Path::new(socket)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("cannot serve {}: {error}", socket.display());
+            ExitCode::FAILURE
+        }
+    }
 }

@@ -1,0 +1,155 @@
+//! Credentials for a pull.
+//!
+//! They come from the task's `auth` block, or from the files of `podman login` and `docker login`, whichever engine runs. The
+//! one entry that applies is written to a private file for the time of the pull. Rejected: `--creds`, which shows the password
+//! in the process list, and a login, which every later job would profit from.
+
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use revoada_plan::StringMap;
+use serde_json::{Value, json};
+
+use super::engine::ContainerEngine;
+use super::images::{DOCKER_HUB, ImageName};
+use super::options::ContainerOptions;
+use super::{invalid, unwritable, write_private};
+use crate::driver::{CommandLine, TaskSetupError};
+use crate::task::TaskContext;
+
+/// The name under which Docker keeps the credentials of its own registry.
+const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
+/// The file with credentials, in Docker's folder.
+const CONFIG_FILE: &str = "config.json";
+
+/// A file with the credentials of one pull, which is deleted when this is dropped.
+pub(super) struct PullCredentials {
+    folder: PathBuf,
+}
+
+impl PullCredentials {
+    /// Writes the credentials for an image, or with `is_anonymous` a file without any. Returns none if nothing is known about
+    /// its registry. It blocks.
+    pub fn write(
+        engine: &ContainerEngine,
+        task: &TaskContext,
+        image: &ImageName,
+        is_anonymous: bool,
+    ) -> Result<Option<Self>, TaskSetupError> {
+        let is_hub = image.registry == DOCKER_HUB && !engine.is_podman;
+        let key = if is_hub { DOCKER_HUB_KEY } else { &image.registry };
+        let mut config = if is_anonymous {
+            json!({"auths": {key: {}}})
+        } else if let Some(auth) = of_task(ContainerOptions(&task.spec.config)).map_err(invalid)? {
+            json!({"auths": {key: {"auth": auth}}})
+        } else if let Some(config) = files(&engine.env)
+            .iter()
+            .find_map(|file| select(&read(file), image, key))
+        {
+            config
+        } else {
+            return Ok(None);
+        };
+        let folder = super::task_files(task).join("registry");
+        // Docker's folder also says which engine the command talks to.
+        let usual = docker_folder(&engine.env).filter(|_| !engine.is_podman);
+        if let Some(context) = usual
+            .as_ref()
+            .and_then(|usual| read(&usual.join(CONFIG_FILE)).get("currentContext").cloned())
+        {
+            config["currentContext"] = context;
+        }
+        write_private(&folder.join(CONFIG_FILE), &config.to_string()).map_err(unwritable)?;
+        if let Some(usual) = usual {
+            for name in ["contexts", "ca.pem", "cert.pem", "key.pem"] {
+                drop(std::os::unix::fs::symlink(usual.join(name), folder.join(name)));
+            }
+        }
+        Ok(Some(Self { folder }))
+    }
+
+    /// Makes a command use them.
+    pub fn apply(&self, engine: &ContainerEngine, command: &mut CommandLine) {
+        if engine.is_podman {
+            let file = self.folder.join(CONFIG_FILE);
+            command.arguments.insert(1, format!("--authfile={}", file.display()));
+        }
+        // podman falls back to Docker's file.
+        let folder = self.folder.to_string_lossy().into_owned();
+        command.env.insert("DOCKER_CONFIG".to_owned(), folder);
+    }
+}
+
+impl Drop for PullCredentials {
+    fn drop(&mut self) {
+        drop(std::fs::remove_file(self.folder.join(CONFIG_FILE)));
+    }
+}
+
+/// Returns the user and the password of the `auth` block, as the files have them.
+fn of_task(options: ContainerOptions<'_>) -> Result<Option<String>, String> {
+    let Some(auth) = options.block("auth")? else {
+        return Ok(None);
+    };
+    let password = auth.text("password")?.unwrap_or_default();
+    Ok(auth
+        .text("username")?
+        .map(|user| STANDARD.encode(format!("{user}:{password}"))))
+}
+
+fn docker_folder(env: &StringMap) -> Option<PathBuf> {
+    let usual = || Some(Path::new(env.get("HOME")?).join(".docker"));
+    env.get("DOCKER_CONFIG").map(PathBuf::from).or_else(usual)
+}
+
+/// Returns the files with credentials, in podman's order.
+fn files(env: &StringMap) -> Vec<PathBuf> {
+    let below = |variable: &str, path: &str| Some(Path::new(env.get(variable)?).join(path));
+    let of_user = || format!("/run/containers/{}/auth.json", rustix::process::getuid().as_raw()).into();
+    let files = [
+        env.get("REGISTRY_AUTH_FILE").map(PathBuf::from),
+        Some(below("XDG_RUNTIME_DIR", "containers/auth.json").unwrap_or_else(of_user)),
+        below("XDG_CONFIG_HOME", "containers/auth.json").or_else(|| below("HOME", ".config/containers/auth.json")),
+        docker_folder(env).map(|folder| folder.join(CONFIG_FILE)),
+    ];
+    files.into_iter().flatten().collect()
+}
+
+fn read(file: &Path) -> Value {
+    serde_json::from_slice(&std::fs::read(file).unwrap_or_default()).unwrap_or_default()
+}
+
+/// Returns the registry or the repository that a key of such a file stands for.
+fn scope(key: &str) -> &str {
+    let scope = match key.split_once("://") {
+        Some((_, rest)) => rest.split('/').next().unwrap_or(rest),
+        None => key.trim_end_matches('/'),
+    };
+    match scope {
+        "index.docker.io" | "registry-1.docker.io" => DOCKER_HUB,
+        _ => scope,
+    }
+}
+
+/// Returns a configuration with the entry of a file that applies to an image, under the engine's `key` for its registry.
+pub(super) fn select(file: &Value, image: &ImageName, key: &str) -> Option<Value> {
+    let path = image.path.split([':', '@']).next().unwrap_or_default();
+    let repository = Path::new(&image.registry).join(path);
+    let best = |section: &str| {
+        let entries = file[section].as_object()?.iter();
+        let matching = entries.filter(|(name, _)| !scope(name).is_empty() && repository.starts_with(scope(name)));
+        matching
+            .max_by_key(|(name, _)| scope(name).len())
+            .map(|(_, entry)| entry)
+    };
+    if let Some(helper) = best("credHelpers") {
+        return Some(json!({"credHelpers": {key: helper}}));
+    }
+    let entry = best("auths")?;
+    if entry.get("auth").or_else(|| entry.get("identitytoken")).is_some() {
+        return Some(json!({"auths": {key: entry}}));
+    }
+    file.get("credsStore")
+        .map(|helper| json!({"credHelpers": {key: helper}}))
+}

@@ -1,0 +1,327 @@
+//! The process that holds an allocation's network, in a container of its own, and the agent's way to it.
+//!
+//! It does inside the network what the agent cannot do from outside, and passes sockets out over a Unix socket: one request for
+//! each connection. That works alike for root, for rootless engines, and for a user who may only talk to Docker's daemon.
+//! Rejected: entering the namespace from the node's process, which that user may not.
+
+use std::collections::BTreeMap;
+use std::fs::{File, Permissions};
+use std::io::{self, BufRead as _, BufReader, IoSlice, IoSliceMut, Read as _, Write as _};
+use std::mem::MaybeUninit;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Interest};
+
+use super::nftables::{self, PROXY, PeerRule};
+
+/// Time limit of a request.
+const REQUEST_TIME: Duration = Duration::from_secs(10);
+/// The longest request, and the longest line of an answer.
+const LINE_BYTES_MAX: u64 = 1 << 20;
+/// The most ports of an allocation that are reported.
+pub(super) const PORTS_MAX: usize = 64;
+/// The shortest time between two looks at the ports. It grows with the time since a task's start.
+const LOOK_PERIOD_MIN: Duration = Duration::from_millis(40);
+/// The longest time between two looks at the ports.
+const LOOK_PERIOD_MAX: Duration = Duration::from_secs(2);
+/// Time without an agent after which the holder exits and frees the ports. The supervisors have stopped the tasks by then.
+const ORPHAN_TIME: Duration = Duration::from_secs(600);
+
+/// A request to the holder.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum HolderRequest {
+    /// Returns the machine's address in the network, a space, and the engine's hosts file.
+    Describe,
+    /// Replaces the rules for connections to other groups.
+    Route(Vec<PeerRule>),
+    /// Returns the listener of those connections.
+    Listen,
+    /// Returns a connection to a port of the network.
+    Connect(u16),
+    /// Keeps the holder alive as long as the connection lasts. With `true`, a line follows whenever the listening ports change.
+    Attend(bool),
+}
+
+/// The answer of the holder.
+pub(super) struct HolderAnswer {
+    /// Its text.
+    pub text: String,
+    socket: Option<OwnedFd>,
+    rest: tokio::io::BufReader<tokio::net::UnixStream>,
+}
+
+impl HolderRequest {
+    /// Sends it to the holder with this socket.
+    pub async fn send(&self, path: &Path) -> io::Result<HolderAnswer> {
+        let exchange = async {
+            let mut stream = revoada_net::unix_socket::connect(path).await?;
+            stream.write_all(&line_of(self)?).await?;
+            let socket = stream.async_io(Interest::READABLE, || receive_socket(&stream)).await?;
+            let mut answer = HolderAnswer {
+                text: String::new(),
+                socket,
+                rest: tokio::io::BufReader::new(stream),
+            };
+            let result: Result<String, String> = serde_json::from_str(&answer.line().await?)?;
+            answer.text = result.map_err(io::Error::other)?;
+            Ok(answer)
+        };
+        tokio::time::timeout(REQUEST_TIME, Box::pin(exchange)).await?
+    }
+}
+
+impl HolderAnswer {
+    async fn line(&mut self) -> io::Result<String> {
+        let mut line = String::new();
+        match (&mut self.rest).take(LINE_BYTES_MAX).read_line(&mut line).await? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(line),
+        }
+    }
+
+    /// Waits for the next list of listening ports.
+    pub async fn ports(&mut self) -> io::Result<Vec<u16>> {
+        Ok(serde_json::from_str(&self.line().await?)?)
+    }
+
+    /// Returns the socket that came with it, for a runtime.
+    pub fn into_socket(self) -> io::Result<OwnedFd> {
+        let socket = self
+            .socket
+            .ok_or_else(|| io::Error::other("the node has too many open files"))?;
+        rustix::io::ioctl_fionbio(&socket, true)?;
+        Ok(socket)
+    }
+}
+
+fn line_of(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    let mut line = serde_json::to_vec(value)?;
+    line.push(b'\n');
+    Ok(line)
+}
+
+/// Reads the first byte of an answer, which carries its socket.
+fn receive_socket(stream: &tokio::net::UnixStream) -> io::Result<Option<OwnedFd>> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    rustix::net::recvmsg(
+        stream,
+        &mut [IoSliceMut::new(&mut [0])],
+        &mut control,
+        RecvFlags::CMSG_CLOEXEC,
+    )?;
+    Ok(control.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
+        _ => None,
+    }))
+}
+
+fn send_socket(stream: &UnixStream, socket: Option<&OwnedFd>) -> io::Result<()> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let sockets: Vec<_> = socket.iter().map(|socket| socket.as_fd()).collect();
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    if !sockets.is_empty() {
+        control.push(SendAncillaryMessage::ScmRights(&sockets));
+    }
+    rustix::net::sendmsg(stream, &[IoSlice::new(b" ")], &mut control, SendFlags::NOSIGNAL)?;
+    Ok(())
+}
+
+/// The state of the holder.
+#[derive(Default)]
+struct NetworkHolder {
+    /// The listener stays open while the agent restarts, so that connections wait for it.
+    proxy: Mutex<Option<TcpListener>>,
+    /// The listening ports at the last look, with their addresses.
+    listening: Mutex<BTreeMap<u16, IpAddr>>,
+    /// Number of agents that attend.
+    agents: Mutex<usize>,
+    agents_changed: Condvar,
+}
+
+/// Serves requests on a socket, until no agent has attended for [`ORPHAN_TIME`].
+pub(super) fn serve(path: &Path) -> io::Result<()> {
+    let listener = UnixListener::bind(path)?;
+    // The agent may be another user. Only it reaches the folder.
+    std::fs::set_permissions(path, Permissions::from_mode(0o666))?;
+    let holder = Arc::new(NetworkHolder::default());
+    let shared = Arc::clone(&holder);
+    std::thread::Builder::new().spawn(move || {
+        for stream in listener.incoming() {
+            let holder = Arc::clone(&shared);
+            let answering = stream.and_then(|stream| std::thread::Builder::new().spawn(move || holder.answer(stream)));
+            if answering.is_err() {
+                std::thread::sleep(LOOK_PERIOD_MIN);
+            }
+        }
+    })?;
+    let (mut agents, changed) = (holder.agents.lock(), &holder.agents_changed);
+    loop {
+        changed.wait_while(&mut agents, |agents| *agents > 0);
+        if changed
+            .wait_while_for(&mut agents, |agents| *agents == 0, ORPHAN_TIME)
+            .timed_out()
+        {
+            return Ok(());
+        }
+    }
+}
+
+impl NetworkHolder {
+    fn answer(&self, mut stream: UnixStream) -> io::Result<()> {
+        stream.set_read_timeout(Some(REQUEST_TIME))?;
+        let mut line = String::new();
+        BufReader::new((&stream).take(LINE_BYTES_MAX)).read_line(&mut line)?;
+        let request = serde_json::from_str(&line)?;
+        let (result, socket) = match self.execute(&request) {
+            Ok((text, socket)) => (Ok(text), socket),
+            Err(error) => (Err(error.to_string()), None),
+        };
+        send_socket(&stream, socket.as_ref())?;
+        stream.write_all(&line_of(&result)?)?;
+        let HolderRequest::Attend(reports) = request else {
+            return Ok(());
+        };
+        *self.agents.lock() += 1;
+        self.agents_changed.notify_all();
+        let ended = self.attend(stream, reports);
+        *self.agents.lock() -= 1;
+        self.agents_changed.notify_all();
+        ended
+    }
+
+    fn execute(&self, request: &HolderRequest) -> io::Result<(String, Option<OwnedFd>)> {
+        let socket = match request {
+            HolderRequest::Describe => {
+                let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
+                return Ok((format!("{} {hosts}", gateway().unwrap_or(Ipv4Addr::LOCALHOST)), None));
+            }
+            HolderRequest::Route(rules) => {
+                self.proxy()?;
+                nftables::replace(rules)?;
+                None
+            }
+            HolderRequest::Listen => Some(self.proxy()?.into()),
+            HolderRequest::Connect(port) => Some(self.connect(*port)?.into()),
+            HolderRequest::Attend(_) => None,
+        };
+        Ok((String::new(), socket))
+    }
+
+    fn proxy(&self) -> io::Result<TcpListener> {
+        match &mut *self.proxy.lock() {
+            Some(listener) => listener.try_clone(),
+            none => none.insert(TcpListener::bind(PROXY)?).try_clone(),
+        }
+    }
+
+    /// Connects from the network's own address, because databases trust clients on the loopback address.
+    fn connect(&self, port: u16) -> io::Result<TcpStream> {
+        let known = self.listening.lock().get(&port).copied();
+        let bound = known.or_else(|| listening_ports().get(&port).copied());
+        let bound = bound.ok_or_else(|| io::Error::other(format!("nothing listens on port {port}")))?;
+        let connect = |address| TcpStream::connect_timeout(&SocketAddr::new(address, port), REQUEST_TIME / 2);
+        if !bound.is_unspecified() {
+            return connect(bound);
+        }
+        match connect(own_address().unwrap_or((*PROXY.ip()).into())) {
+            Err(_) if bound.is_ipv6() => connect(Ipv6Addr::LOCALHOST.into()),
+            result => result,
+        }
+    }
+
+    fn attend(&self, mut stream: UnixStream, reports: bool) -> io::Result<()> {
+        let (start, mut reported) = (Instant::now(), None);
+        loop {
+            if reports {
+                let listening = listening_ports();
+                let ports: Vec<u16> = listening.keys().copied().take(PORTS_MAX).collect();
+                *self.listening.lock() = listening;
+                if reported.as_ref() != Some(&ports) {
+                    stream.write_all(&line_of(&ports)?)?;
+                    reported = Some(ports);
+                }
+            }
+            let period = (start.elapsed() / 50).clamp(LOOK_PERIOD_MIN, LOOK_PERIOD_MAX);
+            stream.set_read_timeout(reports.then_some(period))?;
+            match stream.read(&mut [0]) {
+                Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+                result => return result.map(drop),
+            }
+        }
+    }
+}
+
+/// Returns the default gateway, which is the machine.
+fn gateway() -> Option<Ipv4Addr> {
+    let routes = std::fs::read_to_string("/proc/net/route").ok()?;
+    routes
+        .lines()
+        .find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [_, "00000000", gateway, ..] => Some(u32::from_str_radix(gateway, 16).ok()?.to_ne_bytes().into()),
+            _ => None,
+        })
+}
+
+/// Returns the network's own address. No packet is sent.
+fn own_address() -> Option<IpAddr> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect((gateway()?, PROXY.port())).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+/// Returns the ports that other groups may reach, with their addresses.
+fn listening_ports() -> BTreeMap<u16, IpAddr> {
+    let mut ports = BTreeMap::new();
+    for table in ["/proc/net/tcp6", "/proc/net/tcp"] {
+        let Ok(file) = File::open(table) else { continue };
+        // The kernel lists the listeners first.
+        let lines = BufReader::new(file).lines().skip(1);
+        let listeners = lines.map_while(|line| parse_listener(&line.ok()?));
+        ports.extend(
+            listeners
+                .filter(is_reachable)
+                .map(|socket| (socket.port(), socket.ip())),
+        );
+    }
+    ports
+}
+
+/// Returns false for the loopback addresses, except those that stand for the group's own name.
+pub(super) fn is_reachable(socket: &SocketAddr) -> bool {
+    match socket.ip() {
+        IpAddr::V4(address) if address.octets()[..2] == PROXY.ip().octets()[..2] => address != *PROXY.ip(),
+        address => !address.is_loopback(),
+    }
+}
+
+/// Returns the address in a line of `/proc/net/tcp` or `tcp6`, if that is a listener's.
+pub(super) fn parse_listener(line: &str) -> Option<SocketAddr> {
+    let [_, local, _, "0A", ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let (address, port) = local.split_once(':')?;
+    let mut bytes = Vec::new();
+    for start in (0..address.len()).step_by(8) {
+        bytes.extend(
+            u32::from_str_radix(address.get(start..start + 8)?, 16)
+                .ok()?
+                .to_ne_bytes(),
+        );
+    }
+    let address = match <[u8; 4]>::try_from(&bytes[..]) {
+        Ok(four) => IpAddr::from(four),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?).to_canonical(),
+    };
+    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
+}

@@ -1,0 +1,91 @@
+//! Names and labels of what the agent creates in the engine.
+//!
+//! Several nodes may share one engine, so everything carries its agent, and is found again without a record of its own.
+//! Rejected: a list of container ids on the disk, which a crash between `create` and the write leaves incomplete.
+
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use super::arguments::EngineFlags;
+use super::engine::ContainerEngine;
+use crate::task::{AllocationContext, TaskContext};
+
+/// Returns sixteen hex digits that stand for these bytes.
+pub(super) fn digest(bytes: &[u8]) -> String {
+    blake3::hash(bytes).to_hex()[..16].to_owned()
+}
+
+/// Returns the label of all containers of the agent with this folder.
+pub(super) fn agent_label(folder: &Path) -> String {
+    let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+    format!("dev.revoada.agent={}", digest(folder.as_os_str().as_bytes()))
+}
+
+/// Returns a name for an allocation that no other node of the machine has.
+fn allocation_name(of: &AllocationContext) -> String {
+    format!("{}-{}", of.allocation.id, of.settings.node.short())
+}
+
+/// Returns the label of all containers of an allocation.
+pub(super) fn allocation_label(of: &AllocationContext) -> String {
+    format!("dev.revoada.allocation={}", allocation_name(of))
+}
+
+/// Returns the label of the containers in an allocation's shared network.
+pub(super) fn member_label(of: &AllocationContext) -> String {
+    format!("dev.revoada.network={}", allocation_name(of))
+}
+
+/// Returns the name of the container that holds an allocation's shared network.
+pub(super) fn holder_name(of: &AllocationContext) -> String {
+    format!("network.{}", allocation_name(of))
+}
+
+/// Returns the name of a task's container. It begins as Nomad's does, with the task and the allocation.
+pub(super) fn container_name(of: &AllocationContext, task: &str) -> String {
+    format!("{}-{}", plain(task), allocation_name(of))
+}
+
+/// Returns the engine's name for a named volume, which belongs to one namespace on one node.
+pub(super) fn volume_name(of: &AllocationContext, name: &str) -> String {
+    let namespace = plain(&of.allocation.job.namespace);
+    format!("revoada.{}.{namespace}.{}", of.settings.node.short(), plain(name))
+}
+
+/// Returns a part of a name that the engines accept. Different names give different parts: only a digest has `--` before it.
+fn plain(name: &str) -> String {
+    let fits = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    if name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.len() <= 80
+        && name.chars().all(fits)
+        && !name.contains("--")
+    {
+        return name.to_owned();
+    }
+    let readable: String = name.chars().filter(|c| fits(*c)).take(40).collect();
+    format!("x{readable}--{}", digest(name.as_bytes()))
+}
+
+/// Returns the flags that every container of an allocation has.
+pub(super) fn common_flags(of: &AllocationContext, engine: &ContainerEngine, name: &str) -> EngineFlags {
+    let mut flags = EngineFlags::default();
+    flags.set("name", name);
+    flags.set("label", &agent_label(&of.settings.folder));
+    flags.set("label", &allocation_label(of));
+    flags.set("pull", "never");
+    // The supervisor writes and rotates the logs.
+    flags.set("log-driver", "none");
+    if engine.is_podman {
+        // The node's proxy variables may hold a password.
+        flags.set("http-proxy", "false");
+    }
+    flags
+}
+
+/// Returns the flags that every task's container has.
+pub(super) fn task_flags(task: &TaskContext, engine: &ContainerEngine) -> EngineFlags {
+    let mut flags = common_flags(&task.of, engine, &container_name(&task.of, &task.spec.name));
+    // The agent runs the job's checks, and nothing reads the results of an image's own.
+    flags.0.push("--no-healthcheck".to_owned());
+    flags
+}

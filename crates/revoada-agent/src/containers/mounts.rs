@@ -1,0 +1,433 @@
+//! The mounts of a container.
+//!
+//! The engine follows links with its own rights, and tasks can make links. So a source in the allocation's folder is opened
+//! step by step without following any. If another task could swap a step before the engine gets there, the opened file is
+//! mounted in the agent's own folder, and the engine gets that path. Rejected: a check alone, which a sidecar wins by trying
+//! often.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::path::{Component, Path, PathBuf};
+
+use revoada_plan::TaskSpec;
+use rustix::fs::{FileType, Mode, OFlags};
+use rustix::mount::UnmountFlags;
+
+use super::arguments::{EngineFlags, submitted};
+use super::identity;
+use super::options::ContainerOptions;
+use crate::task::TaskContext;
+
+/// The most mounts that a task may ask for.
+const MOUNTS_MAX: usize = 256;
+/// The folder with a task's pinned sources, among the agent's files about it.
+const PIN_FOLDER: &str = "mounts";
+/// The propagation modes of a bind mount.
+const PROPAGATIONS: [&str; 6] = ["private", "rprivate", "shared", "rshared", "slave", "rslave"];
+
+/// The origin of a mount.
+#[derive(Debug, Clone, PartialEq)]
+enum MountSource {
+    /// A path of the machine.
+    Machine(PathBuf),
+    /// A path relative to the task's folder.
+    Relative(PathBuf),
+    /// A named volume; an anonymous one without a name.
+    Volume(Option<String>),
+    /// Memory.
+    Memory,
+}
+
+/// A mount, as the job asks for it.
+#[derive(Debug, Clone, PartialEq)]
+struct ContainerMount {
+    source: MountSource,
+    target: String,
+    read_only: bool,
+    /// A missing source is created as a folder.
+    creates: bool,
+    /// Further options, in the engine's words.
+    options: Vec<String>,
+}
+
+impl ContainerMount {
+    fn new(source: MountSource, target: &str, read_only: bool) -> Self {
+        Self {
+            source,
+            target: target.to_owned(),
+            read_only,
+            creates: false,
+            options: Vec::new(),
+        }
+    }
+
+    /// Reads an item of `volumes`.
+    fn parse_volume(text: &str) -> Result<Self, String> {
+        let (source, target, options) = match text.split(':').collect::<Vec<_>>()[..] {
+            [source, target] if !source.is_empty() => (source, target, ""),
+            [source, target, options] if !source.is_empty() => (source, target, options),
+            _ => {
+                return Err(format!(
+                    "the volume {text:?} is not SOURCE:TARGET or SOURCE:TARGET:OPTIONS"
+                ));
+            }
+        };
+        let mut mount = Self::new(bind_source(source), target, false);
+        mount.creates = true;
+        let is_machine = matches!(mount.source, MountSource::Machine(_));
+        for option in options.split(',') {
+            match option {
+                "ro" => mount.read_only = true,
+                "" | "rw" | "cached" | "consistent" | "delegated" | "nocopy" => {}
+                "z" | "Z" | "private" | "rprivate" if !is_machine => {}
+                _ if is_machine => mount.options.push(option.to_owned()),
+                _ => return Err(format!("the volume {text:?} has the option {option:?}; use ro or rw")),
+            }
+        }
+        Ok(mount)
+    }
+
+    /// Reads a `mount` block.
+    fn parse_block(block: ContainerOptions<'_>) -> Result<Self, String> {
+        let target = block.text("target")?.ok_or("a mount needs a target")?;
+        let source = match (block.text("type")?.as_deref(), block.text("source")?) {
+            (None | Some("volume"), name) => MountSource::Volume(name),
+            (Some("tmpfs"), _) => MountSource::Memory,
+            (Some("bind"), Some(path)) => bind_source(&path),
+            _ => {
+                return Err(format!(
+                    "the mount at {target:?} must be a volume, a tmpfs, or a bind with a source"
+                ));
+            }
+        };
+        let mut mount = Self::new(source, &target, block.flag("readonly")?);
+        let name = match mount.source {
+            MountSource::Machine(_) | MountSource::Relative(_) => "bind_options",
+            MountSource::Volume(_) => "volume_options",
+            MountSource::Memory => "tmpfs_options",
+        };
+        if let Some(options) = block.block(name)? {
+            mount.read_options(options)?;
+        }
+        Ok(mount)
+    }
+
+    fn read_options(&mut self, options: ContainerOptions<'_>) -> Result<(), String> {
+        match self.source {
+            MountSource::Relative(_) => {}
+            MountSource::Machine(_) => {
+                self.creates = options.flag("create_host_path")?;
+                match options.text("propagation")? {
+                    Some(mode) if !PROPAGATIONS.contains(&&*mode) => {
+                        return Err(format!(
+                            "the propagation {mode:?} is none of {}",
+                            PROPAGATIONS.join(", ")
+                        ));
+                    }
+                    mode => self.options.extend(mode),
+                }
+            }
+            MountSource::Volume(_) => {
+                self.options
+                    .extend(options.flag("no_copy")?.then(|| "nocopy".to_owned()));
+                if let Some(driver) = options.block("driver_config")?
+                    && (driver.text("name")?.is_some_and(|name| name != "local")
+                        || !driver.pairs("options")?.is_empty())
+                {
+                    return Err(format!(
+                        "the volume at {:?} has a driver_config, which is not supported; mount the storage on the node, and \
+                         declare it as a host volume",
+                        self.target
+                    ));
+                }
+            }
+            MountSource::Memory => {
+                let (size, mode) = (options.number("size")?, options.number("mode")?);
+                self.options.extend(size.map(|size| format!("size={size}")));
+                self.options.extend(mode.map(|mode| format!("mode={mode:o}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads an item of `tmpfs`, which is `TARGET` or `TARGET:OPTIONS`.
+    fn parse_tmpfs(text: &str) -> Result<Self, String> {
+        let (target, options) = text.split_once(':').unwrap_or((text, ""));
+        let mut mount = Self::new(MountSource::Memory, target, false);
+        for option in options.split(',').filter(|option| !option.is_empty()) {
+            let (name, value) = option.split_once('=').unwrap_or((option, ""));
+            let known = "ro rw exec noexec suid nosuid nodev noatime size mode uid gid nr_inodes";
+            if !known.split(' ').any(|word| word == name)
+                || !value.chars().all(|c| c.is_ascii_alphanumeric() || c == '%')
+            {
+                return Err(format!(
+                    "the tmpfs {text:?} has the option {option:?}, which is not supported"
+                ));
+            }
+            mount.options.push(option.to_owned());
+        }
+        Ok(mount)
+    }
+
+    /// Adds its flag. `source` is the path on the machine, or the engine's name of the volume.
+    fn add_flag(mut self, source: &str, flags: &mut EngineFlags) -> Result<(), String> {
+        let target = &self.target;
+        if !target.starts_with('/') || target.contains(char::is_control) {
+            return Err(format!("the mount target {target:?} must be an absolute path"));
+        }
+        let has = |letters: &[char]| source.contains(letters) || target.contains(letters);
+        let is_bind = source.starts_with('/');
+        if has(&[':']) || self.source == MountSource::Volume(None) {
+            // Colons separate the fields of `--volume`, and commas those of `--mount`.
+            if has(&[',', '"', '\n', '\r']) || self.source == MountSource::Memory {
+                return Err(format!(
+                    "the engine cannot mount {source:?} at {target:?}; use paths without colons, commas and quotes"
+                ));
+            }
+            let kind = if is_bind { "bind" } else { "volume" };
+            let mut fields = vec![format!("type={kind}"), format!("target={target}")];
+            fields.extend((!source.is_empty()).then(|| format!("source={source}")));
+            fields.extend(self.read_only.then(|| "readonly".to_owned()));
+            let modes = self.options.iter().filter(|mode| PROPAGATIONS.contains(&mode.as_str()));
+            fields.extend(modes.map(|mode| format!("bind-propagation={mode}")));
+            flags.set("mount", &fields.join(","));
+            return Ok(());
+        }
+        self.options.extend(self.read_only.then(|| "ro".to_owned()));
+        let options = self.options.join(",");
+        let fields: Vec<&str> = [source, target, &options]
+            .into_iter()
+            .filter(|field| !field.is_empty())
+            .collect();
+        let flag = if self.source == MountSource::Memory {
+            "tmpfs"
+        } else {
+            "volume"
+        };
+        flags.set(flag, &fields.join(":"));
+        Ok(())
+    }
+}
+
+fn bind_source(path: &str) -> MountSource {
+    if path.starts_with('/') {
+        MountSource::Machine(path.into())
+    } else {
+        MountSource::Relative(path.into())
+    }
+}
+
+/// Reads the mounts of a task's options, each by itself.
+fn requested(options: ContainerOptions<'_>) -> Result<Vec<Result<ContainerMount, String>>, String> {
+    let mut mounts = Vec::new();
+    mounts.extend(
+        options
+            .list("volumes")?
+            .iter()
+            .map(|text| ContainerMount::parse_volume(text)),
+    );
+    let blocks = [options.blocks("mount")?, options.blocks("mounts")?].concat();
+    mounts.extend(blocks.into_iter().map(ContainerMount::parse_block));
+    mounts.extend(
+        options
+            .list("tmpfs")?
+            .iter()
+            .map(|text| ContainerMount::parse_tmpfs(text)),
+    );
+    if mounts.len() > MOUNTS_MAX {
+        return Err(format!("a task may have at most {MOUNTS_MAX} mounts"));
+    }
+    Ok(mounts)
+}
+
+/// Returns all mounts of a task: those of its options, its volumes, and its folders unless another mount takes their place.
+fn all_mounts(task: &TaskContext) -> Result<Vec<ContainerMount>, String> {
+    let mut mounts = Vec::new();
+    let written = requested(submitted(task))?;
+    for (index, mount) in requested(ContainerOptions(&task.spec.config))?.into_iter().enumerate() {
+        let mount = mount?;
+        if let MountSource::Machine(path) = &mount.source
+            && !matches!(
+                written.get(index),
+                Some(Ok(ContainerMount {
+                    source: MountSource::Machine(_),
+                    ..
+                }))
+            )
+        {
+            return Err(format!(
+                "the mount source {path:?} becomes a path of the machine only by ${{…}}; write a path relative to the task's \
+                 folder, such as local/data, or begin it with a slash, which needs the permission for host access"
+            ));
+        }
+        mounts.push(mount);
+    }
+    for mount in &task.spec.volume_mounts {
+        let name = task.interpolate(&mount.volume);
+        let request = task.of.group.volumes.get(&name);
+        let request = request.ok_or_else(|| format!("the group has no volume {name:?}"))?;
+        let mut source = request.source.clone();
+        if request.per_alloc {
+            source = format!("{source}[{}]", task.of.allocation.index);
+        }
+        let volume = task.of.settings.volumes.get(&source);
+        let volume = volume.ok_or_else(|| format!("this node's configuration has no host volume {source:?}"))?;
+        let target = Path::new("/").join(task.interpolate(&mount.destination));
+        let read_only = mount.read_only || request.read_only || volume.read_only;
+        let source = MountSource::Machine(volume.path.clone().into());
+        mounts.push(ContainerMount::new(source, &target.to_string_lossy(), read_only));
+    }
+    for (source, target) in [("../alloc", "/alloc"), ("local", "/local"), ("secrets", "/secrets")] {
+        if !mounts.iter().any(|mount| Path::new(&mount.target) == Path::new(target)) {
+            mounts.push(ContainerMount::new(MountSource::Relative(source.into()), target, false));
+        }
+    }
+    Ok(mounts)
+}
+
+/// Adds the flags of a task's mounts, and creates missing sources. `hosts` is its hosts file, if the agent writes that. It blocks.
+pub(super) fn add_flags(task: &TaskContext, hosts: Option<PathBuf>, flags: &mut EngineFlags) -> Result<(), String> {
+    unpin(&super::task_files(task));
+    let mut mounts = all_mounts(task)?;
+    if let Some(hosts) = hosts.filter(|_| !mounts.iter().any(|mount| mount.target == "/etc/hosts")) {
+        let mut mount = ContainerMount::new(MountSource::Machine(hosts), "/etc/hosts", false);
+        mount.options.push("z".to_owned());
+        mounts.push(mount);
+    }
+    for (index, mut mount) in mounts.into_iter().enumerate() {
+        let source = match &mount.source {
+            MountSource::Machine(path) => {
+                let mut found = std::fs::metadata(path).map(drop);
+                if mount.creates && found.is_err() {
+                    found = std::fs::create_dir_all(path);
+                }
+                found.map_err(|error| format!("cannot mount {path:?} of this node: {error}"))?;
+                path.clone()
+            }
+            MountSource::Relative(path) => {
+                // SELinux lets containers use the files.
+                mount.options.push("z".to_owned());
+                resolve(task, path, mount.creates, index)?
+            }
+            MountSource::Volume(Some(name)) => identity::volume_name(&task.of, name).into(),
+            MountSource::Volume(None) | MountSource::Memory => PathBuf::new(),
+        };
+        mount.add_flag(&source.to_string_lossy(), flags)?;
+    }
+    Ok(())
+}
+
+/// Adds the flag of a bind mount that the agent itself needs.
+pub(super) fn add_own(source: &Path, target: &str, read_only: bool, flags: &mut EngineFlags) -> Result<(), String> {
+    ContainerMount::new(MountSource::Machine(source.into()), target, read_only)
+        .add_flag(&source.to_string_lossy(), flags)
+}
+
+/// Returns a path relative to a task's folder as one below the allocation's; none if it leaves that, or is that itself.
+fn below_allocation(task: &str, path: &Path) -> Option<PathBuf> {
+    let mut result = PathBuf::from(task);
+    for step in path.components() {
+        match step {
+            Component::Normal(name) => result.push(name),
+            Component::CurDir => {}
+            Component::ParentDir if result.pop() => {}
+            _ => return None,
+        }
+    }
+    Some(result).filter(|result| !result.as_os_str().is_empty())
+}
+
+/// Returns the path that the engine gets for a relative source.
+fn resolve(task: &TaskContext, path: &Path, creates: bool, index: usize) -> Result<PathBuf, String> {
+    let folder = task
+        .folder
+        .strip_prefix(&task.of.folder)
+        .unwrap_or(Path::new(&task.spec.name));
+    let below = below_allocation(&folder.to_string_lossy(), path)
+        .ok_or_else(|| format!("the mount source {path:?} is not inside the allocation's folder"))?;
+    let opened = open_without_links(&task.of.folder, &below, creates);
+    let (file, kind) = opened.map_err(|error| format!("cannot mount {path:?}: {error}"))?;
+    let mut others = task.of.group.tasks.iter().filter(|other| other.name != task.spec.name);
+    let Some(rival) = others.find(|other| may_overlap(&task.spec, other) && can_replace(other, &below)) else {
+        return Ok(task.of.folder.join(below));
+    };
+    let place = super::task_files(task).join(PIN_FOLDER).join(index.to_string());
+    pin(&file, kind, &place).map_err(|error| {
+        format!(
+            "cannot mount {path:?} safely, because the task {:?} could replace it with a link and this node may not mount \
+             ({error}); use the files under /alloc or a named volume, or run the node as root",
+            rival.name
+        )
+    })?;
+    Ok(place)
+}
+
+fn open_without_links(folder: &Path, below: &Path, creates: bool) -> io::Result<(OwnedFd, FileType)> {
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let (mut current, mut kind) = (rustix::fs::open(folder, flags, Mode::empty())?, FileType::Directory);
+    for name in below {
+        if creates && rustix::fs::mkdirat(&current, name, Mode::RWXU).is_ok() {
+            // The container's user is unknown, and the task's own folders are as open.
+            let open = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            let made = rustix::fs::openat(&current, name, open, Mode::empty())?;
+            rustix::fs::fchmod(made, Mode::from_raw_mode(0o777))?;
+        }
+        current = rustix::fs::openat(&current, name, flags | OFlags::NOFOLLOW, Mode::empty())?;
+        kind = FileType::from_raw_mode(rustix::fs::fstat(&current)?.st_mode);
+        if kind == FileType::Symlink {
+            return Err(io::Error::other(format!("{name:?} is a symbolic link")));
+        }
+    }
+    Ok((current, kind))
+}
+
+/// Returns true if two tasks of a group can run at the same time.
+fn may_overlap(one: &TaskSpec, other: &TaskSpec) -> bool {
+    let waits_for = |later: &TaskSpec, first: &TaskSpec| {
+        let is_prestart = |task: &TaskSpec| task.lifecycle.as_ref().is_some_and(|life| life.hook == "prestart");
+        is_prestart(first) && first.lifecycle.as_ref().is_some_and(|life| !life.sidecar) && !is_prestart(later)
+    };
+    !waits_for(one, other) && !waits_for(other, one)
+}
+
+/// Returns true if a task can write in one of the folders above a path, which is relative to the allocation's.
+fn can_replace(task: &TaskSpec, path: &Path) -> bool {
+    let is_above = |folder: &Path| path != folder && path.starts_with(folder);
+    // No task can write in the allocation's folder itself, and a variable may stand for any other.
+    let is_deep = path.iter().count() > 1;
+    let reaches = |mount: Result<ContainerMount, String>| match mount.map(|mount| mount.source) {
+        Ok(MountSource::Relative(source)) if source.to_string_lossy().contains("${") => is_deep,
+        Ok(MountSource::Relative(source)) => below_allocation(&task.name, &source).is_some_and(|it| is_above(&it)),
+        Ok(_) => false,
+        Err(_) => is_deep,
+    };
+    let mounts = requested(ContainerOptions(&task.config)).unwrap_or_default();
+    is_above(Path::new("alloc")) || is_above(Path::new(&task.name)) || mounts.into_iter().any(reaches)
+}
+
+fn pin(file: &OwnedFd, kind: FileType, place: &Path) -> io::Result<()> {
+    if kind == FileType::Directory {
+        std::fs::create_dir_all(place)?;
+    } else {
+        std::fs::create_dir_all(place.parent().unwrap_or(place))?;
+        File::create_new(place)?;
+    }
+    Ok(rustix::mount::mount_bind(
+        format!("/proc/self/fd/{}", file.as_raw_fd()),
+        place,
+    )?)
+}
+
+/// Unmounts the pinned sources among the agent's files about a task. A container that has started keeps its mounts. It blocks.
+pub(super) fn unpin(files: &Path) {
+    for entry in std::fs::read_dir(files.join(PIN_FOLDER))
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
+        let place = entry.path();
+        let _ = rustix::mount::unmount(&place, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
+        drop(std::fs::remove_dir(&place).or_else(|_| std::fs::remove_file(&place)));
+    }
+}

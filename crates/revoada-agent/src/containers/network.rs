@@ -1,0 +1,392 @@
+//! The network that the containers of an allocation share.
+//!
+//! One more container holds it and publishes the group's ports, so that each task can restart without a new address. That
+//! container has no image to download: it runs this program, with the machine's libraries mounted read-only. Rejected: podman's
+//! pods, which Docker does not have.
+
+use std::fs::Permissions;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use revoada_net::backoff::Backoff;
+use revoada_plan::{AllocatedPort, META_GROUP_NAMES};
+use tokio::sync::watch;
+
+use super::arguments::{self, EngineFlags, HOST_GATEWAY};
+use super::engine::{CHANGE_TIME, ContainerEngine, QUESTION_TIME};
+use super::forward::PeerConnections;
+use super::holder::{HolderAnswer, HolderRequest};
+use super::names::GroupDirectory;
+use super::nftables::PeerRule;
+use super::options::ContainerOptions;
+use super::{ContainerDrivers, blocking, identity, images, invalid, recoverable, unwritable};
+use crate::driver::{CommandLine, TaskSetupError};
+use crate::task::{AllocationContext, TaskContext};
+
+/// The empty image of holders under Docker, which cannot run a folder.
+const EMPTY_IMAGE: &str = "localhost/revoada-network:1";
+/// The places of the libraries that this program may need.
+const LIBRARIES: [&str; 6] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache", "/nix/store", "/gnu/store"];
+/// The folder with the holder's socket, in its container.
+const SOCKET_FOLDER: &str = "/run/revoada";
+/// The name of that socket.
+const SOCKET_FILE: &str = "socket";
+/// The name of a task's hosts file, among the agent's files about it.
+const HOSTS_FILE: &str = "hosts";
+/// The name of the file with the lines of that which never change.
+const FIXED_HOSTS_FILE: &str = "hosts.fixed";
+/// The line of a hosts file after which the groups' names stand. They win over the machine's names, which podman copies.
+const MARK: &str = "# The groups of the job, and the engine's own names\n";
+/// Time before the agent asks a holder again that gave no answer.
+const RETRY_TIME: Duration = Duration::from_secs(1);
+
+/// Returns true if the groups of an allocation's job reach each other by name.
+fn has_names(of: &AllocationContext) -> bool {
+    of.version
+        .job
+        .meta
+        .get(META_GROUP_NAMES)
+        .is_some_and(|value| value == "true")
+}
+
+/// Returns true if the containers of an allocation share a network.
+pub(super) fn is_shared(of: &AllocationContext) -> bool {
+    has_names(of) || of.group.networks.iter().any(|network| network.mode == "bridge")
+}
+
+/// Returns the socket of an allocation's holder.
+pub(super) fn socket_of(of: &AllocationContext) -> PathBuf {
+    of.runtime.join("network").join(SOCKET_FILE)
+}
+
+/// Returns the first of these ports that another program has, for TCP or for UDP.
+pub(super) fn taken_port(ports: &[AllocatedPort]) -> Option<TaskSetupError> {
+    ports.iter().find_map(|port| {
+        let ip = port.host_ip.parse().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+        let address = SocketAddr::new(ip, port.value);
+        let attempts = [
+            ("TCP", std::net::TcpListener::bind(address).err()),
+            ("UDP", std::net::UdpSocket::bind(address).err()),
+        ];
+        let is_taken = |error: &Option<io::Error>| error.as_ref().is_some_and(|it| it.kind() == io::ErrorKind::AddrInUse);
+        let (protocol, _) = attempts.iter().find(|(_, error)| is_taken(error))?;
+        Some(recoverable(format!(
+            "Failed to publish port {:?}: address already in use. Another program on this node has {protocol} {address}; stop \
+             it, or choose another port",
+            port.label
+        )))
+    })
+}
+
+/// The agent's side of a shared network.
+pub(super) struct SharedNetwork {
+    /// The socket of its holder.
+    pub socket: PathBuf,
+    /// The rules and names that were last applied. Its lock covers every change of the holder.
+    applied: tokio::sync::Mutex<Option<(Vec<PeerRule>, String)>>,
+    /// Changes when a task is about to start.
+    starts: watch::Sender<()>,
+    directory: watch::Sender<GroupDirectory>,
+}
+
+impl SharedNetwork {
+    /// Makes it, without a holder.
+    pub fn new(of: &AllocationContext) -> Self {
+        Self {
+            socket: socket_of(of),
+            applied: tokio::sync::Mutex::default(),
+            starts: watch::Sender::default(),
+            directory: watch::Sender::default(),
+        }
+    }
+
+    /// Prepares the network for a task, and returns the task's hosts file. All names work from its first instruction on.
+    pub async fn join(
+        &self,
+        drivers: &ContainerDrivers,
+        engine: &Arc<ContainerEngine>,
+        task: &TaskContext,
+    ) -> Result<PathBuf, TaskSetupError> {
+        let extra = arguments::extra_hosts(ContainerOptions(&task.spec.config)).map_err(invalid)?;
+        let mut applied = self.applied.lock().await;
+        let description = match HolderRequest::Describe.send(&self.socket).await {
+            Ok(answer) => answer.text,
+            Err(error) if is_gone(&error) => Box::pin(self.start_holder(engine, task)).await?,
+            Err(error) => return Err(recoverable(format!("The group's network does not answer: {error}"))),
+        };
+        let (folder, fixed) = (super::task_files(task), fixed_hosts(&description, &extra));
+        let hosts = folder.join(HOSTS_FILE);
+        blocking(move || {
+            // A new file, because the task's last run may have changed the old one's mode.
+            drop(std::fs::remove_file(folder.join(HOSTS_FILE)));
+            super::write_private(&folder.join(FIXED_HOSTS_FILE), &fixed)
+                .and_then(|()| std::fs::write(folder.join(HOSTS_FILE), &fixed))
+                .and_then(|()| std::fs::set_permissions(folder.join(HOSTS_FILE), Permissions::from_mode(0o644)))
+                .map_err(unwritable)
+        })
+        .await?;
+        *applied = None;
+        self.starts.send_replace(());
+        self.apply(drivers, &task.of, &mut applied).await?;
+        Ok(hosts)
+    }
+
+    /// Starts the holder, and returns its description of the network.
+    async fn start_holder(&self, engine: &Arc<ContainerEngine>, task: &TaskContext) -> Result<String, TaskSetupError> {
+        let failed = "start the group's network";
+        if self.socket.exists() {
+            self.remove_members(engine, &task.of).await?;
+        }
+        let (own_engine, own_task) = (Arc::clone(engine), task.clone());
+        let command = blocking(move || holder_command(&own_engine, &own_task)).await?;
+        if !engine.is_podman && images::inspect(engine, EMPTY_IMAGE).await?.is_none() {
+            let archive = task.of.runtime.join("empty.tar");
+            tokio::fs::write(&archive, [0; 1_024]).await.map_err(unwritable)?;
+            let import = engine.command(&["import", &archive.to_string_lossy(), EMPTY_IMAGE]);
+            engine
+                .call(&import, CHANGE_TIME)
+                .await
+                .map_err(|error| error.during(failed))?;
+        }
+        let name = identity::holder_name(&task.of);
+        super::create(engine, &command, &name, &task.of.allocation.ports, failed).await?;
+        let answered = tokio::time::timeout(QUESTION_TIME, async {
+            let mut backoff = Backoff::new(Duration::from_millis(2), RETRY_TIME);
+            loop {
+                match HolderRequest::Describe.send(&self.socket).await {
+                    Ok(answer) => return answer.text,
+                    Err(_) => backoff.wait().await,
+                }
+            }
+        });
+        answered.await.map_err(|_| {
+            recoverable(format!(
+                "Failed to {failed}: {} does not run in a container. The engine has to run on this machine and see its files",
+                task.of.settings.program.display()
+            ))
+        })
+    }
+
+    /// Deletes a holder that has ended, and the containers that have lost their network with it. Their tasks restart.
+    async fn remove_members(&self, engine: &ContainerEngine, of: &AllocationContext) -> Result<(), TaskSetupError> {
+        let removed = engine.remove_labelled(&identity::member_label(of)).await;
+        removed.map_err(|error| error.during("delete the group's old network"))?;
+        drop(tokio::fs::remove_file(&self.socket).await);
+        Ok(())
+    }
+
+    /// Brings the rules and the hosts files up to date with the assignment.
+    async fn apply(
+        &self,
+        drivers: &ContainerDrivers,
+        of: &AllocationContext,
+        applied: &mut Option<(Vec<PeerRule>, String)>,
+    ) -> Result<(), TaskSetupError> {
+        if !has_names(of) {
+            return Ok(());
+        }
+        let directory = GroupDirectory::of(of, &drivers.assignment.borrow());
+        let (rules, names) = (directory.rules(), directory.hosts());
+        self.directory.send_replace(directory);
+        let old = applied.take();
+        if !rules.is_empty() && old.as_ref().is_none_or(|(old, _)| *old != rules) {
+            HolderRequest::Route(rules.clone()).send(&self.socket).await.map_err(|error| {
+                recoverable(format!(
+                    "Failed to connect the job's groups by name: {error}. The node's kernel needs nftables with NAT (the \
+                     modules nf_tables, nft_chain_nat and nft_nat)"
+                ))
+            })?;
+        }
+        if old.is_none_or(|(_, old)| old != names) {
+            let (folder, names) = (super::allocation_files(of), names.clone());
+            blocking(move || write_names(&folder, &names).map_err(unwritable)).await?;
+        }
+        *applied = Some((rules, names));
+        Ok(())
+    }
+
+    /// Attends to the holder, whenever there is one, until the future is dropped.
+    pub async fn keep(
+        &self,
+        drivers: &Arc<ContainerDrivers>,
+        of: &AllocationContext,
+        listening: &watch::Sender<Vec<u16>>,
+    ) {
+        let (mut starts, mut connections) = (self.starts.subscribe(), PeerConnections::default());
+        let publish = |ports: Vec<u16>| {
+            listening.send_if_modified(|old| std::mem::replace(old, ports.clone()) != ports);
+        };
+        loop {
+            starts.mark_unchanged();
+            let attending = async {
+                let Err(error) = self.attend(drivers, of, &mut connections, &publish).await else {
+                    return;
+                };
+                if is_gone(&error) {
+                    publish(Vec::new());
+                    if self.clear_away(drivers, of).await {
+                        return std::future::pending().await;
+                    }
+                }
+                tokio::time::sleep(RETRY_TIME).await;
+            };
+            // A new request makes the holder look at the ports often again.
+            tokio::select! {
+                () = Box::pin(attending) => {}
+                _ = starts.changed() => {}
+            }
+        }
+    }
+
+    /// Deletes the remains of a holder that has ended. Returns true if there is no holder and nothing is left.
+    async fn clear_away(&self, drivers: &ContainerDrivers, of: &AllocationContext) -> bool {
+        let _changing = self.applied.lock().await;
+        match HolderRequest::Describe.send(&self.socket).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => true,
+            Err(error) if is_gone(&error) => match drivers.engine().await {
+                Ok(engine) => self.remove_members(&engine, of).await.is_ok(),
+                Err(_) => false,
+            },
+            _ => false,
+        }
+    }
+
+    /// Reports the ports, forwards connections and follows the assignment, until the holder fails.
+    async fn attend(
+        &self,
+        drivers: &Arc<ContainerDrivers>,
+        of: &AllocationContext,
+        connections: &mut PeerConnections,
+        publish: &(dyn Fn(Vec<u16>) + Sync),
+    ) -> io::Result<()> {
+        let reports = HolderRequest::Attend(has_names(of)).send(&self.socket).await?;
+        let reporting = async |mut reports: HolderAnswer| loop {
+            publish(reports.ports().await?);
+        };
+        if !has_names(of) {
+            return reporting(reports).await;
+        }
+        let listener = HolderRequest::Listen.send(&self.socket).await?.into_socket()?;
+        let listener = tokio::net::TcpListener::from_std(listener.into())?;
+        let following = async {
+            let mut assignment = drivers.assignment.clone();
+            loop {
+                assignment.mark_unchanged();
+                let applied = self.apply(drivers, of, &mut *self.applied.lock().await).await;
+                applied.map_err(io::Error::other)?;
+                assignment.changed().await.map_err(io::Error::other)?;
+            }
+        };
+        tokio::select! {
+            biased;
+            result = following => result,
+            result = reporting(reports) => result,
+            () = connections.serve(drivers, listener, &self.directory) => Ok(()),
+        }
+    }
+}
+
+/// Returns true if an error says that no holder runs.
+fn is_gone(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
+}
+
+/// Returns a hosts file with `extra_hosts`, and then the engine's own lines.
+fn fixed_hosts(description: &str, extra: &[(String, String)]) -> String {
+    let (gateway, of_engine) = description.split_once(' ').unwrap_or_default();
+    let mut hosts = String::new();
+    for (name, address) in extra {
+        hosts.extend([
+            if address == HOST_GATEWAY { gateway } else { address },
+            "\t",
+            name,
+            "\n",
+        ]);
+    }
+    hosts + MARK + of_engine
+}
+
+/// Writes the groups' names into the hosts files of all tasks. The files are mounted, so they are changed in place.
+fn write_names(folder: &Path, names: &str) -> io::Result<()> {
+    for task in std::fs::read_dir(folder)? {
+        let task = task?.path();
+        let Ok(fixed) = std::fs::read_to_string(task.join(FIXED_HOSTS_FILE)) else {
+            continue;
+        };
+        let text = fixed.replacen(MARK, &format!("{MARK}{names}"), 1);
+        let file = std::fs::OpenOptions::new().write(true).open(task.join(HOSTS_FILE))?;
+        std::os::unix::fs::FileExt::write_all_at(&file, text.as_bytes(), 0)?;
+        file.set_len(text.len() as u64)?;
+    }
+    Ok(())
+}
+
+/// Returns the command that starts the holder, and creates its folders. It blocks.
+fn holder_command(engine: &ContainerEngine, task: &TaskContext) -> Result<CommandLine, TaskSetupError> {
+    let of = &task.of;
+    let (folder, root) = (of.runtime.join("network"), of.runtime.join("network-root"));
+    let made = std::fs::create_dir_all(&folder).and_then(|()| std::fs::create_dir_all(&root));
+    made.map_err(unwritable)?;
+    let mut flags = identity::common_flags(of, engine, &identity::holder_name(of));
+    flags.set("label", &identity::member_label(of));
+    flags.publish(&of.allocation.ports);
+    settings_flags(task, &mut flags).map_err(invalid)?;
+    flags.set("ipc", "shareable");
+    flags.set("cap-drop", "ALL");
+    for capability in ["NET_ADMIN", "NET_BIND_SERVICE", "DAC_OVERRIDE"] {
+        flags.set("cap-add", capability);
+    }
+    // SELinux would keep it from the machine's libraries.
+    flags.set("security-opt", "label=disable");
+    let program = of
+        .settings
+        .program
+        .canonicalize()
+        .unwrap_or_else(|_| of.settings.program.clone());
+    let libraries = LIBRARIES.iter().filter(|path| Path::new(path).exists());
+    for (source, target) in libraries
+        .map(|path| (Path::new(path), *path))
+        .chain([(&*program, "/revoada")])
+    {
+        super::mounts::add_own(source, target, true, &mut flags).map_err(invalid)?;
+    }
+    super::mounts::add_own(&folder, SOCKET_FOLDER, false, &mut flags).map_err(invalid)?;
+    let mut command = engine.command(&["run", "--detach", "--rm"]);
+    command.arguments.extend(flags.0);
+    if engine.is_podman {
+        command
+            .arguments
+            .extend(["--rootfs".to_owned(), root.to_string_lossy().into_owned()]);
+    } else {
+        command.arguments.push(EMPTY_IMAGE.to_owned());
+    }
+    let socket = format!("{SOCKET_FOLDER}/{SOCKET_FILE}");
+    command
+        .arguments
+        .extend(["/revoada", "task", "network", &socket].map(str::to_owned));
+    Ok(command)
+}
+
+/// Adds the settings that all containers of the network share. Each comes from the first task that has it.
+fn settings_flags(task: &TaskContext, flags: &mut EngineFlags) -> Result<(), String> {
+    let mut first = serde_json::Map::new();
+    for spec in &task.of.group.tasks {
+        let spec = if spec.name == task.spec.name { &task.spec } else { spec };
+        for (name, value) in spec.config.iter().filter(|(_, value)| !value.is_null()) {
+            first.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+    }
+    let options = ContainerOptions(&first);
+    let of_group = task.of.group.networks.first().map(|network| network.hostname.clone());
+    let name = of_group.filter(|name| !name.is_empty()).or(options.text("hostname")?);
+    flags.set(
+        "hostname",
+        &name.map_or_else(|| task.of.allocation.id.short(), |name| task.interpolate(&name)),
+    );
+    flags.set_each("mac-address", options.text("mac_address")?.as_slice());
+    flags.resolver(task, options)
+}
