@@ -35,6 +35,8 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use revoada_net::backoff::Backoff;
 use revoada_plan::{AllocatedPort, DriverHealth, NodeAssignment, StringMap, WorkId};
+use rustix::fs::Mode;
+use rustix::io::Errno;
 use tokio::sync::{OnceCell, watch};
 
 use self::engine::{CHANGE_TIME, ContainerEngine};
@@ -53,6 +55,8 @@ const DRIVER_NAMES: [&str; 2] = ["docker", "podman"];
 const ENV_FILE: &str = "env";
 /// The file there with the first process and the id of the task's container.
 const PROCESS_FILE: &str = "process";
+/// The named pipe there that is the input of an interactive container.
+const INPUT_FILE: &str = "input";
 
 /// The drivers `docker` and `podman` of a node, and the networks of its allocations.
 pub(crate) struct ContainerDrivers {
@@ -239,7 +243,7 @@ impl TaskDriver for ContainerDrivers {
         drop(tokio::fs::remove_file(task_files(task).join(ENV_FILE)).await);
         let id = created?;
         Ok(TaskLaunch {
-            run: engine.command(&["start", "--attach", &id]),
+            run: attachment(&engine, task, &id)?,
             stop_signal: image.stop_signal,
             container: Some(ContainerControl {
                 signal: engine.command(&["kill", "--signal={signal}", &id]),
@@ -282,6 +286,7 @@ impl TaskDriver for ContainerDrivers {
 /// Records that the engine is about to have a container of this task. It blocks.
 fn begin_files(engine: &ContainerEngine, task: &TaskContext) -> io::Result<()> {
     let files = task_files(task);
+    mounts::unpin(&files);
     drop(std::fs::remove_file(files.join(PROCESS_FILE)));
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(files)?;
     engine.record(&task.of.settings.folder)
@@ -307,6 +312,27 @@ fn creation(
     command.arguments.extend(flags.0.into_iter().chain(program));
     command.env.extend(variables.forwarded);
     Ok(command)
+}
+
+/// Returns the command that starts a container, and has its output and its exit code.
+fn attachment(engine: &ContainerEngine, task: &TaskContext, id: &str) -> Result<CommandLine, TaskSetupError> {
+    let options = ContainerOptions(&task.spec.config);
+    let has_pipe = options.flag("interactive").map_err(invalid)? && !options.flag("tty").map_err(invalid)?;
+    if !(engine.is_podman && has_pipe) {
+        return Ok(engine.command(&["start", "--attach", id]));
+    }
+    // podman closes the container's input at the end of its own. A pipe that its reader also has open for writing never ends.
+    let pipe = task_files(task).join(INPUT_FILE);
+    match rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, Mode::RUSR | Mode::WUSR) {
+        Ok(()) | Err(Errno::EXIST) => {}
+        Err(error) => return Err(unwritable(error.into())),
+    }
+    let (pipe, program) = (pipe.to_string_lossy(), engine.program.to_string_lossy());
+    let script = r#"exec "$1" start --attach --interactive "$2" <>"$3""#;
+    Ok(CommandLine {
+        program: "/bin/sh".into(),
+        ..engine.command(&["-c", script, "sh", &program, id, &pipe])
+    })
 }
 
 /// Runs a command that creates a container with these published ports, and returns its id. A container that a crash has left

@@ -66,7 +66,7 @@ const SWITCHES: [(&str, &str); 5] = [
 const OTHER_OPTIONS: &str = "advertise_ipv6_address apparmor_profile args auth auth_soft_fail command container_exists_attempts \
     cpu_cfs_period cpu_hard_limit devices dns dns_options dns_search_domains dns_servers entrypoint extra_hosts force_pull \
     healthchecks hostname image image_pull_timeout logging memory_hard_limit memory_reservation mount mounts network_mode \
-    pids_limit pod port_map ports selinux_opts shm_size tmpfs volumes";
+    pids_limit pod port_map ports selinux_opts shm_size tmpfs volumes arch load os variant";
 /// The default length of a period of the processor's limit, in microseconds.
 const CPU_PERIOD_US: u64 = 100_000;
 
@@ -201,6 +201,11 @@ pub(super) fn container_flags(task: &TaskContext, engine: &ContainerEngine) -> R
     }
     if let Some(size) = options.text("shm_size")?.filter(|size| size != "0") {
         flags.set("shm-size", &size);
+    }
+    if let Some(pod) = options.block("pod")?
+        && pod.flag("no_new_privileges")?
+    {
+        flags.set("security-opt", "no-new-privileges");
     }
     host_flags(options, &mut flags)?;
     network_flags(task, engine, &mut flags)?;

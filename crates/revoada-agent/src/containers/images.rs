@@ -4,6 +4,7 @@
 //! the same image wait for one pull. Rejected: letting `create` pull, which has no progress and no time limit of its own.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -88,8 +89,6 @@ pub(super) struct PresentImage {
     pub id: String,
     /// The signal that stops its containers.
     pub stop_signal: String,
-    /// The user of its containers; empty for root.
-    pub user: String,
 }
 
 /// Returns an image if the engine has it.
@@ -110,7 +109,6 @@ pub(super) async fn inspect(engine: &ContainerEngine, name: &str) -> Result<Opti
     Ok(Some(PresentImage {
         id: id.to_owned(),
         stop_signal,
-        user: config["User"].as_str().unwrap_or_default().to_owned(),
     }))
 }
 
@@ -138,6 +136,9 @@ impl ImagePulls {
             return Ok(present);
         }
         let limit = pull_time(options).map_err(invalid)?;
+        if let Some(file) = options.text("load").map_err(invalid)? {
+            return Box::pin(load(engine, task, &file, &image, limit)).await;
+        }
         progress("Downloading image".to_owned());
         let (turn, output) = (self.turn(&image), CallOutput::default());
         let pulling = async {
@@ -169,6 +170,33 @@ impl ImagePulls {
         *entry = Arc::downgrade(&turn);
         turn
     }
+}
+
+/// Loads an image from an archive in the task's `local` folder.
+async fn load(
+    engine: &ContainerEngine,
+    task: &TaskContext,
+    file: &str,
+    image: &ImageName,
+    limit: Duration,
+) -> Result<PresentImage, TaskSetupError> {
+    let (own_task, path) = (task.clone(), Path::new("local").join(file));
+    let archive = blocking(move || super::mounts::resolve(&own_task, &path, false, "image").map_err(invalid)).await?;
+    let command = engine.command(&["load", &format!("--input={}", archive.display())]);
+    let loaded = engine.call(&command, limit).await;
+    loaded.map_err(|error| error.during(&format!("load the image from {file:?}")))?;
+    let present = inspect(engine, &image.given).await?;
+    present.ok_or_else(|| invalid(format!("the archive {file:?} has no image {}", image.given)))
+}
+
+/// Returns the platform that the options `os`, `arch` and `variant` ask for.
+fn platform(options: ContainerOptions<'_>) -> Result<Option<String>, String> {
+    let system = options.text("os")?.unwrap_or_else(|| "linux".to_owned());
+    let variant = options
+        .text("variant")?
+        .map(|variant| format!("/{variant}"))
+        .unwrap_or_default();
+    Ok(options.text("arch")?.map(|arch| format!("{system}/{arch}{variant}")))
 }
 
 fn pull_time(options: ContainerOptions<'_>) -> Result<Duration, String> {
@@ -203,18 +231,22 @@ async fn pull(
     } else {
         image.full()
     };
+    let options = ContainerOptions(&task.spec.config);
+    let platform = platform(options).map_err(invalid)?;
     let attempt = async |is_anonymous: bool| {
         let (own_engine, task, image) = (Arc::clone(engine), task.clone(), image.clone());
         let written = blocking(move || PullCredentials::write(&own_engine, &task, &image, is_anonymous));
         let credentials = written.await?;
         let mut command = engine.command(&["pull", &reference]);
+        command
+            .arguments
+            .splice(1..1, platform.iter().map(|platform| format!("--platform={platform}")));
         if let Some(credentials) = &credentials {
             credentials.apply(engine, &mut command);
         }
         Ok::<_, TaskSetupError>(output.run(&command).await.map(drop))
     };
     let mut result = attempt(false).await?;
-    let options = ContainerOptions(&task.spec.config);
     if result.is_err() && options.flag("auth_soft_fail").map_err(invalid)? {
         result = attempt(true).await?;
     }

@@ -288,7 +288,6 @@ fn all_mounts(task: &TaskContext) -> Result<Vec<ContainerMount>, String> {
 
 /// Adds the flags of a task's mounts, and creates missing sources. `hosts` is its hosts file, if the agent writes that. It blocks.
 pub(super) fn add_flags(task: &TaskContext, hosts: Option<PathBuf>, flags: &mut EngineFlags) -> Result<(), String> {
-    unpin(&super::task_files(task));
     let mut mounts = all_mounts(task)?;
     if let Some(hosts) = hosts.filter(|_| !mounts.iter().any(|mount| mount.target == "/etc/hosts")) {
         let mut mount = ContainerMount::new(MountSource::Machine(hosts), "/etc/hosts", false);
@@ -308,7 +307,7 @@ pub(super) fn add_flags(task: &TaskContext, hosts: Option<PathBuf>, flags: &mut 
             MountSource::Relative(path) => {
                 // SELinux lets containers use the files.
                 mount.options.push("z".to_owned());
-                resolve(task, path, mount.creates, index)?
+                resolve(task, path, mount.creates, &index.to_string())?
             }
             MountSource::Volume(Some(name)) => identity::volume_name(&task.of, name).into(),
             MountSource::Volume(None) | MountSource::Memory => PathBuf::new(),
@@ -338,8 +337,8 @@ fn below_allocation(task: &str, path: &Path) -> Option<PathBuf> {
     Some(result).filter(|result| !result.as_os_str().is_empty())
 }
 
-/// Returns the path that the engine gets for a relative source.
-fn resolve(task: &TaskContext, path: &Path, creates: bool, index: usize) -> Result<PathBuf, String> {
+/// Returns the path that the engine gets for a relative source; `pin_name` is unique in the task. It blocks.
+pub(super) fn resolve(task: &TaskContext, path: &Path, creates: bool, pin_name: &str) -> Result<PathBuf, String> {
     let folder = task
         .folder
         .strip_prefix(&task.of.folder)
@@ -352,7 +351,7 @@ fn resolve(task: &TaskContext, path: &Path, creates: bool, index: usize) -> Resu
     let Some(rival) = others.find(|other| may_overlap(&task.spec, other) && can_replace(other, &below)) else {
         return Ok(task.of.folder.join(below));
     };
-    let place = super::task_files(task).join(PIN_FOLDER).join(index.to_string());
+    let place = super::task_files(task).join(PIN_FOLDER).join(pin_name);
     pin(&file, kind, &place).map_err(|error| {
         format!(
             "cannot mount {path:?} safely, because the task {:?} could replace it with a link and this node may not mount \

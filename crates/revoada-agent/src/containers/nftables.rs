@@ -128,7 +128,13 @@ fn transaction(rules: &[PeerRule]) -> Vec<u8> {
         &[table(), attribute(3, NAME), hook, attribute(7, b"nat\0")],
     );
     add(delete_rules, 0, &[table(), attribute(2, NAME)]);
-    for rule in rules {
+    // The kernel tracks connections, and so looks at this chain, only while some rule rewrites them. This one changes nothing.
+    let anchor = PeerRule {
+        address: *CLOSED.ip(),
+        port: Some(CLOSED.port()),
+        verdict: PeerVerdict::Refuse,
+    };
+    for rule in rules.iter().chain([&anchor]) {
         add(
             new_rule,
             create | append,

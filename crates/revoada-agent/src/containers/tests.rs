@@ -1,1 +1,467 @@
+//! The driver against a script that plays the engine, and its parts as data.
 
+mod real;
+
+use std::net::Ipv4Addr;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+use revoada_plan::{Allocation, ClientStatus, HostVolume, JobDocument, JobVersion, NamespacedName, PeerAllocation};
+use serde_json::{Value, json};
+
+use super::images::ImageName;
+use super::names::GroupDirectory;
+use super::nftables::PeerVerdict;
+use super::*;
+use crate::agent::PeerDialer;
+
+/// Plays podman. Each call is a line of `calls`; the image exists once `present` does.
+const ENGINE_SCRIPT: &str = r#"#!/bin/sh
+cd "$HOME"; echo "$*" >> calls
+case $1 in
+info) echo '{"host": {"cgroupControllers": ["cpu", "memory"]}, "version": {"Version": "4.3.1"}}';;
+image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo 'IMAGE {"StopSignal": "quit"}';;
+pull) cat "$DOCKER_CONFIG/config.json" > credentials; [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
+create) for word; do case $word in --env-file=*) cat "${word#*=}" > variables;; esac; done; env > inherited; echo ID;;
+hang) exec tail -f /dev/null;;
+esac
+"#;
+
+fn no_peers() -> PeerDialer {
+    Arc::new(|_| Box::pin(async { Err(io::Error::other("no peers")) }))
+}
+
+struct TestMachine {
+    home: tempfile::TempDir,
+    drivers: Arc<ContainerDrivers>,
+    assignment: watch::Sender<Arc<NodeAssignment>>,
+}
+
+impl TestMachine {
+    fn new(program: PathBuf, engine: Option<PathBuf>, env: Option<StringMap>, peers: PeerDialer) -> Self {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().to_str().unwrap();
+        let volume = HostVolume {
+            path: path.to_owned(),
+            read_only: true,
+            shared: false,
+        };
+        let settings = AgentSettings {
+            node: WorkId(0xabcd << 112),
+            name: "node-1".to_owned(),
+            region: "global".to_owned(),
+            folder: home.path().to_owned(),
+            program,
+            address: Ipv4Addr::LOCALHOST.into(),
+            datacenter: "dc1".to_owned(),
+            pool: "default".to_owned(),
+            class: String::new(),
+            meta: StringMap::new(),
+            volumes: [("certificates".to_owned(), volume)].into(),
+            cpu_mhz: None,
+            memory_mb: None,
+            engine,
+            watchdog: None,
+            peers,
+        };
+        let own = [
+            ("HOME", path),
+            ("XDG_RUNTIME_DIR", path),
+            ("PATH", &format!("{path}/bin")),
+        ];
+        let env = env.unwrap_or_else(|| own.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+        let (assignment, receiver) = watch::channel(Arc::default());
+        Self {
+            drivers: ContainerDrivers::with_environment(Arc::new(settings), receiver, env),
+            home,
+            assignment,
+        }
+    }
+
+    /// Makes one with a `docker` that reaches no engine, and the script as `podman`.
+    fn scripted() -> Self {
+        let machine = Self::new("revoada".into(), None, None, no_peers());
+        let script = ENGINE_SCRIPT.replace("cd ", "PATH=/usr/bin:/bin; cd ");
+        for (name, text) in [
+            ("docker", "#!/bin/sh\necho Cannot connect >&2; exit 1"),
+            ("podman", &script),
+        ] {
+            // A child writes it: a file that this process has open for writing while it forks cannot be executed.
+            let write = r#"mkdir -p bin && printf %s "$2" > "bin/$1" && chmod +x "bin/$1""#;
+            let mut shell = std::process::Command::new("sh");
+            shell
+                .args(["-c", write, "sh", name, text])
+                .current_dir(machine.home.path());
+            assert!(shell.status().unwrap().success());
+        }
+        machine.write("present", "");
+        machine
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        write_private(&self.home.path().join(name), text).unwrap();
+    }
+
+    fn read(&self, name: &str) -> String {
+        let text = std::fs::read_to_string(self.home.path().join(name)).unwrap_or_default();
+        text.replace(self.home.path().to_str().unwrap(), "~")
+    }
+
+    fn calls(&self, verb: &str) -> Vec<String> {
+        let calls = self.read("calls");
+        calls
+            .lines()
+            .filter(|line| line.starts_with(verb))
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Returns the tasks of a new allocation of a job's group.
+    fn place(&self, job: &Value, group: &str, id: WorkId, ports: Vec<AllocatedPort>) -> Vec<TaskContext> {
+        let job = JobDocument::parse(job.clone()).unwrap();
+        let of = Arc::new(AllocationContext {
+            settings: Arc::clone(&self.drivers.settings),
+            allocation: Arc::new(Allocation {
+                id,
+                job: NamespacedName::new("default", "app"),
+                group: group.to_owned(),
+                ports,
+                ..Allocation::default()
+            }),
+            group: job.group(group).unwrap().clone(),
+            version: Arc::new(JobVersion {
+                job,
+                ..JobVersion::default()
+            }),
+            folder: self.home.path().join(id.short()),
+            runtime: self.home.path().join(format!("runtime-{}", id.short())),
+        });
+        let context = |spec: &revoada_plan::TaskSpec| {
+            let mut task = TaskContext {
+                of: Arc::clone(&of),
+                spec: spec.clone(),
+                folder: of.folder.join(&spec.name),
+                env: spec.env.clone(),
+                node_values: Arc::default(),
+            };
+            for name in ["local", "secrets", "../alloc/data"] {
+                std::fs::create_dir_all(task.folder.join(name)).unwrap();
+            }
+            task.spec.config = serde_json::from_str(&task.interpolate(&json!(spec.config).to_string())).unwrap();
+            task
+        };
+        of.group.tasks.iter().map(context).collect()
+    }
+
+    /// Returns a task that is alone in its group, with the port `http`.
+    fn task(&self, mut task: Value, port: u16) -> TaskContext {
+        task["Name"] = "web".into();
+        if task["Config"]["image"].is_null() {
+            task["Config"]["image"] = "nginx:1".into();
+        }
+        let volumes = json!({"tls": {"Source": "certificates"}});
+        let job = json!({"TaskGroups": [{"Name": "g", "Tasks": [task], "Volumes": volumes}]});
+        self.place(&job, "g", WorkId(0), vec![http_port(port)]).remove(0)
+    }
+
+    async fn prepare(&self, task: &TaskContext) -> Result<TaskLaunch, TaskSetupError> {
+        self.drivers.prepare(task, &drop).await
+    }
+}
+
+fn http_port(value: u16) -> AllocatedPort {
+    AllocatedPort {
+        label: "http".to_owned(),
+        value,
+        to: 80,
+        host_ip: "127.0.0.1".to_owned(),
+    }
+}
+
+fn peer(group: &str, id: WorkId, ready: bool, listening: &[u16]) -> PeerAllocation {
+    PeerAllocation {
+        job: NamespacedName::new("default", "app"),
+        group: group.to_owned(),
+        id,
+        status: ClientStatus::Running,
+        ready,
+        listening: listening.to_vec(),
+    }
+}
+
+#[tokio::test]
+async fn a_docker_without_an_engine_gives_way_to_podman_for_both_drivers() {
+    let fingerprint = TestMachine::scripted().drivers.fingerprint().await;
+    assert!(DRIVER_NAMES.iter().all(|name| fingerprint.drivers[*name].healthy));
+    assert_eq!(fingerprint.attributes["driver.docker.engine"], "podman");
+    let bare = TestMachine::new("revoada".into(), None, None, no_peers());
+    assert!(bare.drivers.fingerprint().await.drivers.is_empty());
+}
+
+#[tokio::test]
+async fn a_call_that_hangs_ends_and_makes_the_driver_unhealthy_until_the_engine_answers_again() {
+    let machine = TestMachine::scripted();
+    let engine = machine.drivers.engine().await.unwrap();
+    let error = engine.call(&engine.command(&["hang"]), Duration::from_millis(20)).await;
+    assert!(error.unwrap_err().message.contains("did not answer within 20ms"));
+    assert!(!machine.drivers.fingerprint().await.drivers["docker"].healthy);
+    assert!(machine.drivers.fingerprint().await.drivers["docker"].healthy);
+}
+
+#[tokio::test]
+async fn options_become_flags_and_no_value_becomes_one() {
+    let machine = TestMachine::scripted();
+    let config = json!({
+        "entrypoint": ["[init]", "--"], "command": "--privileged", "args": ["-x", 2], "work_dir": "--pid=host",
+        "ports": ["http"], "labels": [{"a": "b,c"}], "ulimit": {"nofile": "1:2"}, "init": true, "pids_limit": 9,
+        "devices": [{"host_path": "/dev/fuse"}], "logging": [{"type": "syslog"}], "dns_servers": ["192.0.2.1"],
+        "volumes": ["local/new:/etc/a,b:ro"], "tmpfs": ["/run:size=1m"], "pod": [{"no_new_privileges": true}],
+        "mount": [{"source": "data", "target": "/data"}, {"type": "bind", "source": "local", "target": "/a:b"}],
+    });
+    let task = json!({
+        "Config": config, "User": "7:7", "Resources": {"CPU": 500, "MemoryMB": 64, "MemoryMaxMB": 128},
+        "VolumeMounts": [{"Volume": "tls", "Destination": "tls"}],
+    });
+    let launch = machine.prepare(&machine.task(task, 0)).await.unwrap();
+    assert_eq!(launch.run.arguments, ["start", "--attach", "ID"]);
+    assert_eq!(launch.stop_signal, "SIGQUIT");
+    let create = machine.calls("create").remove(0);
+    let is_variable = |word: &&str| word.starts_with("--label=dev.revoada") || word.starts_with("--env-file=");
+    let words: Vec<_> = create.split(' ').filter(|word| !is_variable(word)).collect();
+    let expected = r#"create --workdir=--pid=host --label=a=b,c --ulimit=nofile=1:2 --init
+        --name=web-00000000-0000-0000-0000-000000000000-abcd0000 --pull=never --log-driver=none --http-proxy=false
+        --no-healthcheck --user=7:7 --security-opt=no-new-privileges --device=/dev/fuse:/dev/fuse:rwm
+        --publish=127.0.0.1:0:80/tcp --publish=127.0.0.1:0:80/udp --dns=192.0.2.1
+        --memory=128m --memory-reservation=64m --cpu-shares=500
+        --volume=~/00000000/web/local/new:/etc/a,b:z,ro --volume=revoada.abcd0000.default.data:/data
+        --mount=type=bind,target=/a:b,source=~/00000000/web/local --tmpfs=/run:size=1m --volume=~:/tls:ro
+        --volume=~/00000000/alloc:/alloc:z --volume=~/00000000/web/local:/local:z --volume=~/00000000/web/secrets:/secrets:z
+        --entrypoint=["[init]"] IMAGE -- --privileged -x 2"#;
+    assert_eq!(words, expected.split_whitespace().collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn options_that_would_reach_the_machine_unasked_fail_the_task_at_once() {
+    let machine = TestMachine::scripted();
+    let local = machine.task(json!({}), 0).folder.join("local");
+    symlink(machine.home.path(), local.join("link")).unwrap();
+    let bind = |source: &str, target: &str| json!({"mount": [{"type": "bind", "source": source, "target": target}]});
+    let cases = [
+        (json!({"volumes": ["local/link/bin:/x"]}), "is a symbolic link"),
+        (
+            json!({"volumes": ["../../bin:/x"]}),
+            "not inside the allocation's folder",
+        ),
+        (json!({"volumes": ["..:/x"]}), "not inside the allocation's folder"),
+        (json!({"volumes": ["${PATH_OF}:/x"]}), "only by ${…}"),
+        (json!({"volumes": ["local:/x:rshared"]}), "use ro or rw"),
+        (bind("${PATH_OF}", "/x"), "only by ${…}"),
+        (bind("local", "/x:y,source=/"), "without colons, commas and quotes"),
+        (bind("local", "x"), "must be an absolute path"),
+        (json!({"tmpfs": ["/x:bind"]}), "not supported"),
+        (json!({"network_mode": "${MODE}"}), "only by ${…}"),
+        (
+            json!({"image": "oci-archive:/root/image.tar"}),
+            "not the name of an image",
+        ),
+        (json!({"image": "--help"}), "not the name of an image"),
+        (json!({"extra_hosts": ["a\nb:192.0.2.1"]}), "not NAME:ADDRESS"),
+        (json!({"ports": ["db"]}), "Port \"db\" not found"),
+        (json!({"args": [{}]}), "\"args\" must be a list of strings"),
+        (json!({"priviledged": true}), "\"priviledged\" is not supported"),
+    ];
+    for (config, expected) in cases {
+        let task = json!({"Config": config, "Env": {"PATH_OF": machine.home.path(), "MODE": "host"}});
+        let error = machine.prepare(&machine.task(task, 0)).await.unwrap_err();
+        assert!(
+            error.message.contains(expected) && !error.is_recoverable,
+            "{config}: {error}"
+        );
+    }
+    assert_eq!(machine.calls("create"), [""; 0]);
+}
+
+#[test]
+fn a_source_that_another_task_can_replace_is_not_given_to_the_engine_by_its_path() {
+    let machine = TestMachine::scripted();
+    for (lifecycle, is_exposed) in [(json!(null), true), (json!({"Hook": "prestart"}), false)] {
+        let tasks = json!([{"Name": "web"}, {"Name": "other", "Lifecycle": lifecycle}]);
+        let job = json!({"TaskGroups": [{"Name": "g", "Tasks": tasks}]});
+        let task = machine.place(&job, "g", WorkId(0), Vec::new()).remove(0);
+        let resolve = |path: &str| mounts::resolve(&task, Path::new(path), false, "0");
+        let (own, shared) = (resolve("local"), resolve("../alloc/data"));
+        mounts::unpin(&task_files(&task));
+        assert_eq!(own, Ok(task.folder.join("local")));
+        assert_eq!(shared != Ok(task.of.folder.join("alloc/data")), is_exposed);
+    }
+}
+
+#[tokio::test]
+async fn variables_stay_off_the_command_line_and_do_not_act_on_the_engine() {
+    let machine = TestMachine::scripted();
+    let env = json!({"DOCKER_HOST": "secret-1", "KEY": "secret-2\nsecret-3", "with space": "x"});
+    let task = machine.task(json!({"Env": env}), 0);
+    let launch = machine.prepare(&task).await.unwrap();
+    assert!(!machine.read("calls").contains("secret-") && !format!("{launch:?}").contains("secret-"));
+    assert_eq!(machine.read("variables"), "DOCKER_HOST=secret-1\n");
+    let inherited = machine.read("inherited");
+    assert!(inherited.contains("KEY=secret-2\nsecret-3") && !inherited.contains("secret-1"));
+    assert!(!task_files(&task).join(ENV_FILE).exists());
+    for name in ["LD_PRELOAD", "CONTAINERS_CONF", "PATH", "BASH_ENV", "SSL_CERT_FILE"] {
+        assert!(
+            EngineVariables::of(&[(name.to_owned(), "a\n".to_owned())].into()).is_err(),
+            "{name}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn tasks_share_one_pull_with_the_credentials_of_the_other_engine() {
+    let machine = TestMachine::scripted();
+    std::fs::remove_file(machine.home.path().join("present")).unwrap();
+    let logins = json!({"auths": {"https://index.docker.io/v1/": {"auth": "aHVi"}, "other.test": {"auth": "bm8="}}});
+    machine.write(".docker/config.json", &logins.to_string());
+    let task = machine.task(json!({"Config": {"force_pull": true}}), 0);
+    let (engine, pulls) = (machine.drivers.engine().await.unwrap(), &machine.drivers.pulls);
+    let (one, other) = tokio::join!(pulls.ensure(&engine, &task, &drop), pulls.ensure(&engine, &task, &drop));
+    assert_eq!((one.unwrap().id, other.unwrap().id), ("IMAGE".into(), "IMAGE".into()));
+    let [pull] = &machine.calls("pull")[..] else {
+        panic!("{}", machine.read("calls"))
+    };
+    assert!(pull.ends_with(" docker://docker.io/library/nginx:1"), "{pull}");
+    assert_eq!(
+        machine.read("credentials"),
+        r#"{"auths":{"docker.io":{"auth":"aHVi"}}}"#
+    );
+}
+
+#[tokio::test]
+async fn an_image_that_does_not_exist_is_named_after_a_pull_with_and_without_the_password() {
+    let machine = TestMachine::scripted();
+    machine.write("refusal", "Error: reading manifest 1: manifest unknown");
+    let config =
+        json!({"force_pull": true, "auth": [{"username": "me", "password": "hidden"}], "auth_soft_fail": true});
+    let error = machine
+        .prepare(&machine.task(json!({"Config": config}), 0))
+        .await
+        .unwrap_err();
+    assert!(
+        error
+            .message
+            .starts_with("Failed to pull `nginx:1`: the image does not exist"),
+        "{error}"
+    );
+    assert!(!error.is_recoverable && !machine.read("calls").contains("hidden"));
+    assert_eq!(machine.calls("pull").len(), 2);
+    assert_eq!(machine.read("credentials"), r#"{"auths":{"docker.io":{}}}"#);
+}
+
+#[test]
+fn the_most_specific_login_applies_and_never_that_of_another_registry() {
+    let file = json!({
+        "auths": {"r.test": {"auth": "all"}, "r.test/team": {"auth": "team"}, "s.test": {}},
+        "credsStore": "pass",
+    });
+    let select = |name| credentials::select(&file, &ImageName::parse(name).unwrap(), "key");
+    assert_eq!(
+        select("r.test/team/app:1"),
+        Some(json!({"auths": {"key": {"auth": "team"}}}))
+    );
+    assert_eq!(
+        select("r.test/teams/app"),
+        Some(json!({"auths": {"key": {"auth": "all"}}}))
+    );
+    assert_eq!(select("s.test/app"), Some(json!({"credHelpers": {"key": "pass"}})));
+    assert_eq!(select("r.test.example/app"), None);
+}
+
+#[tokio::test]
+async fn a_port_that_another_program_has_is_named() {
+    let machine = TestMachine::scripted();
+    let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = other.local_addr().unwrap();
+    let task = machine.task(json!({"Config": {"ports": ["http"]}}), address.port());
+    let error = machine.prepare(&task).await.unwrap_err();
+    assert!(
+        error
+            .message
+            .contains(&format!("Another program on this node has TCP {address}")),
+        "{error}"
+    );
+    assert!(error.is_recoverable);
+}
+
+#[tokio::test]
+async fn all_containers_are_found_by_the_label_of_their_agent() {
+    let machine = TestMachine::scripted();
+    remove_all(machine.home.path()).unwrap();
+    assert_eq!(machine.read("calls"), "");
+    machine.prepare(&machine.task(json!({}), 0)).await.unwrap();
+    remove_all(machine.home.path()).unwrap();
+    let label = identity::agent_label(machine.home.path());
+    assert!(machine.calls("create")[0].contains(&label) && machine.calls("ps")[0].ends_with(&label));
+    let record = std::fs::metadata(machine.home.path().join("engine.json")).unwrap();
+    assert_eq!(record.permissions().mode() & 0o077, 0);
+}
+
+#[test]
+fn only_listening_ports_of_other_groups_are_forwarded_to_ready_replicas_in_turn() {
+    let machine = TestMachine::new("revoada".into(), None, None, no_peers());
+    let groups = json!([
+        {"Name": "db", "Meta": {"revoada.aliases": "sql, no good"}}, {"Name": "slow"}, {"Name": "stopped"},
+        {"Name": "web", "Tasks": [{"Name": "web"}]},
+    ]);
+    let task = machine
+        .place(&json!({"TaskGroups": groups}), "web", WorkId(0), Vec::new())
+        .remove(0);
+    let replicas = [(1, false), (2, true), (3, true)].map(|(id, ready)| peer("db", WorkId(id), ready, &[5432]));
+    let assignment = NodeAssignment {
+        peers: [&replicas[..], &[peer("slow", WorkId(4), false, &[])]].concat(),
+        ..NodeAssignment::default()
+    };
+    let directory = GroupDirectory::of(&task.of, &assignment);
+    let hosts = directory.hosts();
+    let address = |names: &str| -> Ipv4Addr {
+        let found = hosts.lines().find_map(|line| line.strip_suffix(names));
+        found.unwrap().trim().parse().unwrap()
+    };
+    let rules = |names| -> Vec<_> {
+        let own = directory
+            .rules()
+            .into_iter()
+            .filter(|rule| rule.address == address(names));
+        own.map(|rule| (rule.port, rule.verdict)).collect()
+    };
+    assert_eq!(
+        rules("db sql"),
+        [(Some(5432), PeerVerdict::Forward), (None, PeerVerdict::Refuse)]
+    );
+    assert_eq!(rules("slow"), [(None, PeerVerdict::Delay)]);
+    assert_eq!(rules("stopped"), [(None, PeerVerdict::Refuse)]);
+    assert_eq!(rules("web"), []);
+    assert_eq!(directory.targets(address("db sql"), 5432, 0), [2, 3, 1].map(WorkId));
+    assert_eq!(directory.targets(address("db sql"), 5432, 1), [3, 2, 1].map(WorkId));
+}
+
+#[test]
+#[cfg(target_endian = "little")]
+fn listeners_on_the_loopback_address_are_not_offered_to_other_groups() {
+    let offered = |local: &str, state: &str| {
+        let socket = holder::parse_listener(&format!(" 0: {local} 00000000:0000 {state} 0"));
+        socket.filter(holder::is_reachable).map(|socket| socket.to_string())
+    };
+    assert_eq!(offered("00000000:0050", "0A").unwrap(), "0.0.0.0:80");
+    assert_eq!(
+        offered("00000000000000000000000000000000:0050", "0A").unwrap(),
+        "[::]:80"
+    );
+    assert_eq!(offered("02014D7F:0050", "0A").unwrap(), "127.77.1.2:80");
+    for local in [
+        "0100007F:0050",
+        "01004D7F:0004",
+        "0000000000000000FFFF00000100007F:0050",
+        "0:0",
+    ] {
+        assert_eq!(offered(local, "0A"), None);
+    }
+    assert_eq!(offered("00000000:0050", "01"), None);
+}
