@@ -9,6 +9,7 @@
 mod agent;
 mod artifacts;
 mod checks;
+mod confined;
 mod containers;
 mod driver;
 mod duplex;
