@@ -1,14 +1,78 @@
-//! STUB: replace the bodies, and keep the signatures.
-#![allow(unused, clippy::unimplemented, clippy::missing_errors_doc, missing_docs)]
+//! The services of an allocation, and their health checks.
+//!
+//! A check runs as soon as its task does, and again after short pauses until it first passes, so that a deployment does not
+//! wait a whole interval for a server that needs a moment to listen. Rejected: counting failures for `check_restart`, which
+//! those quick attempts would use up; the time for which a check has failed decides instead.
 
-use crate::task::{RunningTask, TaskContext};
-use revoada_plan::ServiceInstance;
+mod probe;
+mod services;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use revoada_net::backoff::Backoff;
+use revoada_plan::ServiceInstance;
 use tokio::sync::watch;
+use tokio::time::Instant;
+
+use self::probe::ProbeOutcome;
+use self::services::OfferedCheck;
+use crate::encoding::since_epoch;
+use crate::subprocess;
+use crate::task::{RunningTask, TaskContext};
+
+/// Time after a task's start in which a check that has not passed yet is repeated quickly.
+const QUICK_PERIOD: Duration = Duration::from_secs(15);
+/// The pauses between those attempts.
+const QUICK_PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+/// The shortest interval of a check.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// The interval of a check that has none.
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The verdict of a check.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum CheckStatus {
+    /// It has not run yet.
+    #[default]
+    Pending,
+    /// It passes.
+    Success,
+    /// Its script exited with 1. That is a failure, except for a deployment with `on_update = "ignore_warnings"`.
+    Warning,
+    /// It fails.
+    Failure,
+}
 
 /// The last result of a check.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct CheckResult {}
+pub(crate) struct CheckResult {
+    /// 32 hex digits, which change only with the check's definition.
+    pub id: String,
+    /// The check's name.
+    pub check: String,
+    /// The allocation's name.
+    pub group: String,
+    /// The service's name.
+    pub service: String,
+    /// The service's task; empty for one of the group.
+    pub task: String,
+    /// It does not decide about a deployment.
+    pub is_ignored: bool,
+    /// Its verdict.
+    pub status: CheckStatus,
+    /// The start of its output.
+    pub output: String,
+    /// The status of an HTTP answer; 0 without one.
+    pub status_code: u16,
+    /// Time of the run, in seconds since 1970.
+    pub timestamp_s: u64,
+}
 
 /// The services of an allocation, and their checks.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -21,22 +85,218 @@ pub(crate) struct ServiceHealth {
     pub passing: bool,
 }
 
+/// A check that runs.
+struct ActiveCheck {
+    offered: OfferedCheck,
+    /// The position of its service.
+    service: usize,
+    result: CheckResult,
+    /// The last start of a task that it is about.
+    started: Instant,
+    /// The first of its failures in a row after the grace period.
+    failing_since: Option<Instant>,
+    /// None once it has passed.
+    quick_pauses: Option<Backoff>,
+}
+
+impl ActiveCheck {
+    fn interval(&self) -> Duration {
+        match self.offered.probe.check.interval {
+            0 => DEFAULT_INTERVAL,
+            interval => Duration::from_nanos(interval).max(INTERVAL_MIN),
+        }
+    }
+
+    fn run_after(&self, pause: Duration, position: usize) -> BoxFuture<'static, (usize, ProbeOutcome)> {
+        let probe = self.offered.probe.clone();
+        Box::pin(async move {
+            tokio::time::sleep(pause).await;
+            (position, probe.run().await)
+        })
+    }
+
+    /// Takes the outcome of a run, and returns the pause before the next one.
+    fn record(&mut self, outcome: ProbeOutcome) -> Duration {
+        self.result.status = outcome.status;
+        self.result.output = outcome.output;
+        self.result.status_code = outcome.status_code;
+        self.result.timestamp_s = since_epoch().as_secs();
+        if outcome.status == CheckStatus::Success || self.started.elapsed() > QUICK_PERIOD {
+            self.quick_pauses = None;
+        }
+        let quick = self.quick_pauses.as_mut().map(Backoff::next_pause);
+        quick.unwrap_or(Duration::MAX).min(self.interval())
+    }
+
+    /// Returns true once the check has failed for as long as `limit` runs take.
+    fn asks_for_restart(&mut self) -> bool {
+        let Some(rule) = self
+            .offered
+            .probe
+            .check
+            .check_restart
+            .as_ref()
+            .filter(|rule| rule.limit > 0)
+        else {
+            return false;
+        };
+        if self.result.status == CheckStatus::Success || self.started.elapsed() < Duration::from_nanos(rule.grace) {
+            self.failing_since = None;
+            return false;
+        }
+        let patience = self.interval().saturating_mul(rule.limit - 1);
+        self.failing_since.get_or_insert_with(Instant::now).elapsed() >= patience
+    }
+
+    fn is_about(&self, task: &str) -> bool {
+        self.offered.subject.is_empty() || self.offered.subject == task
+    }
+
+    fn allows_deployment(&self) -> bool {
+        let ignores_warnings = self.offered.probe.check.on_update == "ignore_warnings";
+        let status = self.result.status;
+        self.result.is_ignored || status == CheckStatus::Success || status == CheckStatus::Warning && ignores_warnings
+    }
+}
+
+/// One start of a task.
+#[derive(Clone, Copy)]
+struct TaskStart {
+    pid: u32,
+    time: Instant,
+    /// A check has asked for its restart.
+    is_condemned: bool,
+}
+
+/// The services and checks for the tasks that run.
+#[derive(Default)]
+struct CheckBoard {
+    starts: BTreeMap<String, TaskStart>,
+    services: Vec<ServiceInstance>,
+    checks: Vec<ActiveCheck>,
+}
+
+impl CheckBoard {
+    /// Takes a new set of running tasks. A check keeps its result from `published` unless a task that it is about has restarted.
+    fn update(&mut self, tasks: &[Arc<TaskContext>], running: &[RunningTask], published: &[CheckResult]) {
+        let (now, before) = (Instant::now(), std::mem::take(self));
+        let mut restarted = Vec::new();
+        for task in running {
+            let (name, pid) = (&task.task.spec.name, task.pid);
+            let known = before.starts.get(name).copied();
+            restarted.extend(known.filter(|start| start.pid != pid).map(|_| name));
+            let fresh = TaskStart {
+                pid,
+                time: now,
+                is_condemned: false,
+            };
+            self.starts
+                .insert(name.clone(), known.filter(|start| start.pid == pid).unwrap_or(fresh));
+        }
+        for (service, offer) in services::offered(tasks, running).into_iter().enumerate() {
+            self.services.push(offer.instance);
+            for offered in offer.checks {
+                let result = offered.pending.clone();
+                let mut check = ActiveCheck {
+                    offered,
+                    service,
+                    result,
+                    started: now,
+                    failing_since: None,
+                    quick_pauses: Some(QUICK_PAUSES),
+                };
+                let starts = self.starts.iter().filter(|(name, _)| check.is_about(name));
+                check.started = starts.map(|(_, start)| start.time).max().unwrap_or(now);
+                if !restarted.iter().any(|name| check.is_about(name)) {
+                    let last = before.checks.iter().find(|last| last.result.id == check.result.id);
+                    check.failing_since = last.and_then(|last| last.failing_since);
+                    check.result = published
+                        .iter()
+                        .find(|last| last.id == check.result.id)
+                        .cloned()
+                        .unwrap_or(check.result);
+                }
+                self.checks.push(check);
+            }
+        }
+    }
+
+    /// Asks for the restart of the tasks that a failing check is about, once for each of their starts.
+    fn enforce(&mut self, position: usize, restart: &(dyn Fn(&str, String) + Send + Sync)) {
+        let check = &mut self.checks[position];
+        if !check.asks_for_restart() {
+            return;
+        }
+        for (name, start) in self.starts.iter_mut().filter(|(name, _)| check.is_about(name)) {
+            if !std::mem::replace(&mut start.is_condemned, true) {
+                restart(name, format!("healthcheck: check {:?} unhealthy", check.result.check));
+            }
+        }
+    }
+
+    /// Stores the results, and wakes the receivers unless only timestamps differ.
+    fn publish(&self, health: &watch::Sender<ServiceHealth>) {
+        let mut new = ServiceHealth {
+            services: self.services.clone(),
+            results: self.checks.iter().map(|check| check.result.clone()).collect(),
+            passing: self.checks.iter().all(ActiveCheck::allows_deployment),
+        };
+        for (position, service) in new.services.iter_mut().enumerate() {
+            let mut own = self.checks.iter().filter(|check| check.service == position);
+            service.healthy = own.all(|check| check.result.status == CheckStatus::Success);
+        }
+        health.send_if_modified(|old| {
+            for (old, new) in old.results.iter_mut().zip(&new.results) {
+                old.timestamp_s = new.timestamp_s;
+            }
+            std::mem::replace(old, new) != *old
+        });
+    }
+}
+
 /// Runs the checks of an allocation until it is dropped. `tasks` are all its tasks, and `running` those that run. `restart`
 /// gets the name of a task and the reason, when `check_restart` asks for that.
 pub(crate) async fn keep(
     tasks: Vec<Arc<TaskContext>>,
-    running: watch::Receiver<Vec<RunningTask>>,
+    mut running: watch::Receiver<Vec<RunningTask>>,
     health: watch::Sender<ServiceHealth>,
     restart: Box<dyn Fn(&str, String) + Send + Sync>,
 ) {
-    unimplemented!()
+    let mut board = CheckBoard::default();
+    loop {
+        let published = health.borrow().results.clone();
+        board.update(&tasks, &running.borrow_and_update(), &published);
+        let first_runs = board
+            .checks
+            .iter()
+            .enumerate()
+            .map(|(position, check)| check.run_after(Duration::ZERO, position));
+        let mut runs: FuturesUnordered<_> = first_runs.collect();
+        loop {
+            board.publish(&health);
+            tokio::select! {
+                Ok(()) = running.changed() => break,
+                Some((position, outcome)) = runs.next() => {
+                    let pause = board.checks[position].record(outcome);
+                    runs.push(board.checks[position].run_after(pause, position));
+                    board.enforce(position, &restart);
+                }
+                else => std::future::pending().await,
+            }
+        }
+    }
 }
 
 /// Runs a program inside a task, and returns its exit code and the start of its output.
 pub(crate) async fn run_script(
     task: &RunningTask,
     command: &[String],
-    limit: std::time::Duration,
+    limit: Duration,
 ) -> Result<(i32, String), String> {
-    unimplemented!()
+    let run = async {
+        let line = task.driver.exec(task, command, false).await?;
+        subprocess::output(&line).await.map_err(|error| error.to_string())
+    };
+    let ended = tokio::time::timeout(limit, run).await;
+    ended.unwrap_or_else(|_| Err(format!("the script did not end within {limit:?}")))
 }

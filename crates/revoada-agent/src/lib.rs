@@ -13,8 +13,14 @@ mod confined;
 mod containers;
 mod driver;
 mod duplex;
+mod encoding;
+#[cfg(test)]
+mod fixtures;
+mod outbound;
 mod routes;
+mod subprocess;
 mod task;
+mod task_paths;
 mod templates;
 
 pub use agent::{AgentSettings, NodeAgent, TaskLease, helper_main, kill_tasks};

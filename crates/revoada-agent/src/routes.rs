@@ -1,12 +1,224 @@
-//! STUB: replace the bodies, and keep the signatures.
-#![allow(unused, clippy::unimplemented, clippy::missing_errors_doc, missing_docs)]
+//! The routes of Nomad's API that only an allocation's node can answer: its files, logs, commands and measurements.
+//!
+//! The routes see the agent through one trait. They check no permissions: the leader does, before it forwards a request.
+//! Rejected: a listener on each node for these, which would need the users' tokens on untrusted nodes.
 
-impl crate::NodeAgent {
+mod exec;
+mod files;
+mod limits;
+mod request;
+mod stats;
+mod tail;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::{IntoResponse as _, Response};
+use hyper::{Method, StatusCode};
+use revoada_plan::{NodeFingerprint, TaskState, WorkId};
+use serde_json::{Map, Value, json};
+
+use self::request::{ClientAnswer, ClientQuery, ClientRefusal, json_answer, json_body};
+use crate::NodeAgent;
+use crate::checks::{CheckResult, CheckStatus};
+use crate::duplex::{ByteStream, stream_of};
+use crate::task::{AllocationContext, RunningTask};
+
+/// The agent, as the routes see it. The methods are those of [`NodeAgent`].
+#[async_trait]
+trait AllocationHost: Send + Sync {
+    fn folder(&self) -> PathBuf;
+    fn machine(&self) -> NodeFingerprint;
+    fn allocation(&self, id: WorkId) -> Option<Arc<AllocationContext>>;
+    fn task_state(&self, id: WorkId, task: &str) -> Option<TaskState>;
+    /// Returns true if the allocation never runs again, or is not here.
+    fn has_ended(&self, id: WorkId) -> bool;
+    fn running(&self, id: WorkId, task: &str) -> Option<RunningTask>;
+    fn checks(&self, id: WorkId) -> Vec<CheckResult>;
+    async fn restart(&self, id: WorkId, task: Option<&str>, all: bool) -> Result<(), String>;
+    async fn signal(&self, id: WorkId, task: Option<&str>, signal: &str) -> Result<(), String>;
+    async fn collect(&self, id: Option<WorkId>) -> Result<(), String>;
+    async fn connect(&self, id: WorkId, port: u16) -> io::Result<Box<dyn ByteStream>>;
+}
+
+#[async_trait]
+impl AllocationHost for NodeAgent {
+    fn folder(&self) -> PathBuf {
+        self.settings().folder.clone()
+    }
+    fn machine(&self) -> NodeFingerprint {
+        self.fingerprint().borrow().clone()
+    }
+    fn allocation(&self, id: WorkId) -> Option<Arc<AllocationContext>> {
+        Self::allocation(self, id)
+    }
+    fn task_state(&self, id: WorkId, task: &str) -> Option<TaskState> {
+        self.states().borrow().get(&id)?.tasks.get(task).cloned()
+    }
+    fn has_ended(&self, id: WorkId) -> bool {
+        self.states()
+            .borrow()
+            .get(&id)
+            .is_none_or(|state| state.status.is_terminal())
+    }
+    fn running(&self, id: WorkId, task: &str) -> Option<RunningTask> {
+        Self::running(self, id, task)
+    }
+    fn checks(&self, id: WorkId) -> Vec<CheckResult> {
+        Self::checks(self, id)
+    }
+    async fn restart(&self, id: WorkId, task: Option<&str>, all: bool) -> Result<(), String> {
+        Self::restart(self, id, task, all).await
+    }
+    async fn signal(&self, id: WorkId, task: Option<&str>, signal: &str) -> Result<(), String> {
+        Self::signal(self, id, task, signal).await
+    }
+    async fn collect(&self, id: Option<WorkId>) -> Result<(), String> {
+        Self::collect(self, id).await
+    }
+    async fn connect(&self, id: WorkId, port: u16) -> io::Result<Box<dyn ByteStream>> {
+        Self::connect(self, id, port).await
+    }
+}
+
+impl NodeAgent {
     /// Answers a request whose path begins with `/v1/client/`. Its sender has checked the caller's permissions.
     ///
     /// `…/exec` and `…/connect` are answered with 200, and carry their bytes in both bodies: for `exec`, those of a WebSocket
     /// after its handshake.
-    pub async fn answer(&self, request: axum::extract::Request) -> axum::response::Response {
-        unimplemented!()
+    pub async fn answer(&self, request: Request) -> Response {
+        let answer = Box::pin(route(Arc::new(self.clone()), request)).await;
+        answer.unwrap_or_else(ClientRefusal::into_answer)
     }
+}
+
+async fn route(host: Arc<dyn AllocationHost>, request: Request) -> ClientAnswer {
+    let (head, body) = request.into_parts();
+    let query = ClientQuery::parse(head.uri.query().unwrap_or_default());
+    let path: Vec<&str> = head
+        .uri
+        .path()
+        .strip_prefix("/v1/client/")
+        .unwrap_or_default()
+        .split('/')
+        .collect();
+    match path[..] {
+        ["fs", verb, id] => files::answer(verb, find(&*host, id)?, host, &query).await,
+        ["allocation", id, verb] => {
+            let of = find(&*host, id)?;
+            about_allocation(&*host, &of, (&head.method, verb), &query, body).await
+        }
+        ["stats"] => stats::of_machine(&*host).await,
+        ["gc"] => collect(&*host, None).await,
+        ["metadata"] if head.method == Method::GET => {
+            let meta = host.machine().meta;
+            Ok(json_answer(&json!({"Meta": meta, "Static": meta, "Dynamic": {}})))
+        }
+        ["metadata"] => Err(ClientRefusal::new(
+            StatusCode::METHOD_NOT_ALLOWED,
+            "Invalid method: set a node's metadata in its configuration, under jobs.meta",
+        )),
+        _ => Err(ClientRefusal::not_found("resource not found")),
+    }
+}
+
+fn find(host: &dyn AllocationHost, id: &str) -> Result<Arc<AllocationContext>, ClientRefusal> {
+    if id.is_empty() {
+        return Err(ClientRefusal::invalid("must provide a valid alloc id"));
+    }
+    let parsed = id
+        .parse()
+        .map_err(|error| ClientRefusal::failed(format!("alloc lookup failed: index error: {error}")))?;
+    host.allocation(parsed)
+        .ok_or_else(|| ClientRefusal::not_found(format!("Unknown allocation {id:?}")))
+}
+
+async fn about_allocation(
+    host: &dyn AllocationHost,
+    of: &AllocationContext,
+    call: (&Method, &str),
+    query: &ClientQuery,
+    body: Body,
+) -> ClientAnswer {
+    let id = of.allocation.id;
+    let name = |body: &Value, field: &str| body[field].as_str().filter(|name| !name.is_empty()).map(str::to_owned);
+    let changed = match call {
+        (_, "stats") => return Ok(stats::of_allocation(host, of, query.text("task")).await),
+        (_, "checks") => return Ok(json_answer(&checks_json(&host.checks(id)))),
+        (_, "gc") => return collect(host, Some(id)).await,
+        (_, "exec") => return exec::answer(host, of, query, body),
+        (_, "connect") => return connect(host, id, query, body).await,
+        (&Method::PUT | &Method::POST, "restart") => {
+            let body = json_body(body).await?;
+            host.restart(id, name(&body, "TaskName").as_deref(), body["AllTasks"] == true)
+                .await
+        }
+        (&Method::PUT | &Method::POST, "signal") => {
+            let body = json_body(body).await?;
+            if body.is_null() {
+                return Err(ClientRefusal::invalid("Failed to decode body: Request body is empty"));
+            }
+            let signal = name(&body, "Signal").unwrap_or_else(|| "SIGKILL".into());
+            host.signal(id, name(&body, "Task").as_deref(), &signal).await
+        }
+        (_, "restart" | "signal") => return Err(ClientRefusal::new(StatusCode::METHOD_NOT_ALLOWED, "Invalid method")),
+        _ => return Err(ClientRefusal::not_found("resource not found")),
+    };
+    changed
+        .map(|()| json_answer(&json!({"Index": 0})))
+        .map_err(ClientRefusal::failed)
+}
+
+async fn collect(host: &dyn AllocationHost, id: Option<WorkId>) -> ClientAnswer {
+    host.collect(id)
+        .await
+        .map(|()| Response::default())
+        .map_err(ClientRefusal::failed)
+}
+
+async fn connect(host: &dyn AllocationHost, id: WorkId, query: &ClientQuery, body: Body) -> ClientAnswer {
+    let port = query
+        .required("port", "a port")?
+        .parse()
+        .map_err(|_| ClientRefusal::invalid("invalid port"))?;
+    let refused = |error| {
+        ClientRefusal::new(
+            StatusCode::BAD_GATEWAY,
+            format!("cannot connect to port {port}: {error}"),
+        )
+    };
+    let mut inside = host.connect(id, port).await.map_err(refused)?;
+    let (mut peer, answer) = stream_of(body);
+    tokio::spawn(async move { drop(tokio::io::copy_bidirectional(&mut peer, &mut inside).await) });
+    Ok(answer.into_response())
+}
+
+fn checks_json(results: &[CheckResult]) -> Value {
+    let mut all = Map::new();
+    for result in results {
+        let status = match result.status {
+            CheckStatus::Pending => "pending",
+            CheckStatus::Success => "success",
+            CheckStatus::Warning | CheckStatus::Failure => "failure",
+        };
+        let mut fields = json!({
+            "ID": result.id, "Check": result.check, "Group": result.group, "Service": result.service,
+            "Mode": if result.is_ignored { "readiness" } else { "healthiness" },
+            "Status": status, "Output": result.output, "Timestamp": result.timestamp_s,
+        });
+        if !result.task.is_empty() {
+            fields["Task"] = result.task.as_str().into();
+        }
+        if result.status_code != 0 {
+            fields["StatusCode"] = result.status_code.into();
+        }
+        all.insert(result.id.clone(), fields);
+    }
+    if all.is_empty() { Value::Null } else { all.into() }
 }

@@ -1,9 +1,37 @@
-//! STUB: replace the bodies, and keep the signatures.
-#![allow(unused, clippy::unimplemented, clippy::missing_errors_doc, missing_docs)]
+//! The files that a task gets from its templates and from its dispatch.
+//!
+//! Rendering is a function of the task and the node's assignment, so the agent renders again whenever that changes, and acts
+//! on the files that differ. A file is rewritten in place, because a container's bind mount of a single file keeps its inode.
+//! Rejected: a rename, which is atomic, and which such a container never sees.
 
+mod env_file;
+mod formats;
+mod functions;
+mod interpreter;
+mod lexer;
+mod limits;
+mod parser;
+mod sources;
+#[cfg(test)]
+mod tests;
+mod value;
+
+use std::fs::Permissions;
+use std::io::{self, Read as _};
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::path::{Component, Path};
+
+use base64::Engine as _;
+use revoada_plan::{NodeAssignment, StringMap, TaskTemplate};
+
+use self::limits::TEMPLATE_BYTES_MAX;
+use self::sources::TemplateSources;
+use crate::confined::ConfinedFolder;
 use crate::driver::TaskSetupError;
 use crate::task::TaskContext;
-use revoada_plan::{NodeAssignment, StringMap};
+
+/// The default mode of a rendered file.
+const DEFAULT_MODE: u32 = 0o644;
 
 /// The result of rendering a task's templates.
 #[derive(Debug, Clone)]
@@ -19,12 +47,165 @@ pub(crate) enum RenderedTemplates {
     },
 }
 
+/// The mode and the owner of a file.
+#[derive(Clone, Copy)]
+struct FileAccess {
+    mode: u32,
+    uid: Option<u32>,
+    gid: Option<u32>,
+}
+
+fn invalid(template: &TaskTemplate, reason: &str) -> TaskSetupError {
+    TaskSetupError {
+        message: format!("Template failed: {:?}: {reason}", template.dest_path),
+        is_recoverable: false,
+    }
+}
+
+fn unwritten(what: &str, path: &str, error: &io::Error) -> TaskSetupError {
+    TaskSetupError {
+        message: format!("{what} failed: cannot write {path:?}: {error}"),
+        is_recoverable: error.kind() != io::ErrorKind::PermissionDenied,
+    }
+}
+
 /// Renders a task's templates, and writes the files that differ. It blocks.
 pub(crate) fn render(task: &TaskContext, assignment: &NodeAssignment) -> Result<RenderedTemplates, TaskSetupError> {
-    unimplemented!()
+    let sources = TemplateSources::new(task, assignment);
+    let (mut files, mut env) = (Vec::new(), StringMap::new());
+    for template in &task.spec.templates {
+        let access = access_of(template).map_err(|reason| invalid(template, &reason))?;
+        let text = text_of(task, template, &sources).map_err(|reason| invalid(template, &reason))?;
+        files.push((template, text, access));
+    }
+    let missing = sources.missing.take();
+    if !missing.is_empty() {
+        return Ok(RenderedTemplates::Missing(missing.into_iter().collect()));
+    }
+    for (template, text, _) in files.iter().filter(|file| file.0.envvars) {
+        let parsed = env_file::parse(text);
+        env.extend(parsed.map_err(|reason| invalid(template, &format!("error parsing env template: {reason}")))?);
+    }
+    let paths: Vec<_> = files
+        .iter()
+        .map(|file| task.path_in_allocation(&file.0.dest_path))
+        .collect();
+    let mut changed = Vec::new();
+    for (position, (template, text, access)) in files.iter().enumerate() {
+        // Two templates that overwrite each other would change the file, and restart the task, at each rendering.
+        if paths[..position].contains(&paths[position]) {
+            return Err(invalid(template, "another template has the same destination"));
+        }
+        let written = write(task, &paths[position], text.as_bytes(), *access);
+        if written.map_err(|error| unwritten("Template", &template.dest_path, &error))? {
+            changed.push(position);
+        }
+    }
+    Ok(RenderedTemplates::Written { changed, env })
+}
+
+fn access_of(template: &TaskTemplate) -> Result<FileAccess, String> {
+    let mode = match template.perms.as_str() {
+        "" => Some(DEFAULT_MODE),
+        perms => u32::from_str_radix(perms, 8).ok().filter(|mode| *mode <= 0o777),
+    };
+    let perms = &template.perms;
+    Ok(FileAccess {
+        mode: mode.ok_or_else(|| format!("perms {perms:?} must be octal and at most 777, without setuid or setgid"))?,
+        uid: template.uid,
+        gid: template.gid,
+    })
+}
+
+/// Returns the result of a template, which means nothing once something is missing.
+fn text_of(task: &TaskContext, template: &TaskTemplate, sources: &TemplateSources<'_>) -> Result<String, String> {
+    let source = match template.source_path.as_str() {
+        path if path.is_empty() || !template.embedded_tmpl.is_empty() => template.embedded_tmpl.clone(),
+        path => read_source(task, path).map_err(|error| {
+            format!(
+                "cannot read source {path:?}: {error}; a source is a file in the task's folder, such as an artifact"
+            )
+        })?,
+    };
+    let left = Some(template.left_delim.as_str()).filter(|left| !left.is_empty());
+    let right = Some(template.right_delim.as_str()).filter(|right| !right.is_empty());
+    let tree = parser::parse(&source, left.unwrap_or("{{"), right.unwrap_or("}}"))?;
+    match interpreter::run(&tree, sources, template.err_missing_key) {
+        // The error may come from the gap that a missing value left.
+        Err(_) if !sources.missing.borrow().is_empty() => Ok(String::new()),
+        result => result,
+    }
+}
+
+fn read_source(task: &TaskContext, path: &str) -> io::Result<String> {
+    let file = ConfinedFolder::open(&task.of.folder)?
+        .find(&task.path_in_allocation(path))?
+        .read()?;
+    let mut text = String::new();
+    file.take(TEMPLATE_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
+    if text.len() > TEMPLATE_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "it is larger than {} MiB",
+            TEMPLATE_BYTES_MAX >> 20
+        )));
+    }
+    Ok(text)
+}
+
+/// Writes a file in the allocation's folder. Returns false if it had these contents.
+fn write(task: &TaskContext, path: &Path, contents: &[u8], access: FileAccess) -> io::Result<bool> {
+    let entry = ConfinedFolder::open(&task.of.folder)?.place(path)?;
+    let mut old = Vec::new();
+    let (file, is_new) = match entry.edit() {
+        Some(file) => (file, false),
+        None => (entry.create()?, true),
+    };
+    (&file).take(contents.len() as u64 + 1).read_to_end(&mut old)?;
+    if !is_new && old == contents {
+        return Ok(false);
+    }
+    let fill = || {
+        std::os::unix::fs::fchown(&file, access.uid, access.gid)?;
+        file.set_permissions(Permissions::from_mode(access.mode))?;
+        file.write_all_at(contents, 0)?;
+        file.set_len(contents.len() as u64)
+    };
+    fill().map(|()| true).inspect_err(|_| {
+        if is_new {
+            drop(entry.remove());
+        }
+    })
 }
 
 /// Writes the payload of a dispatch, if the task asks for it. It blocks.
 pub(crate) fn write_payload(task: &TaskContext) -> Result<(), TaskSetupError> {
-    unimplemented!()
+    let Some(wanted) = task
+        .spec
+        .dispatch_payload
+        .as_ref()
+        .filter(|wanted| !wanted.file.is_empty())
+    else {
+        return Ok(());
+    };
+    if task.of.version.payload.is_empty() {
+        return Ok(());
+    }
+    let written = || {
+        let payload = base64::engine::general_purpose::STANDARD.decode(&task.of.version.payload);
+        let mut path = Path::new(&task.spec.name).join("local");
+        path.extend(
+            Path::new(&wanted.file)
+                .components()
+                .filter(|part| *part != Component::RootDir),
+        );
+        let access = FileAccess {
+            mode: DEFAULT_MODE,
+            uid: None,
+            gid: None,
+        };
+        write(task, &path, &payload.map_err(io::Error::other)?, access)
+    };
+    written()
+        .map(drop)
+        .map_err(|error| unwritten("Dispatch payload", &wanted.file, &error))
 }

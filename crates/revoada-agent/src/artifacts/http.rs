@@ -1,0 +1,94 @@
+//! Downloads over HTTP and HTTPS.
+
+use std::fs::File;
+
+use axum::body::Body;
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, LOCATION, USER_AGENT};
+use hyper::{HeaderMap, Request};
+use revoada_core::error::ErrorChain;
+use revoada_net::tls::ServerTrust;
+use revoada_plan::StringMap;
+use tokio::io::AsyncWriteExt as _;
+use tokio::time::timeout;
+
+use super::ArtifactError;
+use super::limits::{DOWNLOAD_BYTES_MAX, REDIRECTS_MAX, SILENCE_MAX};
+use super::source::WebAddress;
+use crate::outbound;
+
+/// The size of the writes to the disk.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// Writes the resource at an address to a file. Only the first server gets the headers and the password.
+pub(super) async fn fetch(first: &WebAddress, headers: &StringMap, file: File) -> Result<(), ArtifactError> {
+    let private = private_headers(first, headers)?;
+    let mut address = first.clone();
+    for _ in 0..=REDIRECTS_MAX {
+        let mut request = Request::get(&address.target)
+            .header(HOST, address.authority())
+            .header(USER_AGENT, "revoada")
+            .body(Body::empty())
+            .map_err(|_| ArtifactError::refused("the URL is not valid"))?;
+        if address.origin() == first.origin() {
+            request.headers_mut().extend(private.clone());
+        }
+        let trust = address.is_secure.then_some(ServerTrust::System);
+        let sent = timeout(
+            SILENCE_MAX,
+            Box::pin(outbound::send(&address.host, address.port, trust, request)),
+        );
+        let (response, _connection) = sent.await.map_err(|_| silent())??;
+        let status = response.status();
+        match response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
+            Some(location) => address = address.join(&String::from_utf8_lossy(location.as_bytes()))?,
+            None if status.is_success() => return save(response.into_body(), file).await,
+            None => return Err(ArtifactError::failed(format!("bad response code: {}", status.as_u16()))),
+        }
+    }
+    Err(ArtifactError::failed(format!(
+        "stopped after {REDIRECTS_MAX} redirects"
+    )))
+}
+
+fn private_headers(address: &WebAddress, headers: &StringMap) -> Result<HeaderMap, ArtifactError> {
+    let login = address
+        .authorization
+        .iter()
+        .map(|value| (AUTHORIZATION.as_str(), value));
+    let mut all = HeaderMap::new();
+    for (name, value) in login.chain(headers.iter().map(|(name, value)| (name.as_str(), value))) {
+        let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+        let added = header.and_then(|(name, value)| all.try_insert(name, value).ok());
+        added
+            .filter(|_| all.len() <= outbound::HEADERS_MAX)
+            .ok_or_else(|| ArtifactError::refused(format!("the header {name:?} is not valid, or one too many")))?;
+    }
+    Ok(all)
+}
+
+fn silent() -> ArtifactError {
+    ArtifactError::failed(format!("the server sent nothing for {SILENCE_MAX:?}"))
+}
+
+async fn save(mut body: Incoming, file: File) -> Result<(), ArtifactError> {
+    let mut file = tokio::io::BufWriter::with_capacity(WRITE_BYTES, tokio::fs::File::from_std(file));
+    let mut saved = 0_u64;
+    loop {
+        if saved.saturating_add(body.size_hint().lower()) > DOWNLOAD_BYTES_MAX {
+            return Err(ArtifactError::refused(format!(
+                "it is larger than {} GiB",
+                DOWNLOAD_BYTES_MAX >> 30
+            )));
+        }
+        let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(|_| silent())? else {
+            return Ok(file.flush().await?);
+        };
+        let frame = frame.map_err(|error| ArtifactError::failed(ErrorChain(&error).to_string()))?;
+        if let Some(bytes) = frame.data_ref() {
+            saved += bytes.len() as u64;
+            file.write_all(bytes).await?;
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! One run of a check.
+
+use std::io;
+use std::time::Duration;
+
+use axum::body::Body;
+use http_body_util::BodyExt as _;
+use hyper::Request;
+use hyper::header::{HOST, USER_AGENT};
+use revoada_net::tls::ServerTrust;
+use revoada_plan::ServiceCheck;
+use revoada_plan::limits::TASK_MESSAGE_BYTES_MAX;
+
+use super::{CheckStatus, run_script};
+use crate::outbound;
+use crate::task::RunningTask;
+
+/// The time limit of a check that has none.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A check with its variables replaced, and its target.
+#[derive(Clone)]
+pub(super) struct CheckProbe {
+    pub check: ServiceCheck,
+    pub host: String,
+    /// 0 if the allocation has no such port.
+    pub port: u16,
+    /// The task of a script, if it runs.
+    pub task: Option<RunningTask>,
+}
+
+/// The result of one run.
+pub(super) struct ProbeOutcome {
+    pub status: CheckStatus,
+    pub output: String,
+    /// The status of an HTTP answer; 0 without one.
+    pub status_code: u16,
+}
+
+impl ProbeOutcome {
+    fn new(status: CheckStatus, mut output: String, status_code: u16) -> Self {
+        output.truncate(output.floor_char_boundary(TASK_MESSAGE_BYTES_MAX));
+        Self {
+            status,
+            output,
+            status_code,
+        }
+    }
+}
+
+impl CheckProbe {
+    pub async fn run(&self) -> ProbeOutcome {
+        let limit = Some(Duration::from_nanos(self.check.timeout)).filter(|limit| !limit.is_zero());
+        let limit = limit.unwrap_or(DEFAULT_TIMEOUT);
+        let outcome = match self.check.kind.as_str() {
+            "script" => self.script(limit).await,
+            _ => match tokio::time::timeout(limit, Box::pin(self.over_network())).await {
+                Ok(outcome) => outcome.map_err(|error| error.to_string()),
+                Err(_) => Err(format!("no answer within {limit:?}")),
+            },
+        };
+        outcome.unwrap_or_else(|reason| ProbeOutcome::new(CheckStatus::Failure, format!("nomad: {reason}"), 0))
+    }
+
+    async fn script(&self, limit: Duration) -> Result<ProbeOutcome, String> {
+        let task = self.task.as_ref().ok_or("the task of the script is not running")?;
+        let command = [std::slice::from_ref(&self.check.command), &self.check.args].concat();
+        let (code, output) = run_script(task, &command, limit).await?;
+        let status = match code {
+            0 => CheckStatus::Success,
+            1 => CheckStatus::Warning,
+            _ => CheckStatus::Failure,
+        };
+        Ok(ProbeOutcome::new(status, output, 0))
+    }
+
+    async fn over_network(&self) -> io::Result<ProbeOutcome> {
+        match self.check.kind.as_str() {
+            "http" | "tcp" if self.port == 0 => Err(io::Error::other(format!(
+                "the group has no port {:?}",
+                self.check.port_label
+            ))),
+            "http" => self.http().await,
+            "tcp" => {
+                outbound::connect(&self.host, self.port).await?;
+                Ok(ProbeOutcome::new(CheckStatus::Success, "nomad: tcp ok".into(), 0))
+            }
+            kind => Err(io::Error::other(format!(
+                "checks of type {kind:?} are not supported; use http, tcp or script"
+            ))),
+        }
+    }
+
+    fn request(&self) -> io::Result<Request<Body>> {
+        let check = &self.check;
+        let method = if check.method.is_empty() {
+            "GET".into()
+        } else {
+            check.method.to_uppercase()
+        };
+        let path = format!(
+            "/{}",
+            check.path.strip_prefix('/').unwrap_or(&check.path).replace(' ', "%20")
+        );
+        let mut request = Request::builder().method(method.as_str()).uri(path);
+        let headers = check
+            .header
+            .iter()
+            .flat_map(|(name, values)| values.iter().map(move |value| (name, value)));
+        for (position, (name, value)) in headers.enumerate() {
+            if position == outbound::HEADERS_MAX {
+                return Err(io::Error::other(format!("more than {position} headers")));
+            }
+            request = request.header(name, value);
+        }
+        let host = if self.host.contains(':') {
+            format!("[{}]", self.host)
+        } else {
+            self.host.clone()
+        };
+        for (name, value) in [(HOST, format!("{host}:{}", self.port)), (USER_AGENT, "revoada".into())] {
+            if request
+                .headers_ref()
+                .is_some_and(|headers| !headers.contains_key(&name))
+            {
+                request = request.header(name, value);
+            }
+        }
+        request.body(check.body.clone().into()).map_err(io::Error::other)
+    }
+
+    async fn http(&self) -> io::Result<ProbeOutcome> {
+        let trust = if self.check.tls_skip_verify {
+            ServerTrust::Anyone
+        } else {
+            ServerTrust::System
+        };
+        let trust = (self.check.protocol == "https").then_some(trust);
+        let (mut response, _connection) = outbound::send(&self.host, self.port, trust, self.request()?).await?;
+        let code = response.status().as_u16();
+        if code < 400 {
+            return Ok(ProbeOutcome::new(CheckStatus::Success, "nomad: http ok".into(), code));
+        }
+        let mut body = Vec::new();
+        while body.len() < TASK_MESSAGE_BYTES_MAX {
+            let Some(Ok(frame)) = response.frame().await else { break };
+            body.extend_from_slice(&frame.into_data().unwrap_or_default());
+        }
+        Ok(ProbeOutcome::new(
+            CheckStatus::Failure,
+            String::from_utf8_lossy(&body).into_owned(),
+            code,
+        ))
+    }
+}

@@ -1,0 +1,176 @@
+//! The services that an allocation offers while some of its tasks run, with their variables replaced and their ports resolved.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use revoada_plan::{ServiceCheck, ServiceInstance, ServiceSpec};
+
+use super::CheckResult;
+use super::probe::CheckProbe;
+use crate::encoding::hex;
+use crate::task::{AllocationContext, RunningTask, TaskContext};
+
+/// A service and its checks.
+pub(super) struct OfferedService {
+    pub instance: ServiceInstance,
+    pub checks: Vec<OfferedCheck>,
+}
+
+/// A check before its first run.
+pub(super) struct OfferedCheck {
+    pub probe: CheckProbe,
+    pub pending: CheckResult,
+    /// The task that it is about; empty for all.
+    pub subject: String,
+}
+
+/// Returns the services of the group and of the tasks that run; none if no task runs.
+pub(super) fn offered(tasks: &[Arc<TaskContext>], running: &[RunningTask]) -> Vec<OfferedService> {
+    let Some(first) = tasks.first().filter(|_| !running.is_empty()) else {
+        return Vec::new();
+    };
+    let named = |name: &str| tasks.iter().find(|task| task.spec.name == name);
+    let mut services = Vec::new();
+    for (position, spec) in first.of.group.services.iter().enumerate() {
+        services.push(resolve(
+            spec,
+            position,
+            named(&spec.task_name).unwrap_or(first),
+            "",
+            running,
+        ));
+    }
+    for task in tasks {
+        let Some(now) = running.iter().find(|now| now.task.spec.name == task.spec.name) else {
+            continue;
+        };
+        // An update in place changes the services, while the environment of the start has the values of templates.
+        let mut context = TaskContext::clone(task);
+        context.env = now.task.env.clone().into_iter().chain(context.env).collect();
+        for (position, spec) in task.spec.services.iter().enumerate() {
+            services.push(resolve(spec, position, &context, &task.spec.name, running));
+        }
+    }
+    services
+}
+
+fn resolve(
+    spec: &ServiceSpec,
+    position: usize,
+    task: &TaskContext,
+    owner: &str,
+    running: &[RunningTask],
+) -> OfferedService {
+    let allocation = &task.of.allocation;
+    let tags = if allocation.canary && !spec.canary_tags.is_empty() {
+        &spec.canary_tags
+    } else {
+        &spec.tags
+    };
+    let locate = |label: &str| {
+        let (host, port) = address_of(&task.of, label);
+        (
+            if spec.address.is_empty() {
+                host
+            } else {
+                task.interpolate(&spec.address)
+            },
+            port,
+        )
+    };
+    let port_label = task.interpolate(&spec.port_label);
+    let (address, port) = locate(&port_label);
+    let name = task.interpolate(&spec.name);
+    let offer = |(number, check): (usize, &ServiceCheck)| {
+        let check = interpolated(check, task, &port_label);
+        let (host, port) = locate(&check.port_label);
+        let subject = [&check.task_name, &spec.task_name, owner]
+            .into_iter()
+            .find(|name| !name.is_empty())
+            .unwrap_or_default();
+        let only = task.of.group.tasks.len() == 1;
+        let task = running
+            .iter()
+            .find(|now| now.task.spec.name == subject || only)
+            .cloned();
+        let identity = format!("{}/{owner}/{position}/{number}/{name}/{check:?}", allocation.id);
+        let pending = CheckResult {
+            id: hex(&blake3::hash(identity.as_bytes()).as_bytes()[..16]),
+            check: if check.name.is_empty() {
+                format!("service: {name:?} check")
+            } else {
+                check.name.clone()
+            },
+            group: allocation.name(),
+            service: name.clone(),
+            task: owner.to_owned(),
+            is_ignored: check.on_update == "ignore",
+            output: "nomad: waiting to run".into(),
+            ..CheckResult::default()
+        };
+        OfferedCheck {
+            subject: subject.to_owned(),
+            pending,
+            probe: CheckProbe {
+                check,
+                host,
+                port,
+                task,
+            },
+        }
+    };
+    OfferedService {
+        checks: spec.checks.iter().enumerate().map(offer).collect(),
+        instance: ServiceInstance {
+            name,
+            task: owner.to_owned(),
+            port_label,
+            address,
+            port,
+            tags: tags.iter().map(|tag| task.interpolate(tag)).collect(),
+            healthy: false,
+        },
+    }
+}
+
+fn interpolated(check: &ServiceCheck, task: &TaskContext, service_port: &str) -> ServiceCheck {
+    let mut check = check.clone();
+    if check.port_label.is_empty() {
+        service_port.clone_into(&mut check.port_label);
+    }
+    let fields = [
+        &mut check.name,
+        &mut check.port_label,
+        &mut check.protocol,
+        &mut check.path,
+        &mut check.method,
+        &mut check.body,
+        &mut check.command,
+    ];
+    for text in fields
+        .into_iter()
+        .chain(&mut check.args)
+        .chain(check.header.values_mut().flatten())
+    {
+        *text = task.interpolate(text);
+    }
+    check
+}
+
+/// Returns the node's address and port for a label or a number. The number of a port in a container means its published port.
+fn address_of(of: &AllocationContext, label: &str) -> (String, u16) {
+    let (ports, number) = (&of.allocation.ports, label.parse::<u16>().unwrap_or(0));
+    let published = || {
+        ports
+            .iter()
+            .find(|port| number != 0 && [port.value, port.to].contains(&number))
+    };
+    let found = ports.iter().find(|port| port.label == label).or_else(published);
+    let host = found
+        .and_then(|port| port.host_ip.parse::<IpAddr>().ok())
+        .filter(|host| !host.is_unspecified());
+    (
+        host.unwrap_or(of.settings.address).to_string(),
+        found.map_or(number, |port| port.value),
+    )
+}

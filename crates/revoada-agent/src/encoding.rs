@@ -1,0 +1,57 @@
+//! Small conversions in the forms that Go's programs read and write.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+/// The characters that a query escapes. A space becomes `+`.
+const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~')
+    .remove(b' ');
+/// The last second of the year 9999, which ends RFC 3339.
+const LAST_SECOND: u64 = 253_402_300_799;
+
+/// Returns bytes as hex digits in lower case.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}
+
+/// Reads a boolean as `strconv.ParseBool` does.
+pub(crate) fn parse_go_bool(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
+        "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
+        _ => None,
+    }
+}
+
+/// Escapes a name or a value of a query.
+pub(crate) fn query_escape(text: &str) -> String {
+    utf8_percent_encode(text, IN_QUERY).to_string().replace(' ', "+")
+}
+
+/// Replaces each `%XX`.
+pub(crate) fn percent_decoded(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
+}
+
+/// Returns the name and the value of one part of a query.
+pub(crate) fn query_pair(part: &str) -> (String, String) {
+    let part = part.replace('+', " ");
+    let (name, value) = part.split_once('=').unwrap_or((&part, ""));
+    (percent_decoded(name), percent_decoded(value))
+}
+
+/// Returns the time since 1970.
+pub(crate) fn since_epoch() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Writes a time since 1970 in RFC 3339, with nanoseconds unless those are 0.
+pub(crate) fn rfc3339(time: Duration) -> String {
+    humantime::format_rfc3339(UNIX_EPOCH + time.min(Duration::from_secs(LAST_SECOND))).to_string()
+}

@@ -1,0 +1,225 @@
+//! Connections that the node opens to addresses from a job file, for artifacts and checks.
+//!
+//! The node resolves a name once, checks each address, and connects to one of those. Rejected: a check of the name, which a
+//! name server can answer differently a moment later.
+
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::body::Body;
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use revoada_core::error::ErrorChain;
+use revoada_net::http_client;
+use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConnection, StreamOwned};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::duplex::ByteStream;
+
+/// The most headers that a job file adds to a request.
+pub(crate) const HEADERS_MAX: usize = 100;
+/// The longest time for a connection to one address.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+/// The address of Amazon's metadata service in IPv6, which is not in the link-local range.
+const EC2_METADATA: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254);
+
+/// Returns true for the addresses at which clouds hand out a machine's credentials.
+fn is_link_local(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local() || address == EC2_METADATA,
+    }
+}
+
+/// Returns the addresses of a host. It fails with [`io::ErrorKind::PermissionDenied`] if one is link-local.
+pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let found: Vec<SocketAddr> = tokio::net::lookup_host((host.trim_matches(['[', ']']), port))
+        .await?
+        .collect();
+    match found.iter().find(|address| is_link_local(address.ip())) {
+        Some(address) => {
+            let reason = format!("{} is a link-local address, which jobs may not use", address.ip());
+            Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
+        }
+        None => Ok(found),
+    }
+}
+
+/// Connects to the first address of a host that answers.
+pub(crate) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
+    let mut failure = io::Error::other(format!("{host} has no address"));
+    for address in resolve(host, port).await? {
+        let connected = tokio::time::timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await;
+        match connected.unwrap_or_else(|late| Err(late.into())) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => failure = io::Error::other(format!("dial tcp {address}: {error}")),
+        }
+    }
+    Err(failure)
+}
+
+/// Sends a request on a connection of its own, with TLS if there is a `trust`. The connection ends with the guard.
+pub(crate) async fn send(
+    host: &str,
+    port: u16,
+    trust: Option<ServerTrust>,
+    request: Request<Body>,
+) -> io::Result<(Response<Incoming>, DropGuard)> {
+    let failed = |error: hyper::Error| io::Error::other(ErrorChain(&error).to_string());
+    let socket = connect(host, port).await?;
+    let stream: Box<dyn ByteStream> = match trust {
+        Some(trust) => Box::new(TlsSocket::start(socket, host, trust).await?),
+        None => Box::new(socket),
+    };
+    let end = CancellationToken::new();
+    let guard = end.clone().drop_guard();
+    let mut sender = http_client::open(stream, end.cancelled_owned()).await.map_err(failed)?;
+    Ok((sender.send_request(request).await.map_err(failed)?, guard))
+}
+
+/// A socket whose reads and writes fail with `WouldBlock` instead of waiting.
+struct NonblockingSocket(TcpStream);
+
+impl Read for NonblockingSocket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.try_read(buffer)
+    }
+}
+
+impl Write for NonblockingSocket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.try_write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The client's side of a TLS connection. Its first use completes the handshake.
+struct TlsSocket(StreamOwned<ClientConnection, NonblockingSocket>);
+
+impl TlsSocket {
+    async fn start(socket: TcpStream, host: &str, trust: ServerTrust) -> io::Result<Self> {
+        let settings = ClientTls {
+            shown: None,
+            trust,
+            rules: TlsRules::default(),
+        };
+        let config = tokio::task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await?;
+        let config = config.map_err(|error| io::Error::other(ErrorChain(&error).to_string()))?;
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
+        let connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
+        Ok(Self(StreamOwned::new(connection, NonblockingSocket(socket))))
+    }
+
+    /// Repeats an operation until it does not need to wait for the socket.
+    fn drive(
+        &mut self,
+        context: &mut Context<'_>,
+        operation: &mut dyn FnMut(&mut Self) -> io::Result<usize>,
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            match operation(self) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                result => return Poll::Ready(result),
+            }
+            if self.0.conn.wants_write() {
+                ready!(self.0.sock.0.poll_write_ready(context))?;
+            } else {
+                ready!(self.0.sock.0.poll_read_ready(context))?;
+            }
+        }
+    }
+}
+
+impl AsyncRead for TlsSocket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = self.drive(context, &mut |tls| tls.0.read(buffer.initialize_unfilled()));
+        read.map_ok(|count| buffer.advance(count))
+    }
+}
+
+impl AsyncWrite for TlsSocket {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.drive(context, &mut |tls| tls.0.write(bytes))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.drive(context, &mut |tls| tls.0.flush().map(|()| 0)).map_ok(drop)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.conn.send_close_notify();
+        self.poll_flush(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt as _;
+    use revoada_net::tls;
+
+    use super::*;
+
+    #[test]
+    fn link_local_addresses_are_recognized_in_each_notation() {
+        for address in [
+            "169.254.0.1",
+            "::ffff:169.254.7.7",
+            "fe80::1",
+            "febf::1",
+            "fd00:ec2::254",
+        ] {
+            assert!(is_link_local(address.parse().unwrap()), "{address}");
+        }
+        for address in ["127.0.0.1", "10.0.0.1", "169.253.0.1", "::1", "fd00::1"] {
+            assert!(!is_link_local(address.parse().unwrap()), "{address}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_long_answer_arrives_over_tls_only_from_a_trusted_server() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = tls::self_signed(folder.path(), vec!["127.0.0.1".into()], 1).unwrap();
+        let provider = std::sync::Arc::new(tls::provider());
+        let shown = tls::ReloadingCertificate::open(files, provider.clone()).unwrap();
+        let config = rustls::ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap();
+        let config = std::sync::Arc::new(
+            config
+                .with_no_client_auth()
+                .with_cert_resolver(std::sync::Arc::new(shown)),
+        );
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        std::thread::spawn(move || {
+            for socket in listener.incoming().take(2) {
+                let mut tls = StreamOwned::new(rustls::ServerConnection::new(config.clone()).unwrap(), socket.unwrap());
+                if tls.read(&mut [0; 1024]).is_ok() {
+                    let answer = format!(
+                        "HTTP/1.1 200 OK\r\ncontent-length: 1000000\r\n\r\n{}",
+                        "x".repeat(1_000_000)
+                    );
+                    tls.write_all(answer.as_bytes()).and_then(|()| tls.flush()).unwrap();
+                }
+            }
+        });
+        let get = |trust| send("127.0.0.1", port, Some(trust), Request::new(Body::empty()));
+        assert!(get(ServerTrust::System).await.is_err());
+        let (answer, _connection) = get(ServerTrust::Anyone).await.unwrap();
+        assert_eq!(answer.collect().await.unwrap().to_bytes().len(), 1_000_000);
+    }
+}

@@ -1,0 +1,131 @@
+//! Programs that live only as long as somebody waits for them: scripts, git, and the commands of `alloc exec`.
+//!
+//! Each leads a session of its own, so that one signal reaches its children too, and the node's terminal none of them. A
+//! program in a container is the engine's child and not the node's; a mark in its environment finds it.
+
+use std::io;
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::Stdio;
+use std::time::Duration;
+
+use revoada_plan::limits::TASK_MESSAGE_BYTES_MAX;
+use rustix::process::{Pid, Signal};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::unix::pipe;
+use tokio::process::{Child, Command};
+
+use crate::driver::CommandLine;
+use crate::encoding::hex;
+
+/// The longest wait for more output after a program's exit, while a child of it keeps the pipe open.
+pub(crate) const OUTPUT_AFTER_EXIT: Duration = Duration::from_millis(250);
+
+/// The variable with the mark of a session. A driver whose command starts the program elsewhere passes it on.
+pub(crate) const SESSION_VARIABLE: &str = "REVOADA_SESSION";
+
+/// A program that is killed with its process group, and with all that carry its mark, when this value is dropped before its exit.
+pub(crate) struct SessionLeader {
+    child: Child,
+    mark: String,
+}
+
+impl SessionLeader {
+    /// Starts a command with these as its input, output and error output. With `is_terminal`, the input becomes its
+    /// controlling terminal.
+    pub fn start(line: &CommandLine, [input, output, errors]: [Stdio; 3], is_terminal: bool) -> io::Result<Self> {
+        let mut command = Command::new(&line.program);
+        command.args(&line.arguments).env_clear().envs(&line.env);
+        let random = ring::rand::generate::<[u8; 16]>(&ring::rand::SystemRandom::new());
+        let mark = hex(&random.map_err(|_| io::Error::other("no random numbers"))?.expose());
+        command.env(SESSION_VARIABLE, &mark);
+        command.stdin(input).stdout(output).stderr(errors);
+        if let Some(folder) = &line.folder {
+            command.current_dir(folder);
+        }
+        // SAFETY: between fork and exec the closure makes two system calls, and neither allocates nor locks. Descriptor 0 is
+        // `input` by then.
+        #[allow(unsafe_code, reason = "the standard library has no safe way to start a session")]
+        unsafe {
+            command.pre_exec(move || {
+                rustix::process::setsid()?;
+                if is_terminal {
+                    rustix::process::ioctl_tiocsctty(BorrowedFd::borrow_raw(0))?;
+                }
+                Ok(())
+            });
+        }
+        let named = |error: io::Error| io::Error::new(error.kind(), format!("cannot run {:?}: {error}", line.program));
+        command.spawn().map(|child| Self { child, mark }).map_err(named)
+    }
+
+    /// Returns its exit code; 128 and the signal's number if one ended it. Cancel safe.
+    pub async fn wait(&mut self) -> io::Result<i32> {
+        let status = self.child.wait().await?;
+        Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
+    }
+}
+
+impl Drop for SessionLeader {
+    fn drop(&mut self) {
+        // It has an id only until it is reaped, so the group cannot be another's.
+        let Some(leader) = self.child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) else {
+            return;
+        };
+        rustix::process::kill_process_group(leader, Signal::KILL).ok();
+        let entry = format!("{SESSION_VARIABLE}={}", self.mark);
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn_blocking(move || kill_marked(&entry));
+        }
+    }
+}
+
+/// Kills the processes with this entry in their environment. It blocks.
+fn kill_marked(entry: &str) {
+    for process in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
+        let Some(pid) = process
+            .file_name()
+            .to_str()
+            .and_then(|name| Pid::from_raw(name.parse().ok()?))
+        else {
+            continue;
+        };
+        let environment = std::fs::read(process.path().join("environ")).unwrap_or_default();
+        if environment
+            .split(|byte| *byte == 0)
+            .any(|found| found == entry.as_bytes())
+        {
+            rustix::process::kill_process(pid, Signal::KILL).ok();
+        }
+    }
+}
+
+/// Returns a pipe for a program's output: the node's end, and the program's.
+pub(crate) fn output_pipe() -> io::Result<(pipe::Receiver, OwnedFd)> {
+    let (reader, writer) = io::pipe()?;
+    Ok((pipe::Receiver::from_owned_fd(reader.into())?, writer.into()))
+}
+
+/// Runs a command without input, and returns its exit code and the start of both its outputs.
+pub(crate) async fn output(line: &CommandLine) -> io::Result<(i32, String)> {
+    let (mut reader, writer) = output_pipe()?;
+    let mut program = SessionLeader::start(line, [Stdio::null(), writer.try_clone()?.into(), writer.into()], false)?;
+    let mut kept = Vec::new();
+    let code = {
+        let mut reading = std::pin::pin!(async {
+            (&mut reader)
+                .take(TASK_MESSAGE_BYTES_MAX as u64)
+                .read_to_end(&mut kept)
+                .await?;
+            tokio::io::copy(&mut reader, &mut tokio::io::sink()).await
+        });
+        tokio::select! {
+            _ = &mut reading => program.wait().await?,
+            code = program.wait() => {
+                drop(tokio::time::timeout(OUTPUT_AFTER_EXIT, reading).await);
+                code?
+            }
+        }
+    };
+    Ok((code, String::from_utf8_lossy(&kept).into_owned()))
+}

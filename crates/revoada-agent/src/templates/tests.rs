@@ -1,0 +1,300 @@
+//! Templates in, files out.
+
+use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::sync::Arc;
+
+use revoada_plan::{JobVariable, NamespaceService, NamespacedName, ServiceInstance, WorkId};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::fixtures::SampleTask;
+
+fn assignment(password: &str) -> NodeAssignment {
+    let variable = |namespace: &str, path: &str, items: Value| {
+        let (key, items) = (
+            NamespacedName::new(namespace, path),
+            serde_json::from_value(items).unwrap(),
+        );
+        Arc::new(JobVariable {
+            key,
+            items,
+            ..JobVariable::default()
+        })
+    };
+    let service = |namespace: &str, port: u16, tag: &str, healthy| NamespaceService {
+        job: NamespacedName::new(namespace, "db"),
+        allocation: WorkId(port.into()),
+        service: ServiceInstance {
+            name: "db".into(),
+            address: "10.0.0.1".into(),
+            port,
+            tags: vec![tag.into()],
+            healthy,
+            ..ServiceInstance::default()
+        },
+        ..NamespaceService::default()
+    };
+    NodeAssignment {
+        variables: vec![
+            variable("other", "nomad/jobs/web/g", json!({"user": "foreign"})),
+            variable("default", "nomad/jobs", json!({"user": "all", "site/name": "example"})),
+            variable(
+                "default",
+                "nomad/jobs/web",
+                json!({"user": "ann", "password": password}),
+            ),
+            variable("default", "nomad/jobs/db", json!({"user": "foreign"})),
+        ],
+        services: vec![
+            service("default", 2, "replica", false),
+            service("default", 1, "main", true),
+            service("other", 3, "main", true),
+        ],
+        ..NodeAssignment::default()
+    }
+}
+
+fn sample(template: Value) -> SampleTask {
+    let env = json!({"NOMAD_ALLOC_DIR": "/alloc", "NOMAD_SECRETS_DIR": "/secrets", "A": "1"});
+    SampleTask::new(json!({"Env": env, "Templates": [template]}))
+}
+
+/// Returns the result of a template, what it misses, or its error.
+fn rendered(text: &str) -> String {
+    let sample = sample(json!({"EmbeddedTmpl": text, "DestPath": "local/x"}));
+    match render(&sample.task, &assignment("s3")) {
+        Ok(RenderedTemplates::Written { .. }) => sample.read("t/local/x"),
+        Ok(RenderedTemplates::Missing(names)) => format!("missing {}", names.join(" ")),
+        Err(error) => error.message,
+    }
+}
+
+fn assert_rendered(cases: &[(&str, &str)]) {
+    for (template, expected) in cases {
+        assert_eq!(rendered(template), *expected, "{template}");
+    }
+}
+
+#[test]
+fn actions_behave_as_in_go() {
+    assert_rendered(&[
+        (
+            "a \n{{- /* }} */ -}}\n b {{- -3 }} {{ \"}}\\x41\\u00e9\" }}{{ `\\n` }} {{ 'a' }} {{ 0x10 }} {{ 1e-2 }}",
+            "ab-3 }}Aé\\n 97 16 0.01",
+        ),
+        (
+            "{{ if 0 }}a{{ else if eq 1 2 1 }}b{{ else }}c{{ end }}{{ with \"\" }}d{{ else with 5 }}{{ . }}{{ end }}",
+            "b5",
+        ),
+        (
+            "{{ range $i, $n := loop 3 9 }}{{ if eq $i 1 }}{{ continue }}{{ end }}{{ if gt $n 5 }}{{ break }}{{ end }}{{ . }}{{ end }}",
+            "35",
+        ),
+        ("{{ range loop 0 }}a{{ else }}none{{ end }}", "none"),
+        (
+            "{{ $x := 1 }}{{ range loop 3 }}{{ $x = add $x . }}{{ $x := 0 }}{{ end }}{{ $x }}",
+            "4",
+        ),
+        (
+            "{{ define \"n\" }}{{ $ }}{{ if . }}{{ template \"n\" subtract 1 . }}{{ end }}{{ end }}{{ template \"n\" 2 }}",
+            "210",
+        ),
+        (
+            "{{ or 0 \"a\" (index nil 1) }} {{ and 1 0 (index nil 1) }} {{ not 1 }} {{ slice \"abc\" 1 | len }}",
+            "a 0 false 2",
+        ),
+    ]);
+}
+
+#[test]
+fn helpers_return_what_those_of_nomad_do() {
+    assert_rendered(&[
+        (
+            "{{ subtract 2 5 }} {{ divide 2 5 }} {{ divide 2 5.0 }} {{ modulo 2 5 }}",
+            "3 2 2.5 1",
+        ),
+        (
+            r#"{{ $m := parseJSON `{"a":1000000,"b":[1,null]}` }}{{ $m }} {{ $m.x }} {{ toJSON $m }}"#,
+            r#"map[a:1e+06 b:[1 <nil>]] <no value> {"a":1000000,"b":[1,null]}"#,
+        ),
+        (
+            r#"{{ printf "%5s|%-5d|%05.1f|%q|%x|%v|%d" "a" 1 2.5 "a\n" "hi" nil "s" }}"#,
+            r#"    a|1    |002.5|"a\n"|6869|<nil>|%!d(string=s)"#,
+        ),
+        (
+            r#"{{ printf "%d" }} {{ printf "a" 1 }} {{ print 1 2 "a" 3 }} {{ split "," "" }}"#,
+            "%!d(MISSING) a%!(EXTRA int=1) 1 2a3 []",
+        ),
+        (
+            r#"{{ "a\n\nc" | indent 2 }} {{ toTitle "a b-c_d" }} {{ regexReplaceAll "(a)" "${1}x" "bab" }}"#,
+            "  a\n\n  c A B-C_d baxb",
+        ),
+        (
+            r#"{{ "a,b" | split "," | join "+" | base64Encode | base64Decode | sprig_upper }} {{ toJSON "<" }}"#,
+            r#"A+B "\u003c""#,
+        ),
+        (
+            r#"{{ sprig_dict "a/b" (sprig_list 1 "no") | explodeMap | toYAML }}"#,
+            "a:\n  b:\n  - 1\n  - \"no\"",
+        ),
+    ]);
+}
+
+#[test]
+fn a_task_reads_its_own_variables_and_services() {
+    assert_rendered(&[
+        (r#"{{ env "A" }}{{ env "meta.rack" }}[{{ env "PATH" }}]"#, "1r4[]"),
+        (
+            r#"{{ with nomadVar "nomad/jobs/web" }}{{ .user }} {{ .user.Value | toUpper }} [{{ .no }}] {{ .Keys }} {{ .Tuples }} {{ .Metadata.Path }} {{ toJSON . }}{{ end }}"#,
+            r#"ann ANN [] [password user] [{password s3} {user ann}] nomad/jobs/web {"password":"s3","user":"ann"}"#,
+        ),
+        (
+            r#"{{ nomadVarList }} {{ nomadVarExists "nomad/jobs/web/g" }}"#,
+            "[nomad/jobs nomad/jobs/web] false",
+        ),
+        (
+            r#"{{ key "user" }} {{ key "site/name" }} {{ key "nomad/jobs/web/password" }} {{ keyOrDefault "a/b" "c" }}"#,
+            "ann example s3 c",
+        ),
+        (
+            r#"{{ (nomadVar "nomad/jobs/web/g/t").a | toUpper }}"#,
+            "missing nomad.var.block(nomad/jobs/web/g/t@default)",
+        ),
+        (
+            r#"{{ range nomadService "db" }}{{ .Port }}{{ .Tags.Contains "main" }} {{ end }}{{ nomadServices }}"#,
+            "1true 2false [{db [main replica]}]",
+        ),
+        (
+            r#"{{ len (service "db") }} {{ len (service "replica.db") }} {{ len (service "replica.db|any") }} {{ len (nomadService 1 "k" "db") }}"#,
+            "1 0 1 1",
+        ),
+    ]);
+}
+
+#[test]
+fn a_child_reads_the_variables_of_its_parent_and_gets_its_payload() {
+    let template =
+        json!({"EmbeddedTmpl": "[[ key `user` ]]{{", "DestPath": "local/x", "LeftDelim": "[[", "RightDelim": "]]"});
+    let sample = SampleTask::changed(
+        json!({"Templates": [template], "DispatchPayload": {"File": "in/p"}}),
+        |job, _| {
+            (job["ID"], job["ParentID"]) = ("web/dispatch-1".into(), "web".into());
+        },
+    );
+    render(&sample.task, &assignment("")).unwrap();
+    write_payload(&sample.task).unwrap();
+    assert_eq!([sample.read("t/local/x"), sample.read("t/local/in/p")], ["ann{{", "hi"]);
+}
+
+#[test]
+fn bad_templates_are_refused_with_their_reason() {
+    let nested = format!("{{{{ {}1{} }}}}", "(".repeat(9_999), ")".repeat(9_999));
+    for (template, reason) in [
+        (
+            "\n{{ if false }}{{ file \"x\" }}{{ end }}",
+            "line 2: function \"file\" is disabled",
+        ),
+        ("{{ plugin \"x\" }}", "cannot run programs"),
+        (
+            "{{ nomadVar \"nomad/jobs/db\" }}",
+            "reads only the variables nomad/jobs, nomad/jobs/web,",
+        ),
+        ("{{ nomadVar \"nomad/jobs/web/g@other\" }}", "Permission denied"),
+        ("{{ key \"nomad/jobs/db/user\" }}", "Permission denied"),
+        ("{{ if 1 }}", "expected {{end}}"),
+        ("{{ 1 ", "unclosed action"),
+        ("{{ toUpper }}", "want 1 got 0"),
+        ("{{ divide 0 1 }}", "division by zero"),
+        (&nested, "nested deeper"),
+        (
+            "{{ define \"a\" }}{{ range 1 }}{{ template \"a\" }}{{ end }}{{ end }}{{ template \"a\" }}",
+            "maximum template depth",
+        ),
+        ("{{ range 99999999999 }}{{ $x := loop 9999 }}{{ end }}", "steps"),
+        (
+            "{{ $x := \"a\" }}{{ range 99 }}{{ $x = print $x $x }}{{ end }}",
+            "larger than 4 MiB",
+        ),
+        (
+            "{{ $x := 1 }}{{ range 999 }}{{ $x = sprig_list $x }}{{ end }}",
+            "nested deeper",
+        ),
+        ("{{ loop 99999999999 }}", "larger than"),
+        ("{{ indent 99999999999 \"a\" }}", "larger than"),
+    ] {
+        let message = rendered(template);
+        assert!(
+            message.starts_with("Template failed") && message.contains(reason),
+            "{reason}: {message}"
+        );
+    }
+}
+
+#[test]
+fn no_cut_of_a_template_panics() {
+    let whole = r#"é{{- range $i, $é := (split "\101" `é`).x | printf "%-*.2[1]é" 'é' 1e+3 -0x1 -}}{{/* c */}}{{ else }}{{ end }}"#;
+    let (sample, assignment) = (sample(json!({})), assignment(""));
+    let sources = TemplateSources::new(&sample.task, &assignment);
+    for (start, letter) in whole.char_indices() {
+        for text in [
+            &whole[..start],
+            &format!("{}{}", &whole[..start], &whole[start + letter.len_utf8()..]),
+        ] {
+            drop(parser::parse(text, "{{", "}}").and_then(|tree| interpreter::run(&tree, &sources, false)));
+            drop(formats::printf(text, &[value::GoValue::Int(1)]));
+        }
+    }
+}
+
+#[test]
+fn a_changed_file_keeps_its_inode_and_an_unchanged_one_is_not_reported() {
+    let text = "# note\nexport P = {{ key `password` | toJSON }}\nQ=a b 'c#' # d\n";
+    let sample =
+        sample(json!({"EmbeddedTmpl": text, "DestPath": "${NOMAD_SECRETS_DIR}/e", "Envvars": true, "Perms": "600"}));
+    let run = |password| match render(&sample.task, &assignment(password)).unwrap() {
+        RenderedTemplates::Written { changed, env } => (changed, env),
+        missing @ RenderedTemplates::Missing(_) => panic!("{missing:?}"),
+    };
+    let (changed, env) = run("long\n\"one\"");
+    assert_eq!(
+        (changed, env["P"].as_str(), env["Q"].as_str()),
+        (vec![0], "long\n\"one\"", "a b c#")
+    );
+    let mut mounted = std::fs::File::open(sample.path("t/secrets/e")).unwrap();
+    assert_eq!((run("b").0, run("b").0), (vec![0], vec![]));
+    assert_eq!(
+        io::read_to_string(&mut mounted).unwrap(),
+        "# note\nexport P = \"b\"\nQ=a b 'c#' # d\n"
+    );
+    assert_eq!(mounted.metadata().unwrap().mode() & 0o7777, 0o600);
+    assert_eq!(
+        env_file::parse("A=1\nsecret").unwrap_err(),
+        "error on line 2: missing ="
+    );
+}
+
+#[test]
+fn sources_and_destinations_stay_in_the_allocations_folder() {
+    for (path, place) in [
+        ("/local/x", "t/local/x"),
+        ("${NOMAD_ALLOC_DIR}/d/x", "alloc/d/x"),
+        ("../alloc/x", "alloc/x"),
+    ] {
+        let sample = sample(json!({"EmbeddedTmpl": "a", "DestPath": path}));
+        render(&sample.task, &assignment("")).unwrap();
+        assert_eq!(sample.read(place), "a");
+    }
+    for (template, reason) in [
+        (json!({"DestPath": "../../x"}), "escapes"),
+        (json!({"DestPath": "local/out/x"}), "escapes"),
+        (json!({"DestPath": "x", "SourcePath": "local/out/host"}), "escapes"),
+        (json!({"DestPath": "x", "Perms": "4755"}), "setuid"),
+    ] {
+        let sample = sample(template);
+        std::fs::write(sample.top.path().join("host"), "a").unwrap();
+        symlink(sample.top.path(), sample.path("t/local/out")).unwrap();
+        let error = render(&sample.task, &assignment("")).unwrap_err();
+        assert!(error.message.contains(reason) && !error.is_recoverable, "{error}");
+        assert!(!sample.top.path().join("x").exists());
+    }
+}
