@@ -159,6 +159,9 @@ impl ActiveCheck {
     }
 }
 
+/// Asks for the restart of a task, by its name and with the reason.
+type RestartRequester = Box<dyn Fn(&str, String) + Send + Sync>;
+
 /// One start of a task.
 #[derive(Clone, Copy)]
 struct TaskStart {
@@ -177,7 +180,7 @@ struct CheckBoard {
 }
 
 impl CheckBoard {
-    /// Takes a new set of running tasks. A check keeps its result from `published` unless a task that it is about has restarted.
+    /// Takes a new set of running tasks. A check keeps its result from `published` unless its task has restarted.
     fn update(&mut self, tasks: &[Arc<TaskContext>], running: &[RunningTask], published: &[CheckResult]) {
         let (now, before) = (Instant::now(), std::mem::take(self));
         let mut restarted = Vec::new();
@@ -222,7 +225,7 @@ impl CheckBoard {
     }
 
     /// Asks for the restart of the tasks that a failing check is about, once for each of their starts.
-    fn enforce(&mut self, position: usize, restart: &(dyn Fn(&str, String) + Send + Sync)) {
+    fn enforce(&mut self, position: usize, restart: &dyn Fn(&str, String)) {
         let check = &mut self.checks[position];
         if !check.asks_for_restart() {
             return;
@@ -260,7 +263,7 @@ pub(crate) async fn keep(
     tasks: Vec<Arc<TaskContext>>,
     mut running: watch::Receiver<Vec<RunningTask>>,
     health: watch::Sender<ServiceHealth>,
-    restart: Box<dyn Fn(&str, String) + Send + Sync>,
+    restart: RestartRequester,
 ) {
     let mut board = CheckBoard::default();
     loop {

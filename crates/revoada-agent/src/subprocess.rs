@@ -24,7 +24,7 @@ pub(crate) const OUTPUT_AFTER_EXIT: Duration = Duration::from_millis(250);
 /// The variable with the mark of a session. A driver whose command starts the program elsewhere passes it on.
 pub(crate) const SESSION_VARIABLE: &str = "REVOADA_SESSION";
 
-/// A program that is killed with its process group, and with all that carry its mark, when this value is dropped before its exit.
+/// A program. Dropping it before its exit kills its process group, and all processes that carry its mark.
 pub(crate) struct SessionLeader {
     child: Child,
     mark: String,

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use crate::task::TaskContext;
 
 impl TaskContext {
-    /// Returns a path of the job file, with `${…}` replaced, relative to the allocation's folder. As in Nomad, an absolute path
-    /// that is not in that folder begins at the task's. The result may have `..`: open it by a `ConfinedFolder`.
+    /// Returns a path of the job file, with `${…}` replaced, relative to the allocation's folder. As in Nomad, any other
+    /// absolute path begins at the task's folder. The result may have `..`: open it by a `ConfinedFolder`.
     pub fn path_in_allocation(&self, path: &str) -> PathBuf {
         let path = PathBuf::from(self.interpolate(path));
         if let Ok(inside) = path.strip_prefix(&self.of.folder) {

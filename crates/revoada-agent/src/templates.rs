@@ -18,7 +18,7 @@ mod value;
 
 use std::fs::Permissions;
 use std::io::{self, Read as _};
-use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Component, Path};
 
 use base64::Engine as _;
@@ -155,15 +155,22 @@ fn read_source(task: &TaskContext, path: &str) -> io::Result<String> {
 /// Writes a file in the allocation's folder. Returns false if it had these contents.
 fn write(task: &TaskContext, path: &Path, contents: &[u8], access: FileAccess) -> io::Result<bool> {
     let entry = ConfinedFolder::open(&task.of.folder)?.place(path)?;
-    let mut old = Vec::new();
+    if let Ok(file) = entry.read() {
+        let mut old = Vec::new();
+        (&file).take(contents.len() as u64 + 1).read_to_end(&mut old)?;
+        if old == contents {
+            return Ok(false);
+        }
+        // A node that is not root cannot open a file with `perms = "444"` for writing.
+        let metadata = file.metadata()?;
+        if metadata.nlink() == 1 && metadata.mode() & 0o200 == 0 {
+            drop(file.set_permissions(Permissions::from_mode(metadata.mode() & 0o777 | 0o200)));
+        }
+    }
     let (file, is_new) = match entry.edit() {
         Some(file) => (file, false),
         None => (entry.create()?, true),
     };
-    (&file).take(contents.len() as u64 + 1).read_to_end(&mut old)?;
-    if !is_new && old == contents {
-        return Ok(false);
-    }
     let fill = || {
         std::os::unix::fs::fchown(&file, access.uid, access.gid)?;
         file.set_permissions(Permissions::from_mode(access.mode))?;

@@ -230,7 +230,8 @@ impl ArtifactSource {
         let kind = ARCHIVES.iter().find(|known| known.0 == name).and_then(|known| known.1);
         kind.map(Some).ok_or_else(|| {
             ArtifactError::refused(format!(
-                "archives of kind {name:?} are not supported; use tar, tar.gz, tgz, gz or zip, or set the option archive = false"
+                "archives of kind {name:?} are not supported; use tar, tar.gz, tgz, gz or zip, \
+                 or set the option archive = false"
             ))
         })
     }

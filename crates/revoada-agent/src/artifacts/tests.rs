@@ -269,7 +269,8 @@ async fn a_redirect_to_another_server_gets_no_headers() {
 #[tokio::test]
 async fn a_repository_is_checked_out_at_its_ref() {
     let origin = tempfile::tempdir().unwrap();
-    let script = "git init -q && mkdir d && echo one > d/a && git add . && c() { git -c user.name=n -c user.email=e commit -qam m; } \
+    let script = "git init -q && mkdir d && echo one > d/a && git add . \
+                  && c() { git -c user.name=n -c user.email=e commit -qam m; } \
                   && c && git tag v1 && echo two > d/a && c && git update-server-info";
     let mut shell = std::process::Command::new("sh");
     shell

@@ -21,7 +21,8 @@ struct CheckedTask {
 
 impl CheckedTask {
     fn start(port: u16, checks: Value) -> Self {
-        let service = json!({"Name": "web-${meta.rack}", "PortLabel": "http", "Tags": ["old"], "CanaryTags": ["new"], "Checks": checks});
+        let service = json!({"Name": "web-${meta.rack}", "PortLabel": "http",
+            "Tags": ["old"], "CanaryTags": ["new"], "Checks": checks});
         let sample = SampleTask::changed(json!({"Services": [service]}), |_, allocation| {
             allocation.canary = true;
             allocation.ports = vec![AllocatedPort {

@@ -44,9 +44,9 @@ fn parse_value(mut rest: &str) -> Result<String, &'static str> {
             let (literal, after) = quoted.split_once('\'').ok_or("unmatched '")?;
             value.extend([bare, literal]);
             rest = after;
-        } else if after.starts_with('"') {
+        } else if let Some(inside) = after.strip_prefix('"') {
             let mut is_escaped = false;
-            let end = after[1..].find(|letter| {
+            let end = inside.find(|letter| {
                 let is_end = letter == '"' && !is_escaped;
                 is_escaped = letter == '\\' && !is_escaped;
                 is_end

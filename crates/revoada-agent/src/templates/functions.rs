@@ -365,7 +365,7 @@ fn replace(text: &str, old: &str, new: &str) -> Evaluated {
 fn split(separator: &str, text: &str) -> Evaluated {
     let parts = text
         .split(separator)
-        .filter(|part| !text.is_empty() && !(separator.is_empty() && part.is_empty()));
+        .filter(|part| !(text.is_empty() || separator.is_empty() && part.is_empty()));
     require_room(parts.clone().count().saturating_mul(STEP_BYTES))?;
     Ok(List(parts.map(GoValue::from).collect()))
 }

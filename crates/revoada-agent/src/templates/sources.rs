@@ -108,7 +108,8 @@ impl<'a> TemplateSources<'a> {
     fn refusal(&self, path: &str) -> String {
         let ([task, group, job, jobs], namespace) = (&self.paths, self.namespace());
         format!(
-            "Permission denied for {path:?}: this task reads only the variables {jobs}, {job}, {group} and {task} of namespace {namespace:?}"
+            "Permission denied for {path:?}: this task reads only the variables {jobs}, {job}, {group} and {task} \
+             of namespace {namespace:?}"
         )
     }
 

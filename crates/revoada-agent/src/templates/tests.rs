@@ -1,6 +1,6 @@
 //! Templates in, files out.
 
-use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::os::unix::fs::symlink;
 use std::sync::Arc;
 
 use revoada_plan::{JobVariable, NamespaceService, NamespacedName, ServiceInstance, WorkId};
@@ -87,7 +87,8 @@ fn actions_behave_as_in_go() {
             "b5",
         ),
         (
-            "{{ range $i, $n := loop 3 9 }}{{ if eq $i 1 }}{{ continue }}{{ end }}{{ if gt $n 5 }}{{ break }}{{ end }}{{ . }}{{ end }}",
+            "{{ range $i, $n := loop 3 9 }}{{ if eq $i 1 }}{{ continue }}{{ end }}\
+             {{ if gt $n 5 }}{{ break }}{{ end }}{{ . }}{{ end }}",
             "35",
         ),
         ("{{ range loop 0 }}a{{ else }}none{{ end }}", "none"),
@@ -145,7 +146,8 @@ fn a_task_reads_its_own_variables_and_services() {
     assert_rendered(&[
         (r#"{{ env "A" }}{{ env "meta.rack" }}[{{ env "PATH" }}]"#, "1r4[]"),
         (
-            r#"{{ with nomadVar "nomad/jobs/web" }}{{ .user }} {{ .user.Value | toUpper }} [{{ .no }}] {{ .Keys }} {{ .Tuples }} {{ .Metadata.Path }} {{ toJSON . }}{{ end }}"#,
+            r#"{{ with nomadVar "nomad/jobs/web" }}{{ .user }} {{ .user.Value | toUpper }} [{{ .no }}] {{ .Keys }} {{ .Tuples }}
+            {{- " " }}{{ .Metadata.Path }} {{ toJSON . }}{{ end }}"#,
             r#"ann ANN [] [password user] [{password s3} {user ann}] nomad/jobs/web {"password":"s3","user":"ann"}"#,
         ),
         (
@@ -165,7 +167,8 @@ fn a_task_reads_its_own_variables_and_services() {
             "1true 2false [{db [main replica]}]",
         ),
         (
-            r#"{{ len (service "db") }} {{ len (service "replica.db") }} {{ len (service "replica.db|any") }} {{ len (nomadService 1 "k" "db") }}"#,
+            r#"{{ len (service "db") }} {{ len (service "replica.db") }}
+            {{- " " }}{{ len (service "replica.db|any") }} {{ len (nomadService 1 "k" "db") }}"#,
             "1 0 1 1",
         ),
     ]);
@@ -250,7 +253,7 @@ fn no_cut_of_a_template_panics() {
 fn a_changed_file_keeps_its_inode_and_an_unchanged_one_is_not_reported() {
     let text = "# note\nexport P = {{ key `password` | toJSON }}\nQ=a b 'c#' # d\n";
     let sample =
-        sample(json!({"EmbeddedTmpl": text, "DestPath": "${NOMAD_SECRETS_DIR}/e", "Envvars": true, "Perms": "600"}));
+        sample(json!({"EmbeddedTmpl": text, "DestPath": "${NOMAD_SECRETS_DIR}/e", "Envvars": true, "Perms": "400"}));
     let run = |password| match render(&sample.task, &assignment(password)).unwrap() {
         RenderedTemplates::Written { changed, env } => (changed, env),
         missing @ RenderedTemplates::Missing(_) => panic!("{missing:?}"),
@@ -266,7 +269,7 @@ fn a_changed_file_keeps_its_inode_and_an_unchanged_one_is_not_reported() {
         io::read_to_string(&mut mounted).unwrap(),
         "# note\nexport P = \"b\"\nQ=a b 'c#' # d\n"
     );
-    assert_eq!(mounted.metadata().unwrap().mode() & 0o7777, 0o600);
+    assert_eq!(mounted.metadata().unwrap().mode() & 0o7777, 0o400);
     assert_eq!(
         env_file::parse("A=1\nsecret").unwrap_err(),
         "error on line 2: missing ="
