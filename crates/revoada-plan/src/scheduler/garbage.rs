@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::evaluations::EvaluationCause;
+use super::instances::NOT_NEEDED;
 use super::job_pass::JobPass;
 use super::nanoseconds;
 use crate::{
@@ -97,6 +98,7 @@ impl JobPass<'_> {
         let stopped = allocations
             .iter()
             .filter(|one| one.desired == DesiredStatus::Stop && !one.may_run());
+        let stopped = stopped.filter(|one| !self.is_being_replaced(one));
         let stopped = stopped.map(|one| ended(one.id, one.indexes, one.modify_ns)).collect();
         let most = limits::ENDED_ALLOCATIONS_MAX + placed.max(counts.sum());
         self.delete_expired(stopped, most, |state, id| drop(state.remove::<Allocation>(&id)));
@@ -124,6 +126,19 @@ impl JobPass<'_> {
 
         self.delete_old_versions(allocations);
         self.delete_ended_job(allocations);
+    }
+
+    /// Returns true if a drain or an update may still read from a stopped allocation that its instance is on the move.
+    fn is_being_replaced(&self, stopped: &Allocation) -> bool {
+        let is_present = |next: WorkId| {
+            self.state
+                .get::<Allocation>(&next)
+                .is_some_and(|next| next.desired == DesiredStatus::Run)
+        };
+        (self.awaits_health || !self.queued.is_empty())
+            && stopped.job_create_index == self.create_index
+            && stopped.desired_description != NOT_NEEDED
+            && stopped.next.is_none_or(is_present)
     }
 
     fn delete_expired(&mut self, mut records: Vec<EndedRecord>, most: usize, delete: fn(&mut WorkState, WorkId)) {

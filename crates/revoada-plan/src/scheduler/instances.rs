@@ -346,6 +346,7 @@ impl JobPass<'_> {
             metrics.constraint_filtered.entry(pin.sentence()).or_insert(1);
             self.waiting.insert(group.to_owned(), pin.sentence());
         }
+        let replaced = query.replaced.map(ResourceAmount::of_allocation).unwrap_or_default();
         // A port may become free on another node of the same machine, whatever room that one has.
         let wanted = if !ranking.ports.is_empty()
             && metrics
@@ -355,7 +356,7 @@ impl JobPass<'_> {
         {
             Some(ResourceAmount::default())
         } else {
-            (metrics.nodes_exhausted > 0 || !ranking.is_general(query)).then_some(ranking.amount)
+            (metrics.nodes_exhausted > 0 || !ranking.is_general(query)).then_some(ranking.amount.minus(replaced))
         };
         self.queue(group, wanted);
     }

@@ -103,7 +103,7 @@ pub(crate) struct SchedulerMemory {
     pub(super) marked: OrdMap<NamespacedName, EvaluationCause>,
     /// The jobs with allocations that have no node, and the least room that may help; none if only a node's change does.
     pub(super) blocked: OrdMap<NamespacedName, Option<ResourceAmount>>,
-    /// The nodes on which an allocation has ended since blocked jobs were last tried.
+    /// The nodes on which an allocation has ended, or was told to stop, since blocked jobs were last tried.
     pub(super) freed: OrdSet<WorkId>,
     /// The jobs whose last pass held nothing back until an allocation is healthy.
     pub(super) rolled_out: OrdSet<NamespacedName>,
@@ -229,7 +229,8 @@ impl WorkState {
         let (Some(Some(wanted)), Some(node)) = (self.memory.blocked.get(job), self.get::<WorkNode>(&node)) else {
             return false;
         };
-        let free = ResourceAmount::of_node(node).minus(self.memory.load_of(node.id).used);
+        let load = self.memory.load_of(node.id);
+        let free = ResourceAmount::of_node(node).minus(load.used.minus(load.leaving));
         wanted.exceeds(free).is_none()
     }
 
@@ -257,11 +258,12 @@ impl WorkState {
         allocation.modify_ns = self.now_ns();
         self.account(&allocation, true);
         let status_before = before.map(|before| before.state.status);
+        let held_room = status_before.is_some_and(|status| !status.is_terminal());
         if status_before != Some(allocation.state.status) {
             self.count_in_summary(&allocation, status_before);
-            if allocation.state.status.is_terminal() {
-                self.memory.freed.insert(node);
-            }
+        }
+        if held_room && !allocation.is_live() {
+            self.memory.freed.insert(node);
         }
         if !allocation.is_live() && self.is_draining(node) {
             self.memory.marked_drains.insert(node);

@@ -77,7 +77,11 @@ impl WorkState {
     /// Runs the scheduler for everything that has changed or is due, at the next index if anything changes. Returns the time
     /// at which something is due next without a command; that may be `now_ns` if it has left work for the next commit.
     pub fn settle(&mut self, now_ns: u64) -> Option<u64> {
-        self.memory.written_max = self.written() + limits::SETTLE_RECORDS_MAX;
+        self.settle_up_to(now_ns, self.written() + limits::SETTLE_RECORDS_MAX)
+    }
+
+    fn settle_up_to(&mut self, now_ns: u64, written_max: u64) -> Option<u64> {
+        self.memory.written_max = written_max;
         self.at_next_index(now_ns, |state| {
             state.memory.mark_due();
             while state.memory.has_work() && state.may_write() {

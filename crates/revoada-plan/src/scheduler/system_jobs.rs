@@ -35,7 +35,6 @@ impl JobPass<'_> {
                     pass.updates.place += 1
                 }
                 Some(main) if main.is_live() && is_old(main) && allowed > 0 => {
-                    allowed -= 1;
                     pass.updates.destructive += 1;
                 }
                 Some(_) => continue,
@@ -46,6 +45,9 @@ impl JobPass<'_> {
                 ..self.order(0)
             };
             self.place(&mut pass, instance, &order);
+            // A node without room for the new version keeps the old one, and does not hold up the others.
+            let old = order.replaced.filter(|old| old.is_live());
+            allowed -= usize::from(old.is_some_and(|old| instance.main.as_ref().is_none_or(|main| main.id != old.id)));
         }
         self.wake_for_next_step(group, &instances);
         self.finish_group(pass, allocations);
