@@ -109,7 +109,10 @@ fn random_step(bench: &mut SchedulerBench, dice: &mut SeededDice) {
         },
         19 => return bench.wait(dice.below(900) * SECOND),
         20 => return bench.change_leader(),
-        _ => return drop(bench.obey()),
+        _ => {
+            bench.obey();
+            return;
+        }
     };
     // Commands may share a commit, without a run of the scheduler between them.
     let before = bench.state.index();
