@@ -32,8 +32,9 @@ pub use groups::PodGroups;
 pub use link::{GuardLink, GuardedNodeFiles, provide_guard};
 use mounts::PodVolumes;
 use node::WatchedNode;
+pub use protection::prefer_this_process;
 use termination::TerminationRequest;
-use watchdog::{ResetTimer, WatchdogDevice};
+pub use watchdog::{ResetTimer, WatchdogDevice};
 
 /// Everything that a guard needs to know.
 #[derive(Debug)]
