@@ -1,20 +1,35 @@
-//! STUB: replace the bodies, and keep the signatures.
-#![allow(unused, clippy::unimplemented, clippy::missing_errors_doc, missing_docs)]
+//! The agent of a node: gives each assigned allocation a runner, and passes assignments, leases and requests to those.
+//!
+//! An assignment is all of the node's work, so the agent only compares. Rejected: orders to start and to stop, of which a lost
+//! one would be lost for good.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::io;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use revoada_core::error::ErrorChain;
 use revoada_core::fencing::{BootTime, FenceTiming};
-use revoada_plan::{AllocationState, HostVolume, NodeAssignment, NodeFingerprint, StringMap, WorkId};
+use revoada_plan::{
+    Allocation, AllocationState, ClientStatus, DesiredStatus, HostVolume, JobVersion, NodeAssignment, NodeFingerprint,
+    StringMap, WorkId,
+};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
+use crate::allocation::{AllocationRunner, StoredAllocation, blocking};
 use crate::checks::CheckResult;
+use crate::containers::ContainerDrivers;
+use crate::driver::TaskDriver;
+use crate::processes::ProcessDriver;
+use crate::supervisor::halt;
+use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::{AllocationContext, RunningTask};
+use crate::{fingerprint, folders, signals};
 
 /// Sends a request to the agent of an allocation of the same job: its path is `/v1/client/allocation/ID/connect?port=N`.
 pub type PeerDialer =
@@ -68,78 +83,306 @@ pub struct TaskLease {
     pub allocations: Vec<WorkId>,
 }
 
+/// The parts of an agent that its runners share.
+pub(crate) struct AgentShared {
+    /// Its settings.
+    pub settings: Arc<AgentSettings>,
+    /// Its newest assignment; an empty one before the first.
+    pub assignment: watch::Sender<Arc<NodeAssignment>>,
+    /// The description of its machine.
+    pub fingerprint: watch::Sender<NodeFingerprint>,
+    /// The states of its allocations.
+    pub states: watch::Sender<BTreeMap<WorkId, Arc<AllocationState>>>,
+    /// Its drivers for containers.
+    pub containers: Arc<ContainerDrivers>,
+    /// Its runners. Nobody takes this lock while looking at a runner's board.
+    pub runners: Mutex<BTreeMap<WorkId, Arc<AllocationRunner>>>,
+    /// Held while the guard is started.
+    pub guard_start: tokio::sync::Mutex<()>,
+    /// Ends its own tasks.
+    pub detached: CancellationToken,
+    /// The allocations of the last lease, which may arrive before their assignment.
+    leased: Mutex<BTreeMap<WorkId, LeaseDeadlines>>,
+    /// The allocations whose folders it found without a readable record, until the first assignment.
+    strays: Mutex<Vec<WorkId>>,
+    /// It takes no more assignments.
+    leaving: CancellationToken,
+    tasks: TaskTracker,
+    runtime: tokio::runtime::Handle,
+}
+
+impl AgentShared {
+    /// Returns the driver with this name.
+    pub fn driver(&self, name: &str) -> Option<Arc<dyn TaskDriver>> {
+        match name {
+            "raw_exec" => Some(Arc::new(ProcessDriver::Raw)),
+            "exec" => Some(Arc::new(ProcessDriver::Isolated)),
+            "docker" | "podman" => Some(self.containers.driver()),
+            _ => None,
+        }
+    }
+
+    /// Returns all runners.
+    pub fn all_runners(&self) -> Vec<Arc<AllocationRunner>> {
+        self.runners.lock().values().cloned().collect()
+    }
+
+    /// Returns the runner of an allocation.
+    pub fn runner(&self, id: WorkId) -> Option<Arc<AllocationRunner>> {
+        self.runners.lock().get(&id).cloned()
+    }
+
+    fn spawn(&self, work: BoxFuture<'static, ()>) {
+        self.tasks.spawn_on(work, &self.runtime);
+    }
+}
+
 /// The agent of a node. Cloning it is cheap.
 #[derive(Clone)]
-pub struct NodeAgent {}
+pub struct NodeAgent(Arc<AgentShared>);
+
+/// Returns the version of its job that an allocation runs. A job that was purged and submitted again has its numbers twice.
+fn version_of<'a>(allocation: &Allocation, assignment: &'a NodeAssignment) -> Option<&'a Arc<JobVersion>> {
+    let versions = assignment.jobs.iter().filter(|version| {
+        version.version == allocation.job_version
+            && version.job.id == allocation.job.name
+            && version.job.namespace == allocation.job.namespace
+    });
+    versions.min_by_key(|version| version.indexes.create.wrapping_sub(allocation.job_create_index))
+}
+
+/// Returns the state of an allocation that is not here and never starts; none if it should start.
+fn state_without_runner(allocation: &Allocation) -> Option<AllocationState> {
+    let status = match allocation.state.status {
+        status if status.is_terminal() => status,
+        _ if allocation.desired == DesiredStatus::Stop => ClientStatus::Complete,
+        _ => return None,
+    };
+    let mut state = AllocationState {
+        status,
+        description: allocation.state.description.clone(),
+        tasks: allocation.state.tasks.clone(),
+        health: allocation.state.health.clone(),
+        ..AllocationState::default()
+    };
+    state.tasks.values_mut().for_each(|task| task.phase = revoada_plan::TaskPhase::Dead);
+    Some(state)
+}
 
 impl NodeAgent {
     /// Detects the drivers, and adopts the tasks that still run. It starts no task before the first assignment.
+    ///
+    /// # Errors
+    /// The folder cannot be created.
     pub async fn start(settings: AgentSettings) -> io::Result<Self> {
-        unimplemented!()
+        let settings = Arc::new(settings);
+        let own = Arc::clone(&settings);
+        let found = blocking(move || {
+            folders::create_private(&own.folder)?;
+            let ids = folders::allocation_ids(&own.folder).into_iter();
+            let stored: Vec<_> = ids.map(|id| (id, StoredAllocation::read(&own.folder, id))).collect();
+            io::Result::Ok((stored, fingerprint::of_machine(&own)))
+        });
+        let (stored, machine) = found.await?;
+        let assignment = watch::Sender::default();
+        let agent = Self(Arc::new(AgentShared {
+            containers: ContainerDrivers::new(Arc::clone(&settings), assignment.subscribe()),
+            settings,
+            assignment,
+            fingerprint: watch::Sender::new(machine),
+            states: watch::Sender::default(),
+            runners: Mutex::default(),
+            guard_start: tokio::sync::Mutex::default(),
+            detached: CancellationToken::new(),
+            leased: Mutex::default(),
+            strays: Mutex::default(),
+            leaving: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+            runtime: tokio::runtime::Handle::current(),
+        }));
+        let (detected, first) = tokio::sync::oneshot::channel();
+        agent.0.spawn(Box::pin(fingerprint::keep(Arc::clone(&agent.0), detected)));
+        for (id, stored) in stored {
+            match stored.and_then(|stored| AllocationRunner::new(&agent.0, stored)) {
+                Some(runner) => agent.add(runner),
+                None => agent.0.strays.lock().push(id),
+            }
+        }
+        drop(tokio::time::timeout(fingerprint::FIRST_WAIT_MAX, first).await);
+        Ok(agent)
     }
+
+    fn add(&self, runner: Arc<AllocationRunner>) {
+        self.0.runners.lock().insert(runner.id, Arc::clone(&runner));
+        runner.publish();
+        self.0.spawn(Box::pin(runner.run()));
+    }
+
     /// Returns the time on the clock of leases.
     pub fn boot_time() -> BootTime {
-        unimplemented!()
+        revoada_supervise::guard::boot_time()
     }
+
     /// Replaces the node's work.
-    pub fn assign(&self, assignment: NodeAssignment) {}
+    pub fn assign(&self, assignment: NodeAssignment) {
+        if self.0.leaving.is_cancelled() {
+            return;
+        }
+        let assignment = Arc::new(assignment);
+        self.0.assignment.send_replace(Arc::clone(&assignment));
+        let assigned: BTreeMap<WorkId, _> = assignment.allocations.iter().map(|each| (each.id, each)).collect();
+        // Those that stop come first, so that their replacements wait for them.
+        for runner in self.0.all_runners() {
+            match assigned.get(&runner.id) {
+                Some(allocation) => runner.update(allocation, version_of(allocation, &assignment)),
+                None => runner.withdraw(),
+            }
+        }
+        let mut absent = BTreeMap::new();
+        for allocation in assigned.values().filter(|each| self.0.runner(each.id).is_none()) {
+            match state_without_runner(allocation) {
+                Some(state) => drop(absent.insert(allocation.id, Arc::new(state))),
+                None => self.admit(allocation, &assignment),
+            }
+        }
+        self.delete_strays();
+        let runners: Vec<WorkId> = self.0.runners.lock().keys().copied().collect();
+        self.0.states.send_if_modified(|states| {
+            let others = states.extract_if(.., |id, _| runners.binary_search(id).is_err());
+            let is_changed = others.collect::<BTreeMap<_, _>>() != absent;
+            states.append(&mut absent);
+            is_changed
+        });
+    }
+
+    fn admit(&self, allocation: &Arc<Allocation>, assignment: &NodeAssignment) {
+        let stored = version_of(allocation, assignment).map(|version| StoredAllocation::new(allocation, version));
+        let Some(runner) = stored.and_then(|stored| AllocationRunner::new(&self.0, stored)) else {
+            return tracing::warn!(allocation = %allocation.id, "the assignment lacks the job of an allocation");
+        };
+        runner.update(allocation, None);
+        let lease = self.0.leased.lock().get(&allocation.id).copied();
+        lease.inspect(|lease| runner.renew(*lease));
+        self.add(runner);
+    }
+
+    /// Deletes the folders without a record that no runner has taken over.
+    fn delete_strays(&self) {
+        let mut strays = std::mem::take(&mut *self.0.strays.lock());
+        strays.retain(|id| self.0.runner(*id).is_none());
+        if strays.is_empty() {
+            return;
+        }
+        let folder = self.0.settings.folder.clone();
+        let delete = move || {
+            halt::halt(&folder, &strays, true)?;
+            strays.iter().try_for_each(|id| {
+                folders::delete(&folders::of_allocation(&folder, *id))?;
+                folders::delete(&folders::of_runtime(&folder, *id))
+            })
+        };
+        self.0.spawn(Box::pin(async {
+            if let Err(error) = blocking(delete).await {
+                tracing::warn!(error = %ErrorChain(&error), "cannot delete the folder of an unknown allocation");
+            }
+        }));
+    }
+
     /// Renews the lease of exclusive allocations. Those start only with one, and never run again once it has run out.
-    pub fn grant(&self, lease: &TaskLease) {}
+    pub fn grant(&self, lease: &TaskLease) {
+        // One from the future is by another clock, and might never run out.
+        if lease.sent > Self::boot_time() {
+            return;
+        }
+        let deadlines = LeaseDeadlines::of(lease.sent, &lease.timing);
+        *self.0.leased.lock() = lease.allocations.iter().map(|id| (*id, deadlines)).collect();
+        for runner in lease.allocations.iter().filter_map(|id| self.0.runner(*id)) {
+            runner.renew(deadlines);
+        }
+    }
+
     /// Returns the description of the machine.
     pub fn fingerprint(&self) -> watch::Receiver<NodeFingerprint> {
-        unimplemented!()
+        self.0.fingerprint.subscribe()
     }
+
     /// Returns the states of all allocations that it has. An assigned allocation that should stop and that it does not have
     /// counts as complete.
     pub fn states(&self) -> watch::Receiver<BTreeMap<WorkId, Arc<AllocationState>>> {
-        unimplemented!()
+        self.0.states.subscribe()
     }
+
     /// Ends the agent's own tasks. The supervisors keep their tasks for [`revoada_plan::limits::TASKS_OUTLIVE_NODE`].
-    pub async fn detach(&self) {}
+    pub async fn detach(&self) {
+        self.0.leaving.cancel();
+        self.0.detached.cancel();
+        self.0.tasks.close();
+        self.0.tasks.wait().await;
+        // The runners refer to the agent.
+        self.0.runners.lock().clear();
+    }
+
     /// Stops all tasks as their jobs say, and then detaches: for a node that leaves the cluster.
-    pub async fn stop_tasks(&self) {}
+    pub async fn stop_tasks(&self) {
+        self.0.leaving.cancel();
+        let runners = self.0.all_runners();
+        runners.iter().for_each(|runner| runner.stop());
+        for runner in runners {
+            self.0.detached.run_until_cancelled(runner.ended()).await;
+            runner.publish();
+        }
+        self.detach().await;
+    }
 
     /// Returns its settings.
     pub(crate) fn settings(&self) -> &AgentSettings {
-        unimplemented!()
+        &self.0.settings
     }
+
+    fn known(&self, id: WorkId) -> Result<Arc<AllocationRunner>, String> {
+        self.0.runner(id).ok_or_else(|| format!("Unknown allocation \"{id}\""))
+    }
+
     /// Returns an allocation that has a folder here.
     pub(crate) fn allocation(&self, id: WorkId) -> Option<Arc<AllocationContext>> {
-        unimplemented!()
+        self.0.runner(id)?.with_folder()
     }
+
     /// Returns a task that runs now.
     pub(crate) fn running(&self, id: WorkId, task: &str) -> Option<RunningTask> {
-        unimplemented!()
+        self.0.runner(id)?.running(task)
     }
+
     /// Restarts a task, or the tasks that run, or with `all` also those that have ended.
     pub(crate) async fn restart(&self, id: WorkId, task: Option<&str>, all: bool) -> Result<(), String> {
-        unimplemented!()
+        self.known(id)?.restart(task, all)
     }
+
     /// Sends a signal such as `SIGHUP` to a task, or to all that run.
     pub(crate) async fn signal(&self, id: WorkId, task: Option<&str>, signal: &str) -> Result<(), String> {
-        unimplemented!()
+        self.known(id)?.signal(task, &signals::parse(signal)?.1)
     }
+
     /// Returns the last results of an allocation's checks.
     pub(crate) fn checks(&self, id: WorkId) -> Vec<CheckResult> {
-        unimplemented!()
+        self.0.runner(id).map(|runner| runner.checks()).unwrap_or_default()
     }
+
     /// Deletes the folder of an allocation that has ended, or of all those.
     pub(crate) async fn collect(&self, id: Option<WorkId>) -> Result<(), String> {
-        unimplemented!()
+        if let Some(id) = id {
+            return self.known(id)?.collect().await;
+        }
+        let mut result = Ok(());
+        for runner in self.0.all_runners().iter().filter(|runner| runner.is_garbage()) {
+            result = result.and(runner.collect().await);
+        }
+        result
     }
+
     /// Connects to a port inside an allocation's network, for a peer.
     pub(crate) async fn connect(&self, id: WorkId, port: u16) -> io::Result<Box<dyn crate::duplex::ByteStream>> {
-        unimplemented!()
+        let allocation = self.allocation(id).ok_or(io::ErrorKind::NotFound)?;
+        self.0.containers.connect(&allocation, port).await
     }
-}
-
-/// Runs the hidden command `revoada task`: a supervisor or another process of the agent. Call it before any thread is started.
-pub fn helper_main(arguments: &[OsString]) -> std::process::ExitCode {
-    unimplemented!()
-}
-
-/// Ends all tasks, containers and supervisors of the agent with this folder, whose node does not run, and waits for that:
-/// as their jobs say if `gently`, otherwise as a power loss does. Returns their number; 0 without the folder.
-pub fn kill_tasks(folder: &Path, gently: bool) -> io::Result<usize> {
-    unimplemented!()
 }

@@ -9,10 +9,12 @@ use async_trait::async_trait;
 use revoada_plan::StringMap;
 use serde::{Deserialize, Serialize};
 
+use crate::processes::TaskConfinement;
 use crate::task::{RunningTask, TaskContext};
 
 /// A program with its arguments, as data.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct CommandLine {
     /// The program.
     pub program: PathBuf,
@@ -26,6 +28,7 @@ pub(crate) struct CommandLine {
 
 /// The commands of a task, for its supervisor.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct TaskLaunch {
     /// Runs as long as the task does, with its output and its exit code.
     pub run: CommandLine,
@@ -37,6 +40,7 @@ pub(crate) struct TaskLaunch {
 
 /// The control of a container.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct ContainerControl {
     /// Sends a signal; `{signal}` in an argument stands for its name.
     pub signal: CommandLine,
@@ -78,6 +82,11 @@ pub(crate) trait TaskDriver: Send + Sync {
 
     /// Prepares one start of a task. Dropping the future ends the programs that it runs.
     async fn prepare(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError>;
+
+    /// Returns the surroundings in which the supervisor starts `run`, and creates their cgroups. It blocks.
+    fn confine(&self, _task: &TaskContext) -> Result<TaskConfinement, String> {
+        Ok(TaskConfinement::default())
+    }
 
     /// Waits until the task of a launch runs, after its supervisor has started `run`. The caller drops the future when `run`
     /// ends.

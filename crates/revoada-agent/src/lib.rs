@@ -7,14 +7,30 @@
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
 mod agent;
+mod allocation;
 mod artifacts;
+mod cgroups;
 mod checks;
 mod containers;
 mod driver;
 mod duplex;
+mod environment;
+mod fingerprint;
+mod folders;
+mod helpers;
+mod process_table;
+mod processes;
 mod routes;
+mod signals;
+mod supervisor;
+#[expect(
+    unsafe_code,
+    reason = "fork, signal masks and inherited descriptors have no safe form"
+)]
+mod system;
 mod task;
 mod templates;
 
-pub use agent::{AgentSettings, NodeAgent, TaskLease, helper_main, kill_tasks};
+pub use agent::{AgentSettings, NodeAgent, PeerDialer, TaskLease};
 pub use duplex::{body_of, stream_of};
+pub use helpers::{helper_main, kill_tasks};

@@ -8,6 +8,11 @@ use revoada_plan::{Allocation, JobVersion, StringMap, TaskGroup, TaskSpec};
 use crate::agent::AgentSettings;
 use crate::driver::TaskDriver;
 
+/// The length of a text from which on no more variables are replaced in it.
+const INTERPOLATED_BYTES_MAX: usize = 1 << 20;
+/// The longest name of a variable, with its closing brace.
+const NAME_BYTES_MAX: usize = 512;
+
 /// An allocation on this node. An update in place makes a new one.
 pub(crate) struct AllocationContext {
     /// The agent's settings.
@@ -45,12 +50,15 @@ impl TaskContext {
         let mut result = String::with_capacity(text.len());
         while let Some((before, rest)) = text.split_once("${") {
             result.push_str(before);
-            let known = rest.split_once('}').and_then(|(name, after)| {
+            let end = rest.bytes().take(NAME_BYTES_MAX).position(|byte| byte == b'}');
+            let known = end.and_then(|end| {
+                let (name, after) = (&rest[..end], &rest[end + 1..]);
                 Some((
                     self.env.get(name).or_else(|| self.node_values.get(name))?.as_str(),
                     after,
                 ))
             });
+            let known = known.filter(|(value, _)| result.len() + value.len() <= INTERPOLATED_BYTES_MAX);
             let (value, after) = known.unwrap_or(("${", rest));
             result.push_str(value);
             text = after;

@@ -1,0 +1,127 @@
+//! The things that an allocation waits for before its first task starts: its predecessors, their data, and other groups.
+//!
+//! Each wait is an event of its tasks, and none counts against `healthy_deadline`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use revoada_plan::{ClientStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation, WorkId};
+use tokio::net::TcpSocket;
+
+use super::events::event;
+use super::{AllocationRunner, blocking};
+use crate::folders;
+use crate::task::AllocationContext;
+
+/// The most allocations that are passed on the way to one that was on this node.
+const PREDECESSORS_MAX: usize = 64;
+
+/// Returns the sentence for the first group that an allocation still waits for.
+fn awaited_group(of: &AllocationContext, assignment: &NodeAssignment) -> Option<String> {
+    let entries = of.group.meta.get(META_DEPENDS_ON)?.split(',').map(str::trim);
+    entries.filter(|entry| !entry.is_empty()).find_map(|entry| {
+        let (group, condition) = entry.rsplit_once(':').unwrap_or((entry, "started"));
+        let (is_met, aim): (fn(&PeerAllocation) -> bool, _) = match condition {
+            "healthy" => (|peer| peer.ready, "be healthy"),
+            "completed" => (|peer| peer.status == ClientStatus::Complete, "complete"),
+            _ => (|peer| matches!(peer.status, ClientStatus::Running | ClientStatus::Complete), "start"),
+        };
+        let mut peers = assignment.peers.iter().filter(|peer| peer.job == of.allocation.job && peer.group == group);
+        let is_wanted = of.version.job.group(group).is_some_and(|other| other.count > 0);
+        (is_wanted && !peers.any(is_met)).then(|| format!("Waiting for group {group:?} to {aim}"))
+    })
+}
+
+/// Returns the sentence for a port of an allocation that another program holds. It blocks.
+pub(super) fn taken_port(of: &AllocationContext) -> Option<String> {
+    of.allocation.ports.iter().find_map(|port| {
+        let ip: IpAddr = port.host_ip.parse().unwrap_or(of.settings.address);
+        let address = SocketAddr::new(ip, port.value);
+        let socket = if ip.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.ok()?;
+        socket.set_reuseaddr(true).ok()?;
+        socket.bind(address).err().filter(|error| error.kind() == std::io::ErrorKind::AddrInUse)?;
+        let holder = revoada_supervise::holder(address).unwrap_or_else(|| "another program".to_owned());
+        Some(format!(
+            "port {:?} ({address}) is already in use by {holder}: stop that program, or give the job another port",
+            port.label
+        ))
+    })
+}
+
+impl AllocationRunner {
+    /// Returns the newest allocation before this one that is on this node.
+    fn predecessor(&self) -> Option<Arc<Self>> {
+        let assignment = Arc::clone(&self.agent.assignment.borrow());
+        let before = |id: &WorkId| assignment.allocations.iter().find(|other| other.id == *id)?.previous;
+        let chain = std::iter::successors(self.context().allocation.previous, before);
+        chain.take(PREDECESSORS_MAX).find_map(|id| self.agent.runner(id)).filter(|other| other.id != self.id)
+    }
+
+    /// Returns the allocation that has yet to take the data of this one.
+    pub(super) fn heir(&self) -> Option<Arc<Self>> {
+        self.agent.all_runners().into_iter().find(|other| {
+            let is_waiting = other.read(&|board| !board.progress.has_succeeded && !board.progress.is_over);
+            is_waiting && other.is_sticky() && other.predecessor().is_some_and(|before| before.id == self.id)
+        })
+    }
+
+    pub(super) fn is_sticky(&self) -> bool {
+        let disk = &self.context().group.ephemeral_disk;
+        disk.sticky || disk.migrate
+    }
+
+    /// Waits for the end of an allocation that is stopping.
+    async fn wait_for(&self, other: &Self, role: &str) {
+        if other.read(&|board| board.is_ending() && !board.progress.is_over) {
+            let waiting = event("Waiting", &format!("Waiting for {role} {} to terminate", other.id.short()));
+            self.change(&mut |board| board.note_all(&waiting));
+            other.ended().await;
+        }
+    }
+
+    /// Waits for the allocation that this one replaces, and takes its data. One that is stopped meanwhile does that too, so that
+    /// its own replacement finds the data.
+    pub(super) async fn succeed(&self) {
+        self.until(&|board| board.is_assigned.is_some() || board.is_ending()).await;
+        if let Some(previous) = self.predecessor().filter(|_| !self.read(&|board| board.progress.has_succeeded)) {
+            self.wait_for(&previous, "previous alloc").await;
+            if self.is_sticky() && previous.read(&|board| board.progress.is_over) {
+                let (from, to) = (previous.context(), self.context());
+                let moved = blocking(move || {
+                    let tasks: Vec<&str> = to.group.tasks.iter().map(|task| task.name.as_str()).collect();
+                    folders::hand_over(&from.folder, &to.folder, &tasks)
+                });
+                if let Err(error) = moved.await {
+                    let message = format!("cannot take over the data of alloc {}: {error}", previous.id.short());
+                    let mut failure = event("Setup Failure", &message);
+                    failure.fails_task = true;
+                    self.change(&mut |board| board.note_all(&failure));
+                }
+            }
+        }
+        self.change(&mut |board| board.progress.has_succeeded = true);
+    }
+
+    /// Waits until the tasks may start.
+    pub(super) async fn admit(&self) {
+        if self.read(&|board| board.progress.is_admitted) {
+            return;
+        }
+        self.until(&|board| board.progress.has_succeeded).await;
+        let context = self.context();
+        let is_own = |value| context.allocation.ports.iter().any(|port| port.value == value);
+        for other in self.agent.all_runners().iter().filter(|other| other.id != self.id) {
+            if other.context().allocation.ports.iter().any(|port| is_own(port.value)) {
+                self.wait_for(other, "the port of alloc").await;
+            }
+        }
+        let mut assignments = self.agent.assignment.subscribe();
+        loop {
+            let awaited = awaited_group(&context, &assignments.borrow_and_update());
+            let Some(message) = awaited else { break };
+            self.change(&mut |board| board.note_all(&event("Waiting", &message)));
+            drop(assignments.changed().await);
+        }
+        self.change(&mut |board| board.progress.is_admitted = true);
+    }
+}

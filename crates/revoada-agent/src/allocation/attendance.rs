@@ -1,0 +1,328 @@
+//! The agent's side of a run: starts or finds the supervisor, shows it life, and stops the task when the board says so.
+//!
+//! Only the supervisor's report or its exit ends a run. So a task never starts while a process of its last run is alive.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use revoada_net::backoff::Backoff;
+use revoada_plan::StringMap;
+use revoada_plan::limits::TASKS_OUTLIVE_NODE;
+use rustix::process::Signal;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::board::{AllocationBoard, AllocationEnding};
+use super::events::{self, duration_text, event, now_ns, write_failure};
+use super::lifecycle::StopReason;
+use super::preparation::PreparedTask;
+use super::task_runner::{StartFailure, TaskRunner};
+use super::{blocking, sleep_until_ms};
+use crate::driver::TaskLaunch;
+use crate::supervisor::link::HelperLink;
+use crate::supervisor::protocol::{
+    LogRotation, SOCKET, SupervisorOrder, SupervisorPlan, SupervisorReport, SupervisorTerms, TaskEndCause, TaskExit,
+    TaskRun, line, milliseconds, now_ms,
+};
+use crate::supervisor::{guard, halt};
+use crate::task::RunningTask;
+use crate::{process_table, signals};
+
+/// The interval at which the agent shows a supervisor life.
+const LIFE_INTERVAL_MS: u64 = 2_000;
+/// Time after a supervisor should have killed its task at which the agent does that itself.
+const OVERDUE_MS: u64 = 1_000;
+/// The first and the longest pause before the agent tries again to reach a supervisor, or to kill what one has left.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
+
+/// The state of the agent's connection to one supervisor.
+struct Attendance {
+    link: HelperLink,
+    guard: Option<HelperLink>,
+    /// The run, as far as it is known.
+    run: Option<TaskRun>,
+    /// Gets the run and the variables of its templates with the first report.
+    running: Option<oneshot::Sender<(TaskRun, StringMap)>>,
+}
+
+impl TaskRunner {
+    /// Returns the terms of the supervisor, without the time at which it gives up on the agent.
+    fn terms(&self, board: &AllocationBoard) -> SupervisorTerms {
+        let spec = self.spec(board);
+        let logs = &spec.log_config;
+        SupervisorTerms {
+            abandon_at_ms: 0,
+            lease: board.lease,
+            stop_signal: signals::parse(&spec.kill_signal).map_or_else(|_| spec.kill_signal.clone(), |(_, name)| name),
+            kill_timeout_ms: spec.kill_timeout / 1_000_000,
+            logs: LogRotation {
+                files: if logs.disabled { 0 } else { logs.max_files.max(1) },
+                file_bytes: logs.max_file_size_mb.max(1).saturating_mul(1 << 20),
+            },
+            should_stop: board.live.get(&self.name).is_some_and(|live| live.should_stop),
+        }
+    }
+
+    /// Connects to the guard, if the task is exclusive and the node has a watchdog.
+    async fn guard(&self) -> Result<Option<HelperLink>, String> {
+        let (agent, is_exclusive) = (&self.of.agent, self.of.context().allocation.exclusive);
+        let Some(device) = agent.settings.watchdog.as_ref().filter(|_| is_exclusive) else {
+            return Ok(None);
+        };
+        let _alone = agent.guard_start.lock().await;
+        guard::connect(&agent.settings, device).await.map(Some)
+    }
+
+    /// Has a new supervisor run the task, and returns when that has ended.
+    pub async fn launch(&self, prepared: PreparedTask) -> Result<TaskRun, StartFailure> {
+        let PreparedTask { task, driver, launch, template_env } = prepared;
+        let failed = |message| StartFailure::recoverable("Driver Failure", message);
+        let guard = self.guard().await.map_err(failed)?;
+        let program = &task.of.settings.program;
+        let started = HelperLink::start(program, "supervise", &self.folder, self.folder.join(SOCKET)).await;
+        let mut link = started.map_err(|error| match error.kind() {
+            std::io::ErrorKind::StorageFull => failed(write_failure(&self.folder, &error)),
+            _ => failed(format!("cannot start the task's supervisor, {program:?}: {error}")),
+        })?;
+        let allocation = task.of.folder.clone();
+        let confinement = blocking(move || driver.confine(&task)).await;
+        let mut plan = SupervisorPlan {
+            number: now_ns(),
+            allocation,
+            task: self.name.clone(),
+            launch,
+            confinement: confinement.map_err(failed)?,
+            template_env,
+            terms: SupervisorTerms::default(),
+        };
+        self.of.change(&mut |board| {
+            board.is_lease_used |= board.lease.is_some();
+            plan.terms = with_life(self.terms(board));
+        });
+        link.send(&line(&plan)).await;
+        let run = TaskRun::of(&plan);
+        let ended = self.attend(link, guard, Some(run.clone()), &plan.launch).await;
+        Ok(match ended {
+            Some(ended) => ended,
+            None => self.remains(Some(run.clone())).await.unwrap_or(run),
+        })
+    }
+
+    /// Follows the supervisor that an earlier agent has started. Returns the last run when it has ended; none if there was none.
+    pub async fn attach(&self) -> Option<TaskRun> {
+        if let Some(link) = self.connect().await {
+            let guard = self.guard().await.inspect_err(|reason| self.note("Driver", reason));
+            if let Some(ended) = self.attend(link, guard.ok().flatten(), None, &TaskLaunch::default()).await {
+                return Some(ended);
+            }
+        }
+        self.remains(None).await
+    }
+
+    /// Connects to the supervisor; none if it has exited.
+    async fn connect(&self) -> Option<HelperLink> {
+        let mut backoff = RETRY;
+        loop {
+            match HelperLink::connect(&self.folder.join(SOCKET)).await {
+                Ok(link) => return link,
+                Err(error) => self.note("Driver", &format!("cannot reach the task's supervisor: {error}")),
+            }
+            backoff.wait().await;
+        }
+    }
+
+    /// Returns the run of a supervisor that has exited, from its record or else from `known`. If that has no exit, it kills what
+    /// is left.
+    async fn remains(&self, known: Option<TaskRun>) -> Option<TaskRun> {
+        let folder = self.folder.clone();
+        let (recorded, boot) = blocking(move || (TaskRun::read(&folder), process_table::boot_id())).await;
+        let recorded = recorded.filter(|run| known.as_ref().is_none_or(|known| known.number == run.number));
+        let mut run = recorded.or(known)?;
+        if run.boot != boot {
+            run.lease = None;
+        }
+        if run.exit.is_some() || self.of.read(&|board| board.task(&self.name).ended_run == run.number) {
+            return Some(run);
+        }
+        let (left, mut backoff) = (Arc::new(run.clone()), RETRY);
+        loop {
+            let left = Arc::clone(&left);
+            if blocking(move || halt::clear_away(&left)).await {
+                break;
+            }
+            self.note("Driver", "A process of the task survives SIGKILL; waiting for it to exit");
+            backoff.wait().await;
+        }
+        let cause = match run.leader {
+            _ if run.boot != boot => TaskEndCause::Halted,
+            Some(_) => TaskEndCause::Itself,
+            None => TaskEndCause::StartFailure,
+        };
+        run.exit = Some(TaskExit {
+            cause,
+            code: 128 + Signal::KILL.as_raw(),
+            signal: Signal::KILL.as_raw(),
+            is_out_of_memory: false,
+            message: "the task's supervisor was killed".to_owned(),
+        });
+        Some(run)
+    }
+
+    /// Stays with a run until its supervisor reports the end; none if that exits without.
+    async fn attend(
+        &self,
+        link: HelperLink,
+        guard: Option<HelperLink>,
+        run: Option<TaskRun>,
+        launch: &TaskLaunch,
+    ) -> Option<TaskRun> {
+        let (sender, report) = oneshot::channel();
+        let mut attendance = Attendance { link, guard, run, running: Some(sender) };
+        let accompany = async {
+            if let Ok((run, template_env)) = report.await {
+                self.accompany(&run, template_env, launch).await;
+            }
+            pending().await
+        };
+        let ended = tokio::select! {
+            biased;
+            ended = self.follow(&mut attendance) => ended,
+            ended = accompany => ended,
+            ended = async { self.stop_when_due().await; pending().await } => ended,
+        };
+        let ended = match (ended, attendance.run) {
+            (None, known @ Some(_)) => self.remains(known).await,
+            (ended, _) => ended,
+        };
+        if let (Some(guard), Some(ended)) = (&mut attendance.guard, &ended) {
+            guard::announce(guard, ended);
+        }
+        ended
+    }
+
+    /// Sends the terms and the signals, and reads the reports.
+    async fn follow(&self, attendance: &mut Attendance) -> Option<TaskRun> {
+        let mut changes = self.of.board.subscribe();
+        let (mut sent, mut repeat_at_ms, mut stop_due_ms) = (SupervisorTerms::default(), 0, None);
+        loop {
+            let terms = self.terms(&changes.borrow_and_update());
+            if terms != sent || now_ms() >= repeat_at_ms {
+                attendance.send_terms(&terms);
+                (sent, repeat_at_ms) = (terms, now_ms() + LIFE_INTERVAL_MS);
+            }
+            self.of.board.send_if_modified(|board| {
+                for name in board.live_mut(&self.name).signals.drain(..) {
+                    attendance.link.offer(&line(&SupervisorOrder::Signal(name)));
+                }
+                false
+            });
+            stop_due_ms = stop_due_ms.or(sent.should_stop.then(|| now_ms() + sent.kill_timeout_ms));
+            let due_ms = stop_due_ms.into_iter().chain(sent.lease.map(|lease| lease.kill_at_ms)).min();
+            let overdue_ms = due_ms.map(|due_ms| due_ms.saturating_add(OVERDUE_MS));
+            if let Some(run) = attendance.run.clone().filter(|_| overdue_ms.is_some_and(|time| now_ms() >= time)) {
+                // The supervisor may be frozen.
+                blocking(move || (run.kill(), run.supervisor.signal(Signal::CONT))).await;
+            }
+            let next_ms = overdue_ms.filter(|time| *time > now_ms()).unwrap_or(u64::MAX).min(repeat_at_ms);
+            let report = tokio::select! {
+                report = attendance.link.receive() => report,
+                _ = changes.changed() => continue,
+                () = sleep_until_ms(Some(next_ms)) => continue,
+            };
+            match report.map(|report| serde_json::from_str(&report)) {
+                Some(Ok(SupervisorReport::Ended(run))) => return Some(run),
+                Some(Ok(SupervisorReport::Running(run, template_env))) => {
+                    attendance.run = Some(run.clone());
+                    drop(attendance.running.take().map(|running| running.send((run, template_env))));
+                    repeat_at_ms = 0;
+                }
+                Some(Ok(SupervisorReport::Logs(problem))) => self.note("Logs", &problem),
+                // It is of a later version.
+                Some(Err(_)) => {}
+                None => {
+                    let mut pause = RETRY;
+                    pause.wait().await;
+                    (attendance.link, repeat_at_ms) = (self.connect().await?, 0);
+                }
+            }
+        }
+    }
+
+    /// Marks the task as running, and keeps its templates.
+    async fn accompany(&self, run: &TaskRun, template_env: StringMap, launch: &TaskLaunch) {
+        self.of.change(&mut |board| {
+            if !std::mem::replace(&mut board.live_mut(&self.name).is_examined, true) {
+                self.adopt_lease(board, run);
+            }
+        });
+        let Ok((task, driver)) = self.describe(&template_env) else { return };
+        if self.of.read(&|board| board.task(&self.name).started_run != run.number) {
+            driver.started(&task, launch).await;
+        }
+        let pid = run.leader.map_or(0, |leader| leader.pid.unsigned_abs());
+        let running = RunningTask { task, driver, pid };
+        self.of.change(&mut |board| {
+            self.mark_started(board, run.number);
+            let live = board.live_mut(&self.name);
+            (live.running, live.template_env) = (Some(running.clone()), template_env.clone());
+        });
+        Box::pin(self.keep_templates(&running)).await;
+    }
+
+    /// Waits until the task has to stop or to restart, takes its services away, waits for the delays, and orders the stop.
+    async fn stop_when_due(&self) {
+        let reason = |board: &AllocationBoard| board.stop_reason(self.spec(board));
+        self.of.until(&|board| reason(board).is_some() || board.task(&self.name).restart.is_some()).await;
+        let mut group_due_ms = None;
+        self.of.change(&mut |board| {
+            if let Some(reason) = reason(board) {
+                self.explain(board, &reason);
+                let delay_ms = board.context.group.shutdown_delay / 1_000_000;
+                let is_of_group = matches!(reason, StopReason::Ending(_));
+                group_due_ms = is_of_group.then(|| *board.shutdown_at_ms.get_or_insert(now_ms() + delay_ms));
+            }
+            board.live_mut(&self.name).is_leaving = true;
+        });
+        let is_urgent = |board: &AllocationBoard| {
+            board.progress.ending.is_some_and(|ending| ending >= AllocationEnding::Lost || board.context.allocation.no_shutdown_delay)
+        };
+        let group_delay = Duration::from_millis(group_due_ms.map_or(0, |due| due.saturating_sub(now_ms())));
+        self.delay(group_delay, &is_urgent).await;
+        self.of.until(&|board| reason(board).is_none() || board.is_next_to_stop(self.spec(board))).await;
+        let own_delay = Duration::from_nanos(self.spec(&self.of.board.borrow()).shutdown_delay);
+        self.delay(own_delay, &is_urgent).await;
+        self.of.change(&mut |board| {
+            if reason(board).is_some() && !std::mem::replace(&mut board.task_mut(&self.name).is_killed, true) {
+                let limit = duration_text(Duration::from_nanos(self.spec(board).kill_timeout));
+                let killing = event("Killing", &format!("Sent interrupt. Waiting {limit} before force killing"));
+                board.record(&self.name, events::with(killing, "kill_timeout", &limit));
+            }
+            board.live_mut(&self.name).should_stop = true;
+        });
+    }
+
+    async fn delay(&self, delay: Duration, is_urgent: &(dyn Fn(&AllocationBoard) -> bool + Sync)) {
+        if !delay.is_zero() && !self.of.read(is_urgent) {
+            let message = format!("Waiting for shutdown_delay of {} before killing the task.", duration_text(delay));
+            self.note("Waiting for shutdown delay", &message);
+            drop(timeout(delay, self.of.until(is_urgent)).await);
+        }
+    }
+}
+
+/// Adds the sign of life to terms.
+fn with_life(terms: SupervisorTerms) -> SupervisorTerms {
+    let abandon_at_ms = now_ms() + milliseconds(TASKS_OUTLIVE_NODE);
+    SupervisorTerms { abandon_at_ms, ..terms }
+}
+
+impl Attendance {
+    fn send_terms(&mut self, terms: &SupervisorTerms) {
+        if let (Some(guard), Some(run)) = (&mut self.guard, &mut self.run) {
+            run.lease = run.lease.max(terms.lease);
+            guard::announce(guard, run);
+        }
+        self.link.offer(&line(&SupervisorOrder::Terms(with_life(terms.clone()))));
+    }
+}

@@ -1,0 +1,306 @@
+//! The state of an allocation on its node: one value that all parts of its runner read, change and wait on.
+//!
+//! [`AllocationProgress`] is the part that is stored for the next agent. Rejected: messages between the tasks' runners, whose
+//! order would have to be restored after a restart.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use revoada_plan::limits::TASK_EVENTS_KEPT;
+use revoada_plan::{
+    AllocationHealth, AllocationState, ClientStatus, StringMap, TaskEvent, TaskPhase, TaskSpec, TaskState,
+};
+use serde::{Deserialize, Serialize};
+
+use super::events::{self, event};
+use super::lifecycle::TaskRole;
+use super::restarts::RestartCount;
+use crate::checks::ServiceHealth;
+use crate::supervisor::protocol::LeaseDeadlines;
+use crate::task::{AllocationContext, RunningTask};
+
+/// The most signals that wait for one supervisor.
+const SIGNALS_MAX: usize = 16;
+
+/// The reason why an allocation ends before its tasks do. A later one replaces an earlier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum AllocationEnding {
+    /// It should stop. Its poststop tasks still run.
+    Stopped,
+    /// The leader does not have it, or has it as ended. Nothing starts.
+    Withdrawn,
+    /// The leader has it as lost.
+    Lost,
+    /// A supervisor has stopped a task because no agent showed life.
+    Abandoned,
+    /// Its lease has run out.
+    LeaseOver,
+}
+
+impl AllocationEnding {
+    /// Returns the reason why it is lost, if it is.
+    pub fn loss(self) -> Option<&'static str> {
+        match self {
+            Self::Stopped | Self::Withdrawn => None,
+            Self::Lost => Some("alloc is lost since its node is down"),
+            Self::Abandoned => Some("alloc is lost since its node's process was down for too long"),
+            Self::LeaseOver => Some("alloc is lost since it is exclusive and no leader renewed its lease"),
+        }
+    }
+}
+
+/// The stored state of a task.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct StoredTask {
+    /// The state that the leader gets.
+    pub state: TaskState,
+    /// Its recent restarts.
+    pub recent: RestartCount,
+    /// The earliest time of its next start.
+    pub not_before_ns: u64,
+    /// The last run whose start is among its events.
+    pub started_run: u64,
+    /// The last run whose end is among them.
+    pub ended_run: u64,
+    /// It has started, for the tasks that wait for that.
+    pub has_started: bool,
+    /// Its artifacts are downloaded.
+    pub has_artifacts: bool,
+    /// It is stopped in order to restart; with true, that counts as a failure.
+    pub restart: Option<bool>,
+    /// It is stopped for good.
+    pub is_killed: bool,
+}
+
+/// The stored state of an allocation.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct AllocationProgress {
+    /// Its tasks.
+    pub tasks: BTreeMap<String, StoredTask>,
+    /// The verdict on it.
+    pub health: Option<AllocationHealth>,
+    /// The reason of its early end.
+    pub ending: Option<AllocationEnding>,
+    /// The allocations that it waited for have ended, and it has their data.
+    pub has_succeeded: bool,
+    /// It waits for nothing more.
+    pub is_admitted: bool,
+    /// Its ports were free.
+    pub has_ports: bool,
+    /// Its tasks have ended, and their drivers hold nothing more.
+    pub is_over: bool,
+}
+
+/// The state of a task that ends with the agent.
+#[derive(Clone, Default)]
+pub(super) struct LiveTask {
+    /// Its runner has looked for a supervisor.
+    pub is_examined: bool,
+    /// The task, while it runs.
+    pub running: Option<RunningTask>,
+    /// The variables from its templates.
+    pub template_env: StringMap,
+    /// Its services are taken away, because it is about to stop.
+    pub is_leaving: bool,
+    /// Its supervisor should stop it.
+    pub should_stop: bool,
+    /// The signals that its supervisor should send.
+    pub signals: Vec<String>,
+}
+
+/// The whole state of an allocation.
+pub(super) struct AllocationBoard {
+    /// The allocation, with its job.
+    pub context: Arc<AllocationContext>,
+    /// The part that is stored.
+    pub progress: AllocationProgress,
+    /// The other part of each task.
+    pub live: BTreeMap<String, LiveTask>,
+    /// The assignment has it; none before the first one.
+    pub is_assigned: Option<bool>,
+    /// Its folder exists.
+    pub has_folder: bool,
+    /// Its services and their checks.
+    pub services: ServiceHealth,
+    /// The ports inside its network.
+    pub listening: Vec<u16>,
+    /// The end of the group's `shutdown_delay` on the clock of leases, once its services are taken away.
+    pub shutdown_at_ms: Option<u64>,
+    /// Its newest lease.
+    pub lease: Option<LeaseDeadlines>,
+    /// A task has started under that lease or an earlier one, so its end is final.
+    pub is_lease_used: bool,
+}
+
+impl AllocationBoard {
+    /// Makes the board of an allocation, and adds the tasks that `progress` lacks.
+    pub fn new(context: Arc<AllocationContext>, progress: AllocationProgress, has_folder: bool) -> Self {
+        let mut board = Self {
+            context: Arc::clone(&context),
+            progress,
+            live: BTreeMap::new(),
+            is_assigned: None,
+            has_folder,
+            services: ServiceHealth::default(),
+            listening: Vec::new(),
+            shutdown_at_ms: None,
+            lease: None,
+            is_lease_used: false,
+        };
+        for task in &context.group.tasks {
+            board.live_mut(&task.name);
+            if board.task_mut(&task.name).state.events.is_empty() {
+                board.record(&task.name, event("Received", "Task received by client"));
+            }
+        }
+        board.progress.tasks.retain(|name, _| board.live.contains_key(name));
+        board
+    }
+
+    /// Returns the stored state of one of its tasks.
+    pub fn task(&self, name: &str) -> &StoredTask {
+        &self.progress.tasks[name]
+    }
+
+    /// Returns the same, to be changed.
+    pub fn task_mut(&mut self, name: &str) -> &mut StoredTask {
+        self.progress.tasks.entry(name.to_owned()).or_default()
+    }
+
+    /// Returns the other state of a task, to be changed.
+    pub fn live_mut(&mut self, name: &str) -> &mut LiveTask {
+        self.live.entry(name.to_owned()).or_default()
+    }
+
+    /// Returns its tasks in the order of the job.
+    pub fn tasks(&self) -> impl Iterator<Item = (&TaskSpec, &StoredTask)> + Clone {
+        self.context.group.tasks.iter().map(|spec| (spec, self.task(&spec.name)))
+    }
+
+    /// Returns true if all its tasks have ended for good.
+    pub fn is_dead(&self) -> bool {
+        self.progress.tasks.values().all(|task| task.state.phase == TaskPhase::Dead)
+    }
+
+    /// Returns true if one of its tasks has failed for good.
+    pub fn has_failed(&self) -> bool {
+        self.progress.tasks.values().any(|task| task.state.failed)
+    }
+
+    /// Returns true if it has ended, or is about to.
+    pub fn is_ending(&self) -> bool {
+        self.progress.ending.is_some() || self.has_failed() || self.is_dead()
+    }
+
+    /// Adds an event to a task.
+    pub fn record(&mut self, name: &str, event: TaskEvent) {
+        let state = &mut self.task_mut(name).state;
+        state.failed |= event.fails_task;
+        state.events.push(event);
+        state.events.drain(..state.events.len().saturating_sub(TASK_EVENTS_KEPT));
+    }
+
+    /// Adds an event to a task, unless its last one says the same.
+    pub fn note(&mut self, name: &str, event: TaskEvent) {
+        if self.task(name).state.events.last().is_none_or(|last| last.message != event.message) {
+            self.record(name, event);
+        }
+    }
+
+    /// Adds an event to each task that has not ended.
+    pub fn note_all(&mut self, event: &TaskEvent) {
+        for spec in &Arc::clone(&self.context).group.tasks {
+            if self.task(&spec.name).state.phase != TaskPhase::Dead {
+                self.note(&spec.name, event.clone());
+            }
+        }
+    }
+
+    /// Marks a task that does not run as ended for good.
+    pub fn bury(&mut self, name: &str) {
+        let state = &mut self.task_mut(name).state;
+        (state.phase, state.finished_ns) = (TaskPhase::Dead, events::now_ns());
+    }
+
+    /// Lets the allocation end. One whose tasks have all ended keeps its outcome.
+    pub fn end(&mut self, ending: AllocationEnding) {
+        if !self.is_dead() {
+            self.progress.ending = self.progress.ending.max(Some(ending));
+        }
+    }
+
+    /// Ends the allocation if its lease has run out.
+    pub fn check_lease(&mut self, now_ms: u64) {
+        if self.is_lease_used && self.lease.is_some_and(|lease| now_ms >= lease.kill_at_ms) {
+            self.end(AllocationEnding::LeaseOver);
+        }
+    }
+
+    /// Takes a lease, unless the last one has run out.
+    pub fn renew(&mut self, lease: LeaseDeadlines, now_ms: u64) {
+        self.check_lease(now_ms);
+        if self.progress.ending != Some(AllocationEnding::LeaseOver) {
+            self.lease = self.lease.max(Some(lease));
+        }
+    }
+
+    /// Asks a task that runs to restart. Returns false if it does not run.
+    pub fn ask_restart(&mut self, name: &str, reason: &str, is_failure: bool) -> bool {
+        let runs = self.progress.tasks.get(name).is_some_and(|task| task.state.phase == TaskPhase::Running);
+        if runs && self.task(name).restart.is_none() {
+            self.record(name, event("Restart Signaled", reason));
+            self.task_mut(name).restart = Some(is_failure);
+        }
+        runs
+    }
+
+    /// Queues a signal for a task that runs.
+    pub fn ask_signal(&mut self, name: &str, signal: &str, reason: &str) -> Result<(), String> {
+        let live = self.live.get_mut(name).filter(|live| live.running.is_some());
+        let signals = &mut live.ok_or("Task not running")?.signals;
+        if signals.len() >= SIGNALS_MAX {
+            return Err(format!("{SIGNALS_MAX} signals already wait for the task {name:?}: try again later"));
+        }
+        signals.push(signal.to_owned());
+        let message = format!("Task being sent signal {signal}{reason}");
+        self.record(name, events::with(event("Signaling", &message), "task_signal", signal));
+        Ok(())
+    }
+
+    fn status(&self) -> (ClientStatus, &'static str) {
+        let has = |phase| self.progress.tasks.values().any(|task| task.state.phase == phase);
+        let is_winding_up = || {
+            let mut tasks = self.tasks();
+            tasks.clone().any(|(_, task)| task.state.started_ns > 0)
+                && tasks.all(|(spec, task)| task.state.phase == TaskPhase::Dead || TaskRole::of(spec) == TaskRole::Poststop)
+        };
+        match self.progress.ending.and_then(AllocationEnding::loss) {
+            Some(reason) if self.progress.is_over => (ClientStatus::Lost, reason),
+            _ if self.progress.is_over && self.has_failed() => (ClientStatus::Failed, "Failed tasks"),
+            _ if self.progress.is_over => (ClientStatus::Complete, "All tasks have completed"),
+            _ if has(TaskPhase::Running) || is_winding_up() => (ClientStatus::Running, "Tasks are running"),
+            _ => (ClientStatus::Pending, "No tasks have started"),
+        }
+    }
+
+    /// Returns the state that the leader gets.
+    pub fn state(&self) -> AllocationState {
+        let (status, description) = self.status();
+        let is_serving = !self.is_ending();
+        let stays = |name: &str| self.live.get(name).is_none_or(|live| live.running.is_some() && !live.is_leaving);
+        let services = self.services.services.iter().filter(|service| is_serving && stays(&service.task));
+        let mut main = self.tasks().filter(|(spec, _)| TaskRole::of(spec) == TaskRole::Main);
+        AllocationState {
+            status,
+            description: description.to_owned(),
+            tasks: self.tasks().map(|(spec, task)| (spec.name.clone(), task.state.clone())).collect(),
+            health: self.progress.health.clone(),
+            services: services.cloned().collect(),
+            ready: is_serving && self.services.passing && main.all(|(spec, _)| stays(&spec.name)),
+            listening: if self.progress.is_over { Vec::new() } else { self.listening.clone() },
+        }
+    }
+}

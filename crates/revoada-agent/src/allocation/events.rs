@@ -1,0 +1,101 @@
+//! The events of tasks, with Nomad's names and, where it has one, its sentence.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use revoada_plan::TaskEvent;
+use revoada_plan::limits::TASK_MESSAGE_BYTES_MAX;
+
+use crate::supervisor::protocol::TaskExit;
+
+/// Returns the time since 1970.
+pub(crate) fn now_ns() -> u64 {
+    let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    time.as_nanos().try_into().unwrap_or(u64::MAX)
+}
+
+/// Returns the sentence for a write that failed.
+pub(crate) fn write_failure(path: &Path, error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => format!(
+            "the node's disk is full (no space left on device), so {path:?} cannot be written: free some space there"
+        ),
+        _ => format!("cannot write {path:?}: {error}"),
+    }
+}
+
+/// Returns a duration as Go prints it, to the millisecond.
+pub(super) fn duration_text(time: Duration) -> String {
+    let (seconds, milliseconds) = (time.as_secs(), time.subsec_millis());
+    let fraction = format!(".{milliseconds:03}");
+    let rest = format!("{}{}s", seconds % 60, fraction.trim_end_matches('0').trim_end_matches('.'));
+    match seconds {
+        0 if milliseconds > 0 => format!("{milliseconds}ms"),
+        0..60 => rest,
+        60..3_600 => format!("{}m{rest}", seconds / 60),
+        _ => format!("{}h{}m{rest}", seconds / 3_600, seconds / 60 % 60),
+    }
+}
+
+/// Returns a text of limited length, which cannot control a terminal.
+fn printable(text: &str) -> String {
+    text[..text.floor_char_boundary(TASK_MESSAGE_BYTES_MAX)].replace(char::is_control, " ")
+}
+
+/// Returns an event of this moment.
+pub(super) fn event(kind: &str, message: &str) -> TaskEvent {
+    let mut event = TaskEvent {
+        kind: kind.to_owned(),
+        time_ns: now_ns(),
+        message: printable(message),
+        ..TaskEvent::default()
+    };
+    let detail = match kind {
+        "Driver" => "driver_message",
+        "Driver Failure" => "driver_error",
+        "Setup Failure" => "setup_error",
+        "Failed Artifact Download" => "download_error",
+        "Not Restarting" | "Restart Signaled" => "restart_reason",
+        "Task Setup" => "message",
+        _ => return event,
+    };
+    event.details.insert(detail.to_owned(), event.message.clone());
+    event
+}
+
+/// Adds a detail to an event.
+pub(super) fn with(mut event: TaskEvent, name: &str, value: &str) -> TaskEvent {
+    event.details.insert(name.to_owned(), printable(value));
+    event
+}
+
+/// Returns the event of an exit.
+pub(super) fn terminated(exit: &TaskExit) -> TaskEvent {
+    let note = if exit.is_out_of_memory { "OOM Killed" } else { &exit.message };
+    let mut message = format!("Exit Code: {}", exit.code);
+    if exit.signal != 0 {
+        message += &format!(", Signal: {}", exit.signal);
+    }
+    if !note.is_empty() {
+        message += &format!(", Exit Message: {note:?}");
+    }
+    let details = [
+        ("exit_code", exit.code.to_string()),
+        ("signal", exit.signal.to_string()),
+        ("oom_killed", exit.is_out_of_memory.to_string()),
+        ("exit_message", note.to_owned()),
+    ];
+    details.iter().fold(event("Terminated", &message), |event, (name, value)| with(event, name, value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_read_as_in_nomad() {
+        let texts = [0, 250, 5_000, 15_300, 1_800_000, 86_400_000].map(|ms| duration_text(Duration::from_millis(ms)));
+        assert_eq!(texts, ["0s", "250ms", "5s", "15.3s", "30m0s", "24h0m0s"]);
+    }
+}

@@ -1,0 +1,111 @@
+//! The order of an allocation's tasks: which may start now, and which has to stop.
+//!
+//! Both are functions of the board alone, so an agent that adopts an allocation continues wherever the last one was. Rejected:
+//! Nomad's state machine of the allocation, which is a second state to store.
+
+use revoada_plan::{TaskPhase, TaskSpec};
+
+use super::board::{AllocationBoard, AllocationEnding, StoredTask};
+
+/// The key in a group's metadata with which its prestart tasks start one after the other, as a Pod's init containers do.
+const META_ORDERED_INIT: &str = "revoada.ordered-init";
+
+/// The place of a task among the others, in the order of their starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum TaskRole {
+    /// It starts before the main tasks.
+    Prestart,
+    /// It has no hook.
+    Main,
+    /// It starts once the main tasks have.
+    Poststart,
+    /// It starts once all others have ended.
+    Poststop,
+}
+
+impl TaskRole {
+    /// Returns the role of a task.
+    pub fn of(task: &TaskSpec) -> Self {
+        match task.lifecycle.as_ref().map(|lifecycle| lifecycle.hook.as_str()) {
+            Some("prestart") => Self::Prestart,
+            Some("poststart") => Self::Poststart,
+            Some("poststop") => Self::Poststop,
+            _ => Self::Main,
+        }
+    }
+}
+
+/// Returns true if a task runs as long as the main tasks do.
+pub(super) fn is_sidecar(task: &TaskSpec) -> bool {
+    task.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.sidecar) && TaskRole::of(task) != TaskRole::Poststop
+}
+
+fn is_dead(task: &StoredTask) -> bool {
+    task.state.phase == TaskPhase::Dead
+}
+
+/// The reason why a task has to stop for good.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum StopReason {
+    /// Its allocation ends.
+    Ending(AllocationEnding),
+    /// It has failed itself.
+    Failed,
+    /// The task with this name has failed.
+    Sibling(String),
+    /// The group's leader has ended.
+    Leader,
+    /// It is a sidecar, and the others have ended.
+    MainTasks,
+}
+
+impl AllocationBoard {
+    /// Returns true if all tasks that come before this one are far enough.
+    pub fn may_start(&self, task: &TaskSpec) -> bool {
+        let role = TaskRole::of(task);
+        let is_ordered = self.context.group.meta.get(META_ORDERED_INIT).is_some_and(|value| value == "true");
+        let earlier = self.tasks().take_while(|(other, _)| other.name != task.name);
+        let is_far_enough = |(other, stored): (&TaskSpec, &StoredTask)| match TaskRole::of(other) {
+            _ if is_dead(stored) => true,
+            _ if role == TaskRole::Poststop => false,
+            TaskRole::Prestart if !is_sidecar(other) => false,
+            _ => stored.has_started,
+        };
+        let mut in_order = earlier.filter(|(other, _)| is_ordered && role == TaskRole::Prestart && TaskRole::of(other) == role);
+        self.is_assigned == Some(true)
+            && self.progress.is_admitted
+            && self.live.values().all(|live| live.is_examined)
+            && self.tasks().filter(|(other, _)| TaskRole::of(other) < role).all(is_far_enough)
+            && in_order.all(is_far_enough)
+    }
+
+    /// Returns the reason why a task has to stop for good, if it has to.
+    pub fn stop_reason(&self, task: &TaskSpec) -> Option<StopReason> {
+        if self.task(&task.name).state.failed {
+            return Some(StopReason::Failed);
+        }
+        if TaskRole::of(task) == TaskRole::Poststop {
+            let has_run = || self.progress.is_admitted && self.tasks().any(|(_, other)| other.state.started_ns > 0);
+            let ending = self.progress.ending.filter(|ending| *ending > AllocationEnding::Stopped || !has_run());
+            return ending.map(StopReason::Ending);
+        }
+        let mut working = self.tasks().filter(|(other, _)| TaskRole::of(other) != TaskRole::Poststop);
+        if let Some(ending) = self.progress.ending {
+            Some(StopReason::Ending(ending))
+        } else if let Some((failed, _)) = self.tasks().find(|(_, other)| other.state.failed) {
+            Some(StopReason::Sibling(failed.name.clone()))
+        } else if self.tasks().any(|(other, stored)| other.leader && is_dead(stored)) {
+            Some(StopReason::Leader)
+        } else {
+            let has_main = working.clone().any(|(other, _)| !is_sidecar(other));
+            (has_main && working.all(|(other, stored)| is_sidecar(other) || is_dead(stored))).then_some(StopReason::MainTasks)
+        }
+    }
+
+    /// Returns true if no task runs that has to stop before this one: the leader comes first, and the sidecars last.
+    pub fn is_next_to_stop(&self, task: &TaskSpec) -> bool {
+        let rank = |task: &TaskSpec| (!task.leader, is_sidecar(task));
+        let is_lost = self.progress.ending.and_then(AllocationEnding::loss).is_some();
+        is_lost || self.tasks().all(|(other, stored)| rank(other) >= rank(task) || stored.state.phase != TaskPhase::Running)
+    }
+}

@@ -1,0 +1,391 @@
+//! The runner of an allocation: drives its tasks, services and verdict from its admission to the deletion of its folder.
+//!
+//! All parts are futures of one tokio task, around one [`AllocationBoard`]. Each waits for a condition on the board, so nothing
+//! polls, and dropping the runner leaves the supervisors alone.
+
+mod admission;
+mod attendance;
+mod board;
+mod events;
+mod health;
+mod lifecycle;
+mod preparation;
+mod requests;
+mod restarts;
+mod store;
+mod task_runner;
+
+use std::future::pending;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use revoada_core::error::ErrorChain;
+use revoada_plan::{Allocation, ClientStatus, DesiredStatus, JobVersion, StringMap, TaskSpec, WorkId};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use board::{AllocationBoard, AllocationEnding};
+pub(crate) use events::{now_ns, write_failure};
+use health::HealthWatch;
+use store::AllocationFiles;
+pub(crate) use store::StoredAllocation;
+use task_runner::TaskRunner;
+
+use crate::agent::{AgentSettings, AgentShared};
+use crate::checks::{self, ServiceHealth};
+use crate::supervisor::protocol::{LeaseDeadlines, now_ms};
+use crate::task::{AllocationContext, RunningTask, TaskContext};
+use crate::{environment, fingerprint, folders};
+
+/// Time for which the end of an allocation waits for the engine to delete its network.
+const RELEASE_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// Runs code that blocks on a thread for that.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime shuts down.
+        Err(Err(_)) => pending().await,
+    }
+}
+
+/// Waits until a time on the clock of leases; for ever without one.
+async fn sleep_until_ms(time_ms: Option<u64>) {
+    let Some(time_ms) = time_ms else { return pending().await };
+    while let Some(rest @ 1..) = time_ms.checked_sub(now_ms()) {
+        sleep(Duration::from_millis(rest)).await;
+    }
+}
+
+/// Returns an allocation with its job; none if that lacks its group.
+fn context_of(
+    settings: &Arc<AgentSettings>,
+    allocation: &Arc<Allocation>,
+    version: &Arc<JobVersion>,
+) -> Option<Arc<AllocationContext>> {
+    Some(Arc::new(AllocationContext {
+        settings: Arc::clone(settings),
+        allocation: Arc::clone(allocation),
+        version: Arc::clone(version),
+        group: version.job.group(&allocation.group)?.clone(),
+        folder: folders::of_allocation(&settings.folder, allocation.id),
+        runtime: folders::of_runtime(&settings.folder, allocation.id),
+    }))
+}
+
+/// The runner of one allocation.
+pub(crate) struct AllocationRunner {
+    /// The allocation.
+    pub id: WorkId,
+    agent: Arc<AgentShared>,
+    board: watch::Sender<AllocationBoard>,
+    files: Mutex<AllocationFiles>,
+}
+
+impl AllocationRunner {
+    /// Makes a runner; none if the job lacks the allocation's group.
+    pub fn new(agent: &Arc<AgentShared>, stored: StoredAllocation) -> Option<Arc<Self>> {
+        let context = context_of(&agent.settings, &stored.allocation, &stored.version)?;
+        Some(Arc::new(Self {
+            id: stored.allocation.id,
+            agent: Arc::clone(agent),
+            board: watch::Sender::new(AllocationBoard::new(context, stored.progress, stored.has_folder)),
+            files: Mutex::default(),
+        }))
+    }
+
+    fn read(&self, question: &dyn Fn(&AllocationBoard) -> bool) -> bool {
+        question(&self.board.borrow())
+    }
+
+    fn change(&self, change: &mut dyn FnMut(&mut AllocationBoard)) {
+        self.board.send_modify(change);
+    }
+
+    async fn until(&self, condition: &(dyn Fn(&AllocationBoard) -> bool + Sync)) {
+        drop(self.board.subscribe().wait_for(condition).await);
+    }
+
+    fn context(&self) -> Arc<AllocationContext> {
+        Arc::clone(&self.board.borrow().context)
+    }
+
+    /// Returns a task as its driver sees it.
+    fn task_context(
+        &self,
+        of: &Arc<AllocationContext>,
+        spec: &TaskSpec,
+        template_env: &StringMap,
+    ) -> Result<TaskContext, String> {
+        let has_own_root = self.agent.driver(&spec.driver).is_some_and(|driver| driver.has_own_root());
+        let values = fingerprint::node_values(&of.settings, &self.agent.fingerprint.borrow().attributes);
+        environment::task_context(of, spec, has_own_root, values, template_env)
+    }
+
+    /// Takes the allocation from a new assignment, with its job if that has it.
+    pub fn update(&self, allocation: &Arc<Allocation>, version: Option<&Arc<JobVersion>>) {
+        let old = self.context();
+        let essence = |of: &Allocation| (of.deployment, of.canary, of.no_shutdown_delay, of.desired);
+        let version = version.filter(|version| version.version != old.version.version);
+        let has_changed = version.is_some() || essence(allocation) != essence(&old.allocation);
+        let new = has_changed.then(|| {
+            let with = |version| context_of(&old.settings, allocation, version);
+            let has_task = |of: &AllocationContext, name: &str| of.group.tasks.iter().any(|task| task.name == name);
+            // The board has a state for each task, and an update in place keeps the tasks.
+            let updated = version.and_then(with).filter(|new| {
+                new.group.tasks.iter().all(|task| has_task(&old, &task.name))
+                    && old.group.tasks.iter().all(|task| has_task(new, &task.name))
+            });
+            updated.or_else(|| with(&old.version))
+        });
+        let ending = match allocation.state.status {
+            ClientStatus::Lost => Some(AllocationEnding::Lost),
+            status if status.is_terminal() => Some(AllocationEnding::Withdrawn),
+            _ => (allocation.desired == DesiredStatus::Stop).then_some(AllocationEnding::Stopped),
+        };
+        self.board.send_if_modified(|board| {
+            let before = (board.is_assigned.replace(true), board.progress.ending);
+            ending.inspect(|ending| board.end(*ending));
+            if let Some(new) = new.flatten() {
+                board.context = new;
+            }
+            has_changed || before != (board.is_assigned, board.progress.ending)
+        });
+    }
+
+    /// Stops the tasks, and then deletes the folders, because the assignment lacks the allocation.
+    pub fn withdraw(&self) {
+        self.change(&mut |board| {
+            board.is_assigned = Some(false);
+            board.end(AllocationEnding::Withdrawn);
+        });
+    }
+
+    /// Stops the tasks as the job says.
+    pub fn stop(&self) {
+        self.change(&mut |board| {
+            let may_start = board.is_assigned == Some(true);
+            board.end(if may_start { AllocationEnding::Stopped } else { AllocationEnding::Withdrawn });
+        });
+    }
+
+    /// Takes a new lease.
+    pub fn renew(&self, lease: LeaseDeadlines) {
+        if self.read(&|board| board.context.allocation.exclusive) {
+            self.change(&mut |board| board.renew(lease, now_ms()));
+        }
+    }
+
+    /// Waits until nothing of the allocation runs any more.
+    pub async fn ended(&self) {
+        self.until(&|board| board.progress.is_over).await;
+    }
+
+    /// Offers the current state to the leader.
+    pub fn publish(&self) {
+        let state = self.board.borrow().state();
+        self.agent.states.send_if_modified(|states| {
+            let is_new = states.get(&self.id).is_none_or(|known| **known != state);
+            if is_new {
+                states.insert(self.id, Arc::new(state));
+            }
+            is_new
+        });
+    }
+
+    /// Writes the files for the next agent. It blocks.
+    fn save_now(&self) -> io::Result<()> {
+        let mut files = self.files.lock();
+        let board = self.board.borrow();
+        let (context, progress) = (Arc::clone(&board.context), board.progress.clone());
+        drop(board);
+        files.save(context, progress)
+    }
+
+    async fn save(self: &Arc<Self>) {
+        let files = || self.files.try_lock();
+        if self.read(&|board| files().is_some_and(|files| files.are_current(&board.context, &board.progress))) {
+            return;
+        }
+        let runner = Arc::clone(self);
+        if let Err(error) = blocking(move || runner.save_now()).await {
+            tracing::debug!(allocation = %self.id, error = %ErrorChain(&error), "cannot store an allocation");
+        }
+    }
+
+    /// Runs the allocation until its folders are deleted or the agent detaches.
+    pub async fn run(self: Arc<Self>) {
+        let publish = async {
+            let mut changes = self.board.subscribe();
+            loop {
+                self.publish();
+                drop(changes.changed().await);
+            }
+        };
+        let save = async {
+            let mut changes = self.board.subscribe();
+            loop {
+                self.save().await;
+                drop(changes.changed().await);
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.agent.detached.cancelled() => self.save().await,
+            () = Box::pin(self.live()) => {}
+            () = publish => {}
+            () = save => {}
+        }
+    }
+
+    async fn live(self: &Arc<Self>) {
+        if !self.read(&|board| board.progress.is_over) {
+            self.work().await;
+            let context = self.context();
+            drop(timeout(RELEASE_TIME_MAX, Box::pin(self.agent.containers.release(&context))).await);
+            // The secrets go with their file systems.
+            blocking(move || folders::unmount_below(&context.folder)).await;
+            self.change(&mut |board| board.progress.is_over = true);
+        }
+        self.until(&|board| board.is_assigned == Some(false)).await;
+        while let Some(heir) = self.heir() {
+            heir.until(&|board| board.progress.has_succeeded || board.progress.is_over).await;
+        }
+        let runner = Arc::clone(self);
+        let deleted = blocking(move || {
+            runner.files.lock().is_deleted = true;
+            let context = runner.context();
+            folders::delete(&context.folder).and(folders::delete(&context.runtime))
+        });
+        if let Err(error) = deleted.await {
+            tracing::warn!(allocation = %self.id, error = %ErrorChain(&error), "cannot delete the folder of an allocation");
+        }
+        self.agent.runners.lock().remove(&self.id);
+        self.agent.states.send_modify(|states| drop(states.remove(&self.id)));
+    }
+
+    /// Runs the tasks until all have ended for good.
+    async fn work(self: &Arc<Self>) {
+        let context = self.context();
+        let runners: Vec<TaskRunner> = context.group.tasks.iter().map(|spec| TaskRunner::new(self, spec)).collect();
+        let mut health = HealthWatch::default();
+        let beside = async {
+            let tasks = join_all(runners.iter().map(|runner| Box::pin(runner.run())));
+            tokio::join!(tasks, self.admit(), self.keep_services(), self.keep_network(), self.keep_time(&mut health));
+        };
+        let end = async {
+            // A failure shows when a task prepares its own folder.
+            let folder = context.folder.clone();
+            let has_folder = blocking(move || folders::create(&folder, &[])).await.is_ok();
+            self.change(&mut |board| board.has_folder |= has_folder);
+            self.succeed().await;
+            self.until(&|board| board.is_dead() && board.live.values().all(|live| live.is_examined)).await;
+        };
+        tokio::select! {
+            () = beside => {}
+            () = end => {}
+        }
+        self.board.send_if_modified(|board| health.look(board, Instant::now()));
+    }
+
+    /// Gives the verdict, and ends the allocation with its lease, each when it is due.
+    async fn keep_time(&self, health: &mut HealthWatch) {
+        let mut changes = self.board.subscribe();
+        loop {
+            let mut lease_end_ms = None;
+            self.board.send_if_modified(|board| {
+                let before = board.progress.ending;
+                board.check_lease(now_ms());
+                lease_end_ms = board.lease.map(|lease| lease.kill_at_ms).filter(|end| now_ms() < *end || before < Some(AllocationEnding::LeaseOver) && board.is_lease_used && !board.is_dead());
+                health.look(board, Instant::now()) || board.progress.ending != before
+            });
+            let verdict = health.next_look();
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = sleep_until(verdict.unwrap_or_else(Instant::now)), if verdict.is_some() => {}
+                () = sleep_until_ms(lease_end_ms) => {}
+            }
+        }
+    }
+
+    /// Keeps the network, which holds the ports from the time when they were found free.
+    async fn keep_network(&self) {
+        self.until(&|board| board.progress.has_ports).await;
+        let (sender, mut listening) = watch::channel(Vec::new());
+        let copy = async {
+            while listening.changed().await.is_ok() {
+                let ports = listening.borrow().clone();
+                self.change(&mut |board| board.listening.clone_from(&ports));
+            }
+        };
+        tokio::join!(Box::pin(self.agent.containers.keep_network(self.context(), sender)), copy);
+    }
+
+    /// Runs the checks, and starts them again when an update in place changes the services.
+    async fn keep_services(self: &Arc<Self>) {
+        loop {
+            let context = self.context();
+            let is_outdated = |board: &AllocationBoard| {
+                let (old, new) = (&context, &board.context);
+                let mut pairs = old.group.tasks.iter().zip(&new.group.tasks);
+                !Arc::ptr_eq(old, new)
+                    && (old.allocation.canary != new.allocation.canary
+                        || old.group.services != new.group.services
+                        || pairs.any(|(old, new)| old.services != new.services))
+            };
+            tokio::select! {
+                biased;
+                () = self.until(&is_outdated) => {}
+                () = self.check(&context) => {}
+            }
+        }
+    }
+
+    async fn check(self: &Arc<Self>, context: &Arc<AllocationContext>) {
+        let describe = |spec| self.task_context(context, spec, &StringMap::new()).ok().map(Arc::new);
+        let tasks = context.group.tasks.iter().filter_map(describe).collect();
+        let running = watch::Sender::new(self.running_tasks(context));
+        let (sender, mut health) = watch::channel(ServiceHealth::default());
+        let runner = Arc::clone(self);
+        let restart = move |task: &str, reason: String| runner.change(&mut |board| _ = board.ask_restart(task, &reason, true));
+        let keep = Box::pin(checks::keep(tasks, running.subscribe(), sender, Box::new(restart)));
+        let copy_health = async {
+            while health.changed().await.is_ok() {
+                let services = health.borrow().clone();
+                self.change(&mut |board| board.services.clone_from(&services));
+            }
+        };
+        let copy_tasks = async {
+            let mut changes = self.board.subscribe();
+            let mut pids = self.running_pids();
+            while changes.changed().await.is_ok() {
+                if std::mem::replace(&mut pids, self.running_pids()) != pids {
+                    running.send_replace(self.running_tasks(context));
+                }
+            }
+        };
+        tokio::join!(keep, copy_health, copy_tasks);
+    }
+
+    fn running_pids(&self) -> Vec<Option<u32>> {
+        let board = self.board.borrow();
+        board.live.values().map(|live| Some(live.running.as_ref()?.pid)).collect()
+    }
+
+    /// Returns the tasks that run, as this version of the job describes them.
+    fn running_tasks(&self, context: &Arc<AllocationContext>) -> Vec<RunningTask> {
+        let current = |spec: &TaskSpec| {
+            let live = self.board.borrow().live.get(&spec.name).cloned()?;
+            let mut running = live.running?;
+            if !Arc::ptr_eq(&running.task.of, context) {
+                running.task = Arc::new(self.task_context(context, spec, &live.template_env).ok()?);
+            }
+            Some(running)
+        };
+        context.group.tasks.iter().filter_map(current).collect()
+    }
+}

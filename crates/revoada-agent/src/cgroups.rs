@@ -1,0 +1,182 @@
+//! The cgroups of tasks, which hold their limits and find all their processes.
+//!
+//! With cgroup v2 a task has one group below `revoada.slice`, or below the node's own group if that is all that it may write.
+//! With v1 it has one below the node's for each controller that it needs. A node that can create none runs tasks without.
+//! Rejected: scopes of systemd, which not every machine has.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+/// The mount point of cgroups.
+const ROOT: &str = "/sys/fs/cgroup";
+/// The group of all tasks with cgroup v2.
+pub(crate) const PARENT: &str = "revoada.slice";
+/// The deepest group below a task's own that is searched for processes.
+const DEPTH_MAX: usize = 8;
+
+/// The limits of a task.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CgroupLimits {
+    /// Its share of the processors when they are busy.
+    pub cpu_mhz: u64,
+    /// Its memory; none for no limit.
+    pub memory_mb: Option<u64>,
+}
+
+/// Writes a file of a group.
+fn set(group: &Path, file: &str, value: &str) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).open(group.join(file))?;
+    file.write_all(value.as_bytes())
+}
+
+fn is_unified() -> bool {
+    Path::new(ROOT).join("cgroup.controllers").exists()
+}
+
+/// Returns the group of this process for a controller of v1, or for v2 if the name is empty.
+fn own_group(controller: &str) -> Option<PathBuf> {
+    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let path = groups.lines().find_map(|line| {
+        let (names, path) = line.split_once(':')?.1.split_once(':')?;
+        names.split(',').any(|name| name == controller).then_some(path)
+    })?;
+    let top = Path::new(ROOT).join(controller);
+    // A container may see its own group as the top.
+    let candidates = [top.join(path.trim_start_matches('/')), top];
+    candidates.into_iter().find(|group| group.join("cgroup.procs").exists())
+}
+
+/// Returns the groups that a task with this name can have.
+fn candidates(name: &str, is_limited: bool) -> Vec<PathBuf> {
+    let parents: Vec<PathBuf> = if is_unified() {
+        let all = Path::new(ROOT).join(PARENT);
+        let is_usable = fs::create_dir_all(&all).is_ok() && rustix::fs::access(&all, rustix::fs::Access::WRITE_OK).is_ok();
+        is_usable.then_some(all).or_else(|| own_group("")).into_iter().collect()
+    } else {
+        let controllers = &["freezer", "memory", "cpu"][..if is_limited { 3 } else { 1 }];
+        controllers.iter().filter_map(|name| own_group(name)).collect()
+    };
+    parents.into_iter().map(|parent| parent.join(name)).collect()
+}
+
+/// Creates the groups of a task, as far as this process may, and returns them.
+pub(crate) fn create(name: &str, limits: Option<CgroupLimits>) -> Vec<PathBuf> {
+    let mut groups = candidates(name, limits.is_some());
+    if limits.is_some() && is_unified() {
+        for group in [Path::new(ROOT), &Path::new(ROOT).join(PARENT)] {
+            for controller in ["+memory", "+cpu"] {
+                let _ = set(group, "cgroup.subtree_control", controller);
+            }
+        }
+    }
+    groups.retain(|group| fs::create_dir_all(group).is_ok());
+    for (file, value) in limits.map(settings).unwrap_or_default() {
+        for group in &groups {
+            // Each group has only the files of its version and its controllers.
+            let _ = set(group, file, &value.to_string());
+        }
+    }
+    groups
+}
+
+/// Returns the groups that [`create`] has made.
+pub(crate) fn existing(name: &str) -> Vec<PathBuf> {
+    let mut groups = candidates(name, true);
+    groups.retain(|group| group.exists());
+    groups
+}
+
+/// Returns the files of both versions that set these limits, with their values.
+fn settings(limits: CgroupLimits) -> Vec<(&'static str, u64)> {
+    let shares = limits.cpu_mhz.clamp(2, 262_144);
+    let mut files = vec![("cpu.shares", shares), ("cpu.weight", 1 + (shares - 2) * 9_999 / 262_142)];
+    if let Some(bytes) = limits.memory_mb.map(|mb| mb.saturating_mul(1 << 20)) {
+        files.extend([
+            ("memory.max", bytes),
+            ("memory.swap.max", 0),
+            ("memory.limit_in_bytes", bytes),
+            ("memory.memsw.limit_in_bytes", bytes),
+        ]);
+    }
+    files
+}
+
+/// Moves this process, which has one thread, into a group.
+pub(crate) fn join(group: &Path) -> io::Result<()> {
+    // With v1, moving one thread does not wait for a lock of the whole machine.
+    set(group, "tasks", "0").or_else(|_| set(group, "cgroup.procs", "0"))
+}
+
+/// Moves this process out of its node's systemd service, all of whose processes are killed when it restarts.
+pub(crate) fn leave_service() {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    if !groups.lines().any(|line| line.contains(".service")) {
+        return;
+    }
+    for hierarchy in ["", "unified", "systemd"].map(|name| Path::new(ROOT).join(name)) {
+        let group = hierarchy.join(PARENT).join("supervisors");
+        if hierarchy.join("cgroup.procs").exists() && fs::create_dir_all(&group).is_ok() {
+            let _ = join(&group);
+        }
+    }
+}
+
+/// Returns a group and those below it, parents first.
+fn tree(group: &Path) -> Vec<PathBuf> {
+    let (mut all, mut done) = (vec![group.to_owned()], 0);
+    for _ in 0..DEPTH_MAX {
+        let entries = all[done..].iter().flat_map(fs::read_dir).flatten().flatten();
+        let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        let below: Vec<PathBuf> = folders.map(|entry| entry.path()).collect();
+        done = all.len();
+        all.extend(below);
+    }
+    all
+}
+
+/// Returns the processes of a task. All its groups have the same.
+pub(crate) fn processes(groups: &[PathBuf]) -> Vec<Pid> {
+    let mut found = Vec::new();
+    for group in groups.first().map(|group| tree(group)).unwrap_or_default() {
+        let listed = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
+        found.extend(listed.lines().filter_map(|pid| Pid::from_raw(pid.parse().ok()?)));
+    }
+    found
+}
+
+/// Kills the processes of a task. Returns true if there were any.
+pub(crate) fn kill(groups: &[PathBuf]) -> bool {
+    let Some(group) = groups.first().filter(|_| !processes(groups).is_empty()) else {
+        return false;
+    };
+    if set(group, "cgroup.kill", "1").is_err() {
+        // A frozen process cannot fork.
+        let _ = set(group, "freezer.state", "FROZEN").or_else(|_| set(group, "cgroup.freeze", "1"));
+        for pid in processes(groups) {
+            let _ = kill_process(pid, Signal::KILL);
+        }
+        let _ = set(group, "freezer.state", "THAWED").or_else(|_| set(group, "cgroup.freeze", "0"));
+    }
+    true
+}
+
+/// Returns true if the kernel has killed a process of the task for lack of memory.
+pub(crate) fn ran_out_of_memory(groups: &[PathBuf]) -> bool {
+    let files = groups
+        .iter()
+        .flat_map(|group| ["memory.events", "memory.oom_control"].map(|file| group.join(file)));
+    let has_killed = |line: &str| line.strip_prefix("oom_kill ").is_some_and(|count| count != "0");
+    files.flat_map(fs::read_to_string).any(|text| text.lines().any(has_killed))
+}
+
+/// Deletes the groups of a task that has ended.
+pub(crate) fn remove(groups: &[PathBuf]) {
+    for group in groups {
+        for below in tree(group).iter().rev() {
+            let _ = fs::remove_dir(below);
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! The description of a machine, with the names of Nomad's attributes.
+//!
+//! Each change of it is committed to the log, so it has only values that stay: the size of the disk, and not its free space.
+
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use revoada_plan::{DriverHealth, NodeFingerprint, StringMap};
+use tokio::sync::oneshot;
+
+use crate::agent::{AgentSettings, AgentShared};
+use crate::allocation::blocking;
+use crate::folders;
+
+/// Time for which the start of an agent waits for the detection of its drivers, which then goes on beside it.
+pub(crate) const FIRST_WAIT_MAX: Duration = Duration::from_millis(250);
+/// The interval at which the container engine is checked, as in Nomad.
+const ENGINE_INTERVAL: Duration = Duration::from_secs(30);
+/// Time limit of the trial of `exec`.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
+/// The speed of a processor that does not tell its own.
+const DEFAULT_MHZ: u64 = 2_000;
+/// The attributes that are the same everywhere. Job files ask for Consul whenever a service names no provider.
+const CONSTANTS: [(&str, &str); 5] = [
+    ("kernel.name", "linux"),
+    ("nomad.version", "1.6.3"),
+    ("nomad.service_discovery", "true"),
+    ("consul.version", "1.16.3"),
+    ("revoada.version", env!("CARGO_PKG_VERSION")),
+];
+
+/// Returns the value of the first line `NAME SEPARATOR VALUE`.
+fn field<'a>(text: &'a str, name: &str, separator: char) -> Option<&'a str> {
+    let mut pairs = text.lines().filter_map(|line| line.split_once(separator));
+    Some(pairs.find(|(key, _)| key.trim() == name)?.1.trim().trim_matches('"'))
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+/// Returns the speed of a core. Without scaling, the current one is the only one.
+fn core_mhz(cpuinfo: &str) -> u64 {
+    let highest_khz = read("/sys/devices/system/cpu/cpu0/cpufreq/cpuinfo_max_freq").trim().parse::<u64>();
+    let current = || field(cpuinfo, "cpu MHz", ':')?.split('.').next()?.parse::<u64>().ok();
+    let mhz = highest_khz.ok().map(|khz| khz / 1_000).or_else(|| Some((current()? + 50) / 100 * 100));
+    mhz.filter(|mhz| *mhz > 0).unwrap_or(DEFAULT_MHZ)
+}
+
+/// Returns the architecture by Go's name.
+fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        "x86" => "386",
+        other => other,
+    }
+}
+
+fn add_driver(fingerprint: &mut NodeFingerprint, name: &str) {
+    let health = DriverHealth {
+        healthy: true,
+        description: "Healthy".to_owned(),
+    };
+    fingerprint.drivers.insert(name.to_owned(), health);
+    fingerprint.attributes.insert(format!("driver.{name}"), "1".to_owned());
+}
+
+/// Describes the machine, with the driver `raw_exec`. It blocks.
+pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
+    let (cpuinfo, meminfo, release) = (read("/proc/cpuinfo"), read("/proc/meminfo"), read("/etc/os-release"));
+    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
+    let mhz = core_mhz(&cpuinfo);
+    let cpu_mhz = settings.cpu_mhz.unwrap_or(cores * mhz);
+    let memory_kb = field(&meminfo, "MemTotal", ':').and_then(|text| text.split(' ').next()?.parse::<u64>().ok());
+    let memory_mb = settings.memory_mb.unwrap_or(memory_kb.unwrap_or(0) >> 10);
+    let disk_bytes = rustix::fs::statvfs(&settings.folder).map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+    let system = rustix::system::uname();
+    let has_v2 = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
+    let own = |value: Option<&str>| value.unwrap_or_default().to_owned();
+    let measured = [
+        ("kernel.version", own(system.release().to_str().ok())),
+        ("kernel.arch", own(system.machine().to_str().ok())),
+        ("cpu.arch", architecture().to_owned()),
+        ("cpu.numcores", cores.to_string()),
+        ("cpu.reservablecores", cores.to_string()),
+        ("cpu.frequency", mhz.to_string()),
+        ("cpu.modelname", own(field(&cpuinfo, "model name", ':'))),
+        ("cpu.totalcompute", cpu_mhz.to_string()),
+        ("memory.totalbytes", memory_mb.saturating_mul(1 << 20).to_string()),
+        ("os.name", own(field(&release, "ID", '=').or(Some("linux")))),
+        ("os.version", own(field(&release, "VERSION_ID", '='))),
+        ("unique.hostname", own(system.nodename().to_str().ok())),
+        ("unique.network.ip-address", settings.address.to_string()),
+        ("unique.storage.bytestotal", disk_bytes.to_string()),
+        ("unique.cgroup.version", if has_v2 { "v2" } else { "v1" }.to_owned()),
+    ];
+    let all = measured.into_iter().chain(CONSTANTS.map(|(name, value)| (name, value.to_owned())));
+    let known = all.filter(|(_, value)| !value.is_empty());
+    let mut fingerprint = NodeFingerprint {
+        datacenter: settings.datacenter.clone(),
+        pool: settings.pool.clone(),
+        class: settings.class.clone(),
+        address: settings.address.to_string(),
+        cpu_mhz,
+        cores,
+        memory_mb,
+        disk_mb: disk_bytes >> 20,
+        attributes: known.map(|(name, value)| (name.to_owned(), value)).collect(),
+        meta: settings.meta.clone(),
+        drivers: Default::default(),
+        volumes: settings.volumes.clone(),
+    };
+    add_driver(&mut fingerprint, "raw_exec");
+    fingerprint
+}
+
+/// Returns true if `exec` can run a task here. Root in a container often cannot.
+async fn isolation_works(settings: &AgentSettings) -> bool {
+    let folder = settings.folder.join("probe");
+    let mut probe = tokio::process::Command::new(&settings.program);
+    probe.args(["task", "probe"]).arg(&folder).env_clear().kill_on_drop(true);
+    probe.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    let create = move || folders::provide(rustix::fs::CWD, &folder, 0o755);
+    rustix::process::geteuid().is_root()
+        && blocking(create).await.is_ok()
+        && matches!(tokio::time::timeout(PROBE_TIME_MAX, probe.status()).await, Ok(Ok(status)) if status.success())
+}
+
+/// Adds the other drivers to an agent's fingerprint, and keeps that of the engine current. Drops `detected` after the first round.
+pub(crate) async fn keep(agent: Arc<AgentShared>, detected: oneshot::Sender<()>) {
+    let isolation = async {
+        if isolation_works(&agent.settings).await {
+            agent.fingerprint.send_modify(|fingerprint| add_driver(fingerprint, "exec"));
+        }
+    };
+    let check_engine = || async {
+        let engine = Box::pin(agent.containers.fingerprint()).await;
+        agent.fingerprint.send_if_modified(|fingerprint| {
+            let before = fingerprint.clone();
+            fingerprint.drivers.retain(|name, _| !matches!(name.as_str(), "docker" | "podman"));
+            fingerprint.drivers.extend(engine.drivers);
+            fingerprint.attributes.extend(engine.attributes);
+            *fingerprint != before
+        });
+    };
+    let work = async {
+        tokio::join!(isolation, check_engine());
+        drop(detected);
+        loop {
+            tokio::time::sleep(ENGINE_INTERVAL).await;
+            check_engine().await;
+        }
+    };
+    agent.detached.run_until_cancelled(work).await;
+}
+
+/// Returns the values of `${attr.…}`, `${meta.…}` and `${node.…}`.
+pub(crate) fn node_values(settings: &AgentSettings, attributes: &StringMap) -> StringMap {
+    let id = settings.node.to_string();
+    let own = [
+        ("unique.id", &id),
+        ("unique.name", &settings.name),
+        ("region", &settings.region),
+        ("datacenter", &settings.datacenter),
+        ("class", &settings.class),
+        ("pool", &settings.pool),
+    ];
+    let own = own.into_iter().map(|(name, value)| (format!("node.{name}"), value));
+    let attributes = attributes.iter().map(|(name, value)| (format!("attr.{name}"), value));
+    let meta = settings.meta.iter().map(|(name, value)| (format!("meta.{name}"), value));
+    own.chain(attributes).chain(meta).map(|(name, value)| (name, value.clone())).collect()
+}

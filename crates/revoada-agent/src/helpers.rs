@@ -1,0 +1,45 @@
+//! The entry points of processes that have no agent: the hidden command `revoada task`, and the end of a node's tasks.
+
+use std::ffi::OsString;
+use std::io;
+use std::path::Path;
+use std::process::ExitCode;
+
+use revoada_core::error::ErrorChain;
+
+use crate::supervisor::{self, guard, halt};
+use crate::{containers, folders, processes};
+
+/// Runs the hidden command `revoada task`: a supervisor or another process of the agent. Call it before any thread is started,
+/// and before any file is opened: it closes all descriptors but the standard three.
+pub fn helper_main(arguments: &[OsString]) -> ExitCode {
+    let (name, rest) = arguments.split_first().unzip();
+    let result = match (name.and_then(|name| name.to_str()), rest.unwrap_or_default()) {
+        (Some("network"), rest) => return containers::network_main(rest),
+        (Some("enter"), rest) => return processes::enter_main(rest),
+        (Some("supervise"), [folder]) => supervisor::supervise_main(folder.as_ref()),
+        (Some("guard"), [device]) => guard::guard_main(device.as_ref()),
+        (Some("probe"), [folder]) => processes::probe_main(folder.as_ref()).map_err(io::Error::other),
+        _ => {
+            eprintln!("only nodes run `revoada task`; to run a job, use `revoada apply -f FILE`");
+            return ExitCode::from(2);
+        }
+    };
+    result.map_or_else(
+        |error| {
+            eprintln!("{}", ErrorChain(&error));
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}
+
+/// Ends all tasks, containers and supervisors of the agent with this folder, whose node does not run, and waits for that:
+/// as their jobs say if `gently`, for 30 s at most, otherwise as a power loss does. Returns their number; 0 without the folder.
+///
+/// # Errors
+/// A process survives SIGKILL, or the engine does not delete a container.
+pub fn kill_tasks(folder: &Path, gently: bool) -> io::Result<usize> {
+    let count = halt::halt(folder, &folders::allocation_ids(folder), gently);
+    containers::remove_all(folder).and(count)
+}

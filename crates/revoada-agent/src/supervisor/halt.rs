@@ -1,0 +1,100 @@
+//! Ends tasks without an agent, and cleans up after a supervisor that was killed. Everything here blocks.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use revoada_net::unix_socket::ShortSocketPath;
+use revoada_plan::WorkId;
+use revoada_plan::limits::TASKS_OUTLIVE_NODE;
+use rustix::process::Signal;
+
+use super::protocol::{RECORD, SOCKET, SupervisorOrder, TaskEndCause, TaskExit, TaskRun, line};
+use super::{REMOVE_MS_MAX, command_of};
+use crate::{cgroups, folders, process_table};
+
+/// Time for which supervisors may take to kill their tasks, before those are killed without them.
+const KILL_TIME_MAX: Duration = Duration::from_secs(3);
+/// The pause between two looks at processes that have to end.
+const LOOK: Duration = Duration::from_millis(10);
+
+/// Kills the processes of a run whose supervisor is dead, and deletes its container and cgroups. Returns false if some are left.
+pub(crate) fn clear_away(run: &TaskRun) -> bool {
+    if run.boot != process_table::boot_id() {
+        return true;
+    }
+    let is_dead = holds_within(KILL_TIME_MAX, &mut || !run.kill());
+    if let Some(Ok(mut engine)) = run.container.as_ref().map(|container| command_of(&container.remove).spawn()) {
+        holds_within(Duration::from_millis(REMOVE_MS_MAX), &mut || !matches!(engine.try_wait(), Ok(None)));
+        drop(engine.kill());
+        drop(engine.wait());
+    }
+    cgroups::remove(&run.cgroups);
+    is_dead
+}
+
+fn holds_within(limit: Duration, condition: &mut dyn FnMut() -> bool) -> bool {
+    let start = Instant::now();
+    while !condition() {
+        if start.elapsed() >= limit {
+            return false;
+        }
+        sleep(LOOK);
+    }
+    true
+}
+
+/// Ends the tasks of these allocations, so that the next agent may start them again. Returns the number of those that ran.
+pub(crate) fn halt(agent: &Path, allocations: &[WorkId], gently: bool) -> io::Result<usize> {
+    let parents = allocations.iter().map(|id| folders::of_runtime(agent, *id).join(folders::SUPERVISORS));
+    let supervisors: Vec<PathBuf> = parents.flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path()).collect();
+    // All get the order first, so that they stop side by side.
+    let mut links = Vec::new();
+    for folder in &supervisors {
+        match order(folder, gently) {
+            Err(error) if super::link::is_absent(&error) => {}
+            link => links.push(link),
+        }
+    }
+    let limit = Instant::now() + KILL_TIME_MAX + if gently { TASKS_OUTLIVE_NODE } else { Duration::ZERO };
+    for link in links.iter_mut().flatten() {
+        drop(link.set_read_timeout(Some(limit.saturating_duration_since(Instant::now()).max(LOOK))));
+        drop(io::copy(link, &mut io::sink()));
+    }
+    let mut result = Ok(links.len());
+    for folder in &supervisors {
+        result = finish(folder).and(result);
+    }
+    for id in allocations {
+        folders::unmount_below(&folders::of_allocation(agent, *id));
+    }
+    result
+}
+
+fn order(folder: &Path, gently: bool) -> io::Result<UnixStream> {
+    let mut link = UnixStream::connect(ShortSocketPath::of(&folder.join(SOCKET))?.path())?;
+    link.write_all(&line(&SupervisorOrder::Halt { gently }))?;
+    Ok(link)
+}
+
+/// Does the work of a supervisor that hangs or was killed.
+fn finish(folder: &Path) -> io::Result<()> {
+    let Some(mut run) = TaskRun::read(folder).filter(|run| run.exit.is_none() && run.boot == process_table::boot_id()) else {
+        return Ok(());
+    };
+    run.supervisor.signal(Signal::KILL);
+    if !clear_away(&run) {
+        let task = folder.file_name().unwrap_or_default();
+        return Err(io::Error::other(format!("a process of the task {task:?} survives SIGKILL")));
+    }
+    run.exit = Some(TaskExit {
+        cause: TaskEndCause::Halted,
+        ..TaskExit::default()
+    });
+    // Without it, the next agent counts the end as a failure, and no worse.
+    drop(fs::write(folder.join(RECORD), line(&run)));
+    Ok(())
+}

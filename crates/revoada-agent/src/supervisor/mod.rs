@@ -1,0 +1,447 @@
+//! The supervisor of a task: a small process that starts it once, writes its logs, and leaves none of its processes behind.
+//!
+//! It has one thread and one `poll` loop, and needs the agent only for signs of life: it stops the task by itself when those or
+//! the lease run out. Restarts are the agent's matter. Rejected: one supervisor for all tasks, whose death would end them all.
+
+mod deadlines;
+pub(crate) mod guard;
+pub(crate) mod halt;
+pub(crate) mod link;
+mod logs;
+pub(crate) mod protocol;
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, PipeReader, Read as _};
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use revoada_plan::limits::{TASK_MESSAGE_BYTES_MAX, TASKS_OUTLIVE_NODE};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
+use rustix::time::{self, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
+
+use deadlines::{StopAction, StopSchedule};
+use logs::RotatingLog;
+use protocol::{
+    LineConnection, SupervisorOrder, SupervisorPlan, SupervisorReport, TaskEndCause, TaskExit, TaskRun, line, now_ms,
+};
+
+use crate::driver::CommandLine;
+use crate::process_table::{self, ProcessStamp};
+use crate::{cgroups, signals, system};
+
+/// The most connections to one supervisor; a further one replaces the oldest.
+const CONNECTIONS_MAX: usize = 4;
+/// The most commands of an engine that run at a time for one task; a further one replaces the oldest.
+const ENGINE_COMMANDS_MAX: usize = 8;
+/// Time for which the engine may delete a container.
+const REMOVE_MS_MAX: u64 = 10_000;
+/// Time for which the engine may report the exit of a container that was killed.
+const ENGINE_EXIT_MS_MAX: u64 = 2_000;
+/// The longest pause before processes that are left are killed again.
+const KILL_PAUSE_MS_MAX: u64 = 200;
+/// The shortest time between two reports that the logs cannot be written.
+const LOG_REPORT_PAUSE_MS: u64 = 600_000;
+/// The most reads of a stream after the task's end. A process outside the task may hold the pipe and write on.
+const LAST_READS_MAX: usize = 64;
+/// The room that the record keeps for the exit, so that a full disk does not lose it.
+const RECORD_SPARE_BYTES: usize = 8 << 10;
+
+/// Returns the command that a line describes, without input or output.
+fn command_of(line: &CommandLine) -> Command {
+    let mut command = Command::new(&line.program);
+    command.args(&line.arguments).env_clear().envs(&line.env);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.current_dir(line.folder.as_deref().unwrap_or(Path::new("/")));
+    command
+}
+
+/// Makes this process independent of its node, and returns the listener that it got as its input.
+fn detach_from_node(name: &std::ffi::CStr) -> io::Result<UnixListener> {
+    system::close_inherited();
+    let _ = process::setsid();
+    let _ = rustix::thread::set_name(name);
+    cgroups::leave_service();
+    Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
+}
+
+/// Waits until one of these can be read, and returns which can.
+fn readable(files: &[BorrowedFd<'_>], limit: Option<&Timespec>) -> Vec<bool> {
+    let mut polled: Vec<PollFd<'_>> = files.iter().map(|file| PollFd::new(file, PollFlags::IN)).collect();
+    let _ = poll(&mut polled, limit);
+    polled.iter().map(|file| !file.revents().is_empty()).collect()
+}
+
+/// Runs `revoada task supervise FOLDER`.
+pub(crate) fn supervise_main(folder: &Path) -> io::Result<()> {
+    let listener = detach_from_node(c"revoada-task")?;
+    let signals = system::receive_signals(&[Signal::CHILD, Signal::TERM, Signal::INT, Signal::HUP, Signal::XFSZ])?;
+    // The agent has connected before it started this process.
+    listener.set_nonblocking(true)?;
+    let mut first = LineConnection::new(listener.accept()?.0);
+    first.stream.set_read_timeout(Some(TASKS_OUTLIVE_NODE))?;
+    let mut lines = Vec::new();
+    while lines.is_empty() {
+        lines = first.receive()?;
+    }
+    let plan: SupervisorPlan = serde_json::from_slice(&lines.remove(0))?;
+    let mut supervisor = TaskSupervisor {
+        run: TaskRun {
+            supervisor: ProcessStamp::of(process::getpid()),
+            ..TaskRun::of(&plan)
+        },
+        plan,
+        record: None,
+        schedule: StopSchedule::default(),
+        listener,
+        signals,
+        timer: time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?,
+        connections: vec![first],
+        outputs: Vec::new(),
+        log_problem: None,
+        log_report_at_ms: 0,
+        leader: None,
+        status: None,
+        engine_commands: Vec::new(),
+        last_engine_success: None,
+        has_children: false,
+        had_container: false,
+    };
+    supervisor.schedule.accept(&supervisor.plan.terms, now_ms());
+    let exit = supervisor.supervise(folder, &lines);
+    supervisor.finish(exit);
+    Ok(())
+}
+
+/// The state of a supervisor.
+struct TaskSupervisor {
+    plan: SupervisorPlan,
+    run: TaskRun,
+    /// The file of `run`, with its size.
+    record: Option<(File, usize)>,
+    schedule: StopSchedule,
+    listener: UnixListener,
+    signals: File,
+    timer: OwnedFd,
+    connections: Vec<LineConnection>,
+    /// The streams that are still open.
+    outputs: Vec<(PipeReader, RotatingLog)>,
+    /// The report that the logs cannot be written, while that is so.
+    log_problem: Option<String>,
+    log_report_at_ms: u64,
+    /// The task's first process, until it is reaped.
+    leader: Option<Pid>,
+    status: Option<WaitStatus>,
+    engine_commands: Vec<Pid>,
+    last_engine_success: Option<Pid>,
+    has_children: bool,
+    /// The container was seen to run, so the engine cannot start it later.
+    had_container: bool,
+}
+
+impl TaskSupervisor {
+    /// Runs the task until none of its processes is left. `orders` have arrived with the plan.
+    fn supervise(&mut self, folder: &Path, orders: &[Vec<u8>]) -> TaskExit {
+        let mut exit = TaskExit::default();
+        if self.schedule.lease.is_some_and(|lease| now_ms() >= lease.stop_at_ms) {
+            exit.cause = TaskEndCause::Lease;
+        } else if let Err(mut reason) = self.start(folder) {
+            reason.truncate(reason.floor_char_boundary(TASK_MESSAGE_BYTES_MAX));
+            (exit.cause, exit.message) = (TaskEndCause::StartFailure, reason);
+        } else {
+            orders.iter().for_each(|order| self.obey(order));
+            self.follow();
+            exit.cause = self.schedule.cause;
+        }
+        self.clean_up();
+        if let Some(status) = self.status {
+            exit.signal = status.terminating_signal().unwrap_or(0);
+            exit.code = status.exit_status().unwrap_or(128 + exit.signal);
+            exit.is_out_of_memory = exit.code != 0 && cgroups::ran_out_of_memory(&self.run.cgroups);
+        }
+        exit
+    }
+
+    fn start(&mut self, folder: &Path) -> Result<(), String> {
+        let path = folder.join(protocol::RECORD);
+        self.open_record(&path).map_err(|error| crate::allocation::write_failure(&path, &error))?;
+        // The helpers that an engine leaves behind serve other containers too.
+        if self.run.container.is_none() {
+            process::set_child_subreaper(Some(process::getpid())).map_err(|error| error.to_string())?;
+        }
+        let mut command = command_of(&self.plan.launch.run);
+        command.stdout(self.open_output("stdout")?).stderr(self.open_output("stderr")?);
+        let started = self.plan.confinement.start(command);
+        self.has_children = true;
+        let leader = started?;
+        (self.leader, self.run.leader) = (Some(leader), Some(ProcessStamp::of(leader)));
+        drop(self.save());
+        let mut first = self.connections.pop();
+        first.take_if(|first| !self.greet(first));
+        self.connections.extend(first);
+        Ok(())
+    }
+
+    /// Writes the record over that of the last run, whose blocks it keeps.
+    fn open_record(&mut self, path: &Path) -> io::Result<()> {
+        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        let old = usize::try_from(file.metadata()?.len()).unwrap_or(0);
+        let size = (line(&self.run).len() + RECORD_SPARE_BYTES).next_multiple_of(4 << 10);
+        self.record = Some((file, size.max(old)));
+        self.save()
+    }
+
+    fn save(&self) -> io::Result<()> {
+        let Some((file, size)) = &self.record else { return Ok(()) };
+        let mut bytes = line(&self.run);
+        bytes.resize(bytes.len().max(*size), b' ');
+        file.write_all_at(&bytes, 0)
+    }
+
+    fn open_output(&mut self, stream: &str) -> Result<io::PipeWriter, String> {
+        let (reader, writer) = io::pipe().map_err(|error| format!("cannot create a pipe: {error}"))?;
+        rustix::io::ioctl_fionbio(&reader, true).map_err(|error| error.to_string())?;
+        let mut log = RotatingLog::new(&self.plan.allocation, &self.plan.task, stream);
+        // A failure shows again with the first output.
+        drop(log.write(&[], self.plan.terms.logs));
+        self.outputs.push((reader, log));
+        Ok(writer)
+    }
+
+    /// Serves until the task's first process has exited.
+    fn follow(&mut self) {
+        let mut killed_at_ms = None;
+        while let Some(leader) = self.leader {
+            let now = now_ms();
+            match self.schedule.look(now) {
+                StopAction::WaitUntil(time) => self.serve_once(time),
+                StopAction::Signal => {
+                    let names = [&self.plan.terms.stop_signal, &self.plan.launch.stop_signal];
+                    let name = names.into_iter().find(|name| !name.is_empty()).cloned();
+                    self.signal(&name.unwrap_or_else(|| "SIGTERM".to_owned()), true);
+                }
+                StopAction::Kill => {
+                    self.kill();
+                    if killed_at_ms.is_none() {
+                        self.signal("SIGKILL", true);
+                    }
+                    if now >= *killed_at_ms.get_or_insert(now) + ENGINE_EXIT_MS_MAX {
+                        let _ = process::kill_process_group(leader, Signal::KILL);
+                    }
+                    self.serve_while(now + KILL_PAUSE_MS_MAX, &|this| this.leader.is_some());
+                }
+            }
+        }
+        self.had_container |= killed_at_ms.is_none();
+    }
+
+    /// Sends a signal to the task. One that stops it goes to its whole process group, as Ctrl-C does: a shell waits for its
+    /// command before it acts on SIGINT.
+    fn signal(&mut self, name: &str, stops: bool) {
+        if let Some(container) = &self.run.container {
+            let mut command = container.signal.clone();
+            command.arguments.iter_mut().for_each(|text| *text = text.replace("{signal}", name));
+            self.ask_engine(&command);
+        } else if let (Some(leader), Ok((signal, _))) = (self.leader, signals::parse(name)) {
+            let _ = match stops {
+                true => process::kill_process_group(leader, signal),
+                false => process::kill_process(leader, signal),
+            };
+        }
+    }
+
+    fn ask_engine(&mut self, command: &CommandLine) -> Option<Pid> {
+        if self.engine_commands.len() >= ENGINE_COMMANDS_MAX {
+            let _ = process::kill_process(self.engine_commands.remove(0), Signal::KILL);
+        }
+        let pid = system::spawn(command_of(command), Box::new(|| Ok(()))).ok()?;
+        self.engine_commands.push(pid);
+        Some(pid)
+    }
+
+    /// Kills the processes of the task. Returns true if there were any.
+    fn kill(&mut self) -> bool {
+        if self.run.container.is_some() {
+            let found = self.run.kill();
+            self.had_container |= found;
+            return found;
+        }
+        let in_cgroups = cgroups::kill(&self.run.cgroups);
+        if self.has_children {
+            process_table::kill_families(&|row| row.parent == self.run.supervisor.pid);
+        }
+        in_cgroups || self.has_children
+    }
+
+    /// Kills what is left of the task, and reads the rest of its output.
+    fn clean_up(&mut self) {
+        self.had_container |= self.run.leader.is_none();
+        self.kill_all();
+        while let Some(container) = self.run.container.clone() {
+            let limit = now_ms() + REMOVE_MS_MAX;
+            let command = self.ask_engine(&container.remove);
+            while command.is_some_and(|pid| self.engine_commands.contains(&pid)) && now_ms() < limit {
+                self.serve_once(now_ms() + KILL_PAUSE_MS_MAX);
+                if !self.had_container {
+                    self.kill();
+                }
+            }
+            // An engine that hangs may still start the container, which an exclusive task cannot risk.
+            if self.had_container || self.run.lease.is_none() || command.is_some() && self.last_engine_success == command {
+                break;
+            }
+            while now_ms() < limit && !self.kill() {
+                self.serve_while(now_ms() + KILL_PAUSE_MS_MAX, &|_| true);
+            }
+            self.kill_all();
+        }
+        for _ in 0..LAST_READS_MAX {
+            (0..self.outputs.len()).rev().for_each(|index| self.copy_output(index));
+        }
+    }
+
+    fn kill_all(&mut self) {
+        let mut pause_ms = 1;
+        self.reap();
+        while self.kill() {
+            self.serve_while(now_ms() + pause_ms, &|_| true);
+            pause_ms = KILL_PAUSE_MS_MAX.min(2 * pause_ms);
+        }
+    }
+
+    /// Records the exit, and reports it.
+    fn finish(mut self, exit: TaskExit) {
+        cgroups::remove(&self.run.cgroups);
+        if exit.cause == TaskEndCause::Abandoned {
+            // No agent may ever return to delete the secrets.
+            let secrets = self.plan.allocation.join(&self.plan.task).join("secrets");
+            let flags = rustix::mount::UnmountFlags::DETACH | rustix::mount::UnmountFlags::NOFOLLOW;
+            let _ = rustix::mount::unmount(secrets, flags);
+        }
+        (self.run.exit, self.run.lease) = (Some(exit), self.schedule.lease);
+        drop(self.save());
+        self.report(&SupervisorReport::Ended(self.run.clone()));
+    }
+
+    fn report(&mut self, report: &SupervisorReport) {
+        let line = line(report);
+        self.connections.retain_mut(|connection| connection.send(&line));
+    }
+
+    fn serve_while(&mut self, until_ms: u64, condition: &dyn Fn(&Self) -> bool) {
+        while now_ms() < until_ms && condition(self) {
+            self.serve_once(until_ms);
+        }
+    }
+
+    /// Waits until something happens or the time has come, and deals with it.
+    fn serve_once(&mut self, until_ms: u64) {
+        // A timer for the time 0 is switched off.
+        let at = Duration::from_millis(until_ms.max(1));
+        let setting = Itimerspec {
+            it_interval: Timespec::default(),
+            it_value: at.try_into().unwrap_or_default(),
+        };
+        let _ = time::timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &setting);
+        let mut files = vec![self.signals.as_fd(), self.listener.as_fd(), self.timer.as_fd()];
+        files.extend(self.outputs.iter().map(|(pipe, _)| pipe.as_fd()));
+        files.extend(self.connections.iter().map(|connection| connection.stream.as_fd()));
+        let ready = readable(&files, None);
+        let (outputs, connections) = ready[3..].split_at(self.outputs.len());
+        for index in (0..connections.len()).rev().filter(|index| connections[*index]) {
+            match self.connections[index].receive() {
+                Ok(orders) => orders.iter().for_each(|order| self.obey(order)),
+                Err(_) => drop(self.connections.remove(index)),
+            }
+        }
+        for index in (0..outputs.len()).rev().filter(|index| outputs[*index]) {
+            self.copy_output(index);
+        }
+        if ready[0] {
+            self.take_signals();
+        }
+        if ready[1] {
+            self.accept();
+        }
+    }
+
+    fn take_signals(&mut self) {
+        while let Some(signal) = system::next_signal(&self.signals) {
+            // A machine that shuts down sends this to all processes.
+            if signal == Signal::TERM.as_raw() {
+                self.schedule.stop(TaskEndCause::Halted, true, now_ms());
+            }
+        }
+        self.reap();
+    }
+
+    fn reap(&mut self) {
+        loop {
+            let reaped = process::wait(WaitOptions::NOHANG);
+            let Ok(Some((pid, status))) = reaped else {
+                self.has_children = reaped.is_ok();
+                return;
+            };
+            if self.leader.take_if(|leader| *leader == pid).is_some() {
+                self.status = Some(status);
+            } else if status.exit_status() == Some(0) {
+                self.last_engine_success = self.engine_commands.last().filter(|last| **last == pid).copied().or(self.last_engine_success);
+            }
+            self.engine_commands.retain(|other| *other != pid);
+        }
+    }
+
+    fn accept(&mut self) {
+        let Ok((stream, _)) = self.listener.accept() else { return };
+        let mut connection = LineConnection::new(stream);
+        if self.greet(&mut connection) {
+            if self.connections.len() >= CONNECTIONS_MAX {
+                self.connections.remove(0);
+            }
+            self.connections.push(connection);
+        }
+    }
+
+    fn greet(&mut self, connection: &mut LineConnection) -> bool {
+        self.run.lease = self.schedule.lease;
+        let running = SupervisorReport::Running(self.run.clone(), self.plan.template_env.clone());
+        let problem = self.log_problem.clone().map(SupervisorReport::Logs);
+        [running].iter().chain(&problem).all(|report| connection.send(&line(report)))
+    }
+
+    fn obey(&mut self, order: &[u8]) {
+        match serde_json::from_slice(order) {
+            Ok(SupervisorOrder::Terms(terms)) => {
+                self.schedule.accept(&terms, now_ms());
+                self.plan.terms = terms;
+            }
+            Ok(SupervisorOrder::Signal(name)) => self.signal(&name, false),
+            Ok(SupervisorOrder::Halt { gently }) => self.schedule.stop(TaskEndCause::Halted, gently, now_ms()),
+            // It is of a later version.
+            Err(_) => {}
+        }
+    }
+
+    /// Copies one piece of a stream to its log.
+    fn copy_output(&mut self, index: usize) {
+        let mut chunk = [0; 64 << 10];
+        let (pipe, log) = &mut self.outputs[index];
+        let written = match pipe.read(&mut chunk) {
+            Ok(0) => return drop(self.outputs.remove(index)),
+            Ok(count) => log.write(&chunk[..count], self.plan.terms.logs),
+            Err(_) => return,
+        };
+        self.log_problem = written.err().map(|error| {
+            let failure = crate::allocation::write_failure(Path::new("alloc/logs"), &error);
+            format!("The task runs on, and its output is dropped: {failure}")
+        });
+        if let Some(problem) = self.log_problem.clone().filter(|_| now_ms() >= self.log_report_at_ms) {
+            self.log_report_at_ms = now_ms() + LOG_REPORT_PAUSE_MS;
+            self.report(&SupervisorReport::Logs(problem));
+        }
+    }
+}

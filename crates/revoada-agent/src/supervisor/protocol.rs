@@ -1,0 +1,276 @@
+//! The messages between an agent and a supervisor, one line of JSON each, and the record that a supervisor leaves.
+//!
+//! A supervisor outlives an upgrade of its node. So all fields have defaults, and none changes its meaning. Times whose names end
+//! in `_at_ms` are on `CLOCK_BOOTTIME`.
+
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use revoada_core::fencing::{BootTime, FenceTiming};
+use revoada_plan::StringMap;
+use serde::{Deserialize, Serialize};
+
+use crate::driver::{ContainerControl, TaskLaunch};
+use crate::process_table::{self, ProcessStamp};
+use crate::processes::TaskConfinement;
+use crate::cgroups;
+
+/// The socket of a supervisor, in its folder.
+pub(crate) const SOCKET: &str = "socket";
+/// The file with its [`TaskRun`].
+pub(crate) const RECORD: &str = "run.json";
+/// The longest message.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 20;
+/// The longest time for which a supervisor or a guard waits to send a message.
+const SEND_TIME_MAX: Duration = Duration::from_millis(100);
+
+/// Returns a duration in milliseconds.
+pub(crate) fn milliseconds(time: Duration) -> u64 {
+    time.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+fn since_boot_ms(time: BootTime) -> u64 {
+    milliseconds(time.since(BootTime::since_boot(Duration::ZERO)))
+}
+
+/// Returns the time on `CLOCK_BOOTTIME`.
+pub(crate) fn now_ms() -> u64 {
+    since_boot_ms(revoada_supervise::guard::boot_time())
+}
+
+/// Returns a message as a line.
+pub(crate) fn line(message: &impl Serialize) -> Vec<u8> {
+    let mut line = serde_json::to_vec(message).unwrap_or_default();
+    line.push(b'\n');
+    line
+}
+
+/// The deadlines of an exclusive task: see [`FenceTiming`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct LeaseDeadlines {
+    /// It is killed, and the lease cannot be renewed any more.
+    pub kill_at_ms: u64,
+    /// It does not start any more, and may be asked to stop.
+    pub stop_at_ms: u64,
+    /// The watchdog resets the machine if it is still alive.
+    pub starve_at_ms: u64,
+}
+
+impl LeaseDeadlines {
+    /// Returns the deadlines of a lease whose request was sent at this time.
+    pub fn of(sent: BootTime, timing: &FenceTiming) -> Self {
+        let after = |time| since_boot_ms(sent).saturating_add(milliseconds(time));
+        Self {
+            kill_at_ms: after(timing.kill),
+            stop_at_ms: after(timing.stop),
+            starve_at_ms: after(timing.starve),
+        }
+    }
+}
+
+/// The rotation of a task's logs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct LogRotation {
+    /// Number of files of each stream; 0 discards the output.
+    pub files: u32,
+    /// Size of one file.
+    pub file_bytes: u64,
+}
+
+/// Everything about a running task that can change. The agent repeats it as its sign of life.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SupervisorTerms {
+    /// The task is dead by then, unless new terms arrive.
+    pub abandon_at_ms: u64,
+    /// Its lease, if it is exclusive and the agent has one.
+    pub lease: Option<LeaseDeadlines>,
+    /// Its stop signal, instead of that of its launch.
+    pub stop_signal: String,
+    /// Time between that and SIGKILL.
+    pub kill_timeout_ms: u64,
+    /// The rotation of its logs.
+    pub logs: LogRotation,
+    /// It should stop.
+    pub should_stop: bool,
+}
+
+/// The first message to a supervisor. It is never on a disk, because the environment has secrets.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SupervisorPlan {
+    /// The number of this run, which differs from that of the last one.
+    pub number: u64,
+    /// The folder of the allocation.
+    pub allocation: PathBuf,
+    /// The name of the task.
+    pub task: String,
+    /// Its commands.
+    pub launch: TaskLaunch,
+    /// Its surroundings.
+    pub confinement: TaskConfinement,
+    /// The variables from its templates, which the supervisor keeps for the next agent.
+    pub template_env: StringMap,
+    /// The first terms.
+    pub terms: SupervisorTerms,
+}
+
+/// A further message to a supervisor.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum SupervisorOrder {
+    /// Replaces the terms.
+    Terms(SupervisorTerms),
+    /// Sends the signal with this name.
+    Signal(String),
+    /// Ends the task because its machine stops.
+    Halt {
+        /// The task gets its stop signal and its time.
+        gently: bool,
+    },
+}
+
+/// A message from a supervisor.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum SupervisorReport {
+    /// The task runs, with these variables from its templates. Each connection begins with this.
+    Running(TaskRun, StringMap),
+    /// A sentence about its logs.
+    Logs(String),
+    /// The task has ended, and none of its processes is left.
+    Ended(TaskRun),
+}
+
+/// The reason why a task has ended. A later one replaces an earlier one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum TaskEndCause {
+    /// Its supervisor did not stop it.
+    #[default]
+    Itself,
+    /// It could not start.
+    StartFailure,
+    /// The agent ordered it.
+    Ordered,
+    /// Its machine stopped.
+    Halted,
+    /// Its lease was not renewed in time.
+    Lease,
+    /// No agent showed life.
+    Abandoned,
+}
+
+/// The end of a task.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TaskExit {
+    /// The reason.
+    pub cause: TaskEndCause,
+    /// Its exit code; 128 more than the signal that killed it.
+    pub code: i32,
+    /// That signal; 0 for none.
+    pub signal: i32,
+    /// The kernel killed it for lack of memory.
+    pub is_out_of_memory: bool,
+    /// A sentence for people.
+    pub message: String,
+}
+
+/// One run of a task, with everything that finds its processes without its supervisor.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TaskRun {
+    /// Its number.
+    pub number: u64,
+    /// The boot of the machine.
+    pub boot: String,
+    /// Its supervisor.
+    pub supervisor: ProcessStamp,
+    /// The process that the supervisor started.
+    pub leader: Option<ProcessStamp>,
+    /// Its cgroups.
+    pub cgroups: Vec<PathBuf>,
+    /// The entries of its environment that no other task has together.
+    pub markers: Vec<String>,
+    /// Its container.
+    pub container: Option<ContainerControl>,
+    /// Its lease.
+    pub lease: Option<LeaseDeadlines>,
+    /// Its end.
+    pub exit: Option<TaskExit>,
+}
+
+impl TaskRun {
+    /// Returns the run that a plan describes, before it has processes.
+    pub fn of(plan: &SupervisorPlan) -> Self {
+        let marker = |name: &str| Some(format!("{name}={}", plan.launch.run.env.get(name)?));
+        let markers = ["NOMAD_ALLOC_ID", "NOMAD_TASK_NAME"].map(marker).into_iter();
+        Self {
+            number: plan.number,
+            boot: process_table::boot_id(),
+            cgroups: plan.confinement.cgroups.clone(),
+            markers: markers.collect::<Option<_>>().unwrap_or_default(),
+            container: plan.launch.container.clone(),
+            lease: plan.terms.lease,
+            ..Self::default()
+        }
+    }
+
+    /// Reads the record in the folder of a supervisor that has exited.
+    pub fn read(folder: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(folder.join(RECORD)).ok()?).ok()
+    }
+
+    /// Kills its processes, without the help of its supervisor or an engine. Returns true if there were any.
+    pub fn kill(&self) -> bool {
+        let in_cgroups = cgroups::kill(&self.cgroups);
+        in_cgroups
+            | process_table::kill_families(&|row| match &self.container {
+                Some(container) => row.is_in_container(&container.id),
+                None => Some(row.stamp) == self.leader || row.has_environment(&self.markers),
+            })
+    }
+}
+
+/// A connection of a process without a runtime.
+pub(crate) struct LineConnection {
+    /// The socket.
+    pub stream: UnixStream,
+    received: Vec<u8>,
+}
+
+impl LineConnection {
+    /// Wraps a socket that blocks.
+    pub fn new(stream: UnixStream) -> Self {
+        let _ = stream.set_write_timeout(Some(SEND_TIME_MAX));
+        let received = Vec::new();
+        Self { stream, received }
+    }
+
+    /// Reads once, and returns the lines that are complete. An error is the end of the connection.
+    pub fn receive(&mut self) -> io::Result<Vec<Vec<u8>>> {
+        let mut chunk = [0; 16 << 10];
+        let count = self.stream.read(&mut chunk)?;
+        if count == 0 || self.received.len() > MESSAGE_BYTES_MAX {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        let mut lines = Vec::new();
+        for part in chunk[..count].split_inclusive(|byte| *byte == b'\n') {
+            self.received.extend(part);
+            if part.ends_with(b"\n") {
+                lines.push(std::mem::take(&mut self.received));
+            }
+        }
+        Ok(lines)
+    }
+
+    /// Sends a line. Returns false if the connection is of no more use.
+    pub fn send(&mut self, line: &[u8]) -> bool {
+        self.stream.write_all(line).is_ok()
+    }
+}
