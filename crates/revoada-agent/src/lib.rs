@@ -11,6 +11,7 @@ mod allocation;
 mod artifacts;
 mod cgroups;
 mod checks;
+mod confined;
 mod containers;
 mod driver;
 mod duplex;
