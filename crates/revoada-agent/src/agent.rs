@@ -165,7 +165,10 @@ fn state_without_runner(allocation: &Allocation) -> Option<AllocationState> {
         health: allocation.state.health.clone(),
         ..AllocationState::default()
     };
-    state.tasks.values_mut().for_each(|task| task.phase = revoada_plan::TaskPhase::Dead);
+    state
+        .tasks
+        .values_mut()
+        .for_each(|task| task.phase = revoada_plan::TaskPhase::Dead);
     Some(state)
 }
 
@@ -201,7 +204,9 @@ impl NodeAgent {
             runtime: tokio::runtime::Handle::current(),
         }));
         let (detected, first) = tokio::sync::oneshot::channel();
-        agent.0.spawn(Box::pin(fingerprint::keep(Arc::clone(&agent.0), detected)));
+        agent
+            .0
+            .spawn(Box::pin(fingerprint::keep(Arc::clone(&agent.0), detected)));
         for (id, stored) in stored {
             match stored.and_then(|stored| AllocationRunner::new(&agent.0, stored)) {
                 Some(runner) => agent.add(runner),

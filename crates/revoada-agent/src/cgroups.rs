@@ -53,7 +53,8 @@ fn own_group(controller: &str) -> Option<PathBuf> {
 fn candidates(name: &str, is_limited: bool) -> Vec<PathBuf> {
     let parents: Vec<PathBuf> = if is_unified() {
         let all = Path::new(ROOT).join(PARENT);
-        let is_usable = fs::create_dir_all(&all).is_ok() && rustix::fs::access(&all, rustix::fs::Access::WRITE_OK).is_ok();
+        let is_usable =
+            fs::create_dir_all(&all).is_ok() && rustix::fs::access(&all, rustix::fs::Access::WRITE_OK).is_ok();
         is_usable.then_some(all).or_else(|| own_group("")).into_iter().collect()
     } else {
         let controllers = &["freezer", "memory", "cpu"][..if is_limited { 3 } else { 1 }];
@@ -92,7 +93,10 @@ pub(crate) fn existing(name: &str) -> Vec<PathBuf> {
 /// Returns the files of both versions that set these limits, with their values.
 fn settings(limits: CgroupLimits) -> Vec<(&'static str, u64)> {
     let shares = limits.cpu_mhz.clamp(2, 262_144);
-    let mut files = vec![("cpu.shares", shares), ("cpu.weight", 1 + (shares - 2) * 9_999 / 262_142)];
+    let mut files = vec![
+        ("cpu.shares", shares),
+        ("cpu.weight", 1 + (shares - 2) * 9_999 / 262_142),
+    ];
     if let Some(bytes) = limits.memory_mb.map(|mb| mb.saturating_mul(1 << 20)) {
         files.extend([
             ("memory.max", bytes),
@@ -169,7 +173,9 @@ pub(crate) fn ran_out_of_memory(groups: &[PathBuf]) -> bool {
         .iter()
         .flat_map(|group| ["memory.events", "memory.oom_control"].map(|file| group.join(file)));
     let has_killed = |line: &str| line.strip_prefix("oom_kill ").is_some_and(|count| count != "0");
-    files.flat_map(fs::read_to_string).any(|text| text.lines().any(has_killed))
+    files
+        .flat_map(fs::read_to_string)
+        .any(|text| text.lines().any(has_killed))
 }
 
 /// Deletes the groups of a task that has ended.

@@ -50,7 +50,10 @@ pub(crate) fn escape() -> io::Error {
 /// Returns the names of a path, last first.
 fn names_of(path: &Path) -> impl Iterator<Item = OsString> {
     let named = |part: &Component<'_>| matches!(part, Component::Normal(_) | Component::ParentDir);
-    path.components().rev().filter(named).map(|part| part.as_os_str().into())
+    path.components()
+        .rev()
+        .filter(named)
+        .map(|part| part.as_os_str().into())
 }
 
 /// Returns the kind of a file.

@@ -51,7 +51,12 @@ fn port_variables(of: &AllocationContext, spec: &TaskSpec, variables: &mut Strin
 fn nomad_variables(of: &AllocationContext, spec: &TaskSpec, has_own_root: bool) -> StringMap {
     let (allocation, job) = (&of.allocation, &of.version.job);
     let folder = of.folder.join(&spec.name);
-    let seen = |parent: &Path, name| if has_own_root { Path::new("/") } else { parent }.join(name).display().to_string();
+    let seen = |parent: &Path, name| {
+        if has_own_root { Path::new("/") } else { parent }
+            .join(name)
+            .display()
+            .to_string()
+    };
     let reserved = allocation.reserved.get(&spec.name);
     let values = [
         ("ALLOC_ID", allocation.id.to_string()),
@@ -70,10 +75,14 @@ fn nomad_variables(of: &AllocationContext, spec: &TaskSpec, has_own_root: bool) 
         ("REGION", of.settings.region.clone()),
         ("DC", of.settings.datacenter.clone()),
         ("PARENT_CGROUP", crate::cgroups::PARENT.to_owned()),
-        ("CPU_LIMIT", reserved.map_or(spec.resources.cpu_mhz, |own| own.cpu_mhz).to_string()),
+        (
+            "CPU_LIMIT",
+            reserved.map_or(spec.resources.cpu_mhz, |own| own.cpu_mhz).to_string(),
+        ),
         ("MEMORY_LIMIT", spec.resources.memory_mb.to_string()),
     ];
-    let highest = (spec.resources.memory_max_mb > 0).then(|| ("MEMORY_MAX_LIMIT", spec.resources.memory_max_mb.to_string()));
+    let highest =
+        (spec.resources.memory_max_mb > 0).then(|| ("MEMORY_MAX_LIMIT", spec.resources.memory_max_mb.to_string()));
     let given = values.into_iter().chain(highest).filter(|(_, value)| !value.is_empty());
     let mut variables = given.map(|(name, value)| (format!("NOMAD_{name}"), value)).collect();
     port_variables(of, spec, &mut variables);
@@ -150,7 +159,10 @@ pub(crate) fn task_context(
     }
     let mut meta = StringMap::new();
     let job = &of.version.job;
-    let optional = job.parameterized_job.iter().flat_map(|parameters| &parameters.meta_optional);
+    let optional = job
+        .parameterized_job
+        .iter()
+        .flat_map(|parameters| &parameters.meta_optional);
     let absent = optional.map(|key| (key, ""));
     let given = job.meta.iter().chain(&of.group.meta).chain(&spec.meta);
     for (key, value) in absent.chain(given.map(|(key, value)| (key, value.as_str()))) {
@@ -158,7 +170,11 @@ pub(crate) fn task_context(
         meta.extend([key.to_uppercase(), key.clone()].map(|key| (format!("NOMAD_META_{key}"), value.clone())));
     }
     builder.add_own(meta);
-    let own: Vec<_> = spec.env.iter().map(|(name, value)| (name.replace('=', "_"), builder.replace(value))).collect();
+    let own: Vec<_> = spec
+        .env
+        .iter()
+        .map(|(name, value)| (name.replace('=', "_"), builder.replace(value)))
+        .collect();
     builder.task.env.extend(own);
     builder.task.env.extend(template_env.clone());
     for (key, mut value) in std::mem::take(&mut builder.task.spec.config) {

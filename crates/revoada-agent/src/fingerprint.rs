@@ -44,9 +44,14 @@ fn read(path: &str) -> String {
 
 /// Returns the speed of a core. Without scaling, the current one is the only one.
 fn core_mhz(cpuinfo: &str) -> u64 {
-    let highest_khz = read("/sys/devices/system/cpu/cpu0/cpufreq/cpuinfo_max_freq").trim().parse::<u64>();
+    let highest_khz = read("/sys/devices/system/cpu/cpu0/cpufreq/cpuinfo_max_freq")
+        .trim()
+        .parse::<u64>();
     let current = || field(cpuinfo, "cpu MHz", ':')?.split('.').next()?.parse::<u64>().ok();
-    let mhz = highest_khz.ok().map(|khz| khz / 1_000).or_else(|| Some((current()? + 50) / 100 * 100));
+    let mhz = highest_khz
+        .ok()
+        .map(|khz| khz / 1_000)
+        .or_else(|| Some((current()? + 50) / 100 * 100));
     mhz.filter(|mhz| *mhz > 0).unwrap_or(DEFAULT_MHZ)
 }
 
@@ -77,7 +82,8 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
     let cpu_mhz = settings.cpu_mhz.unwrap_or(cores * mhz);
     let memory_kb = field(&meminfo, "MemTotal", ':').and_then(|text| text.split(' ').next()?.parse::<u64>().ok());
     let memory_mb = settings.memory_mb.unwrap_or(memory_kb.unwrap_or(0) >> 10);
-    let disk_bytes = rustix::fs::statvfs(&settings.folder).map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+    let disk_bytes =
+        rustix::fs::statvfs(&settings.folder).map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
     let system = rustix::system::uname();
     let has_v2 = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     let own = |value: Option<&str>| value.unwrap_or_default().to_owned();
@@ -98,7 +104,9 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
         ("unique.storage.bytestotal", disk_bytes.to_string()),
         ("unique.cgroup.version", if has_v2 { "v2" } else { "v1" }.to_owned()),
     ];
-    let all = measured.into_iter().chain(CONSTANTS.map(|(name, value)| (name, value.to_owned())));
+    let all = measured
+        .into_iter()
+        .chain(CONSTANTS.map(|(name, value)| (name, value.to_owned())));
     let known = all.filter(|(_, value)| !value.is_empty());
     let mut fingerprint = NodeFingerprint {
         datacenter: settings.datacenter.clone(),
@@ -122,7 +130,11 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
 async fn isolation_works(settings: &AgentSettings) -> bool {
     let folder = settings.folder.join("probe");
     let mut probe = tokio::process::Command::new(&settings.program);
-    probe.args(["task", "probe"]).arg(&folder).env_clear().kill_on_drop(true);
+    probe
+        .args(["task", "probe"])
+        .arg(&folder)
+        .env_clear()
+        .kill_on_drop(true);
     probe.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let create = move || folders::provide(rustix::fs::CWD, &folder, 0o755);
     rustix::process::geteuid().is_root()
@@ -134,14 +146,18 @@ async fn isolation_works(settings: &AgentSettings) -> bool {
 pub(crate) async fn keep(agent: Arc<AgentShared>, detected: oneshot::Sender<()>) {
     let isolation = async {
         if isolation_works(&agent.settings).await {
-            agent.fingerprint.send_modify(|fingerprint| add_driver(fingerprint, "exec"));
+            agent
+                .fingerprint
+                .send_modify(|fingerprint| add_driver(fingerprint, "exec"));
         }
     };
     let check_engine = || async {
         let engine = Box::pin(agent.containers.fingerprint()).await;
         agent.fingerprint.send_if_modified(|fingerprint| {
             let before = fingerprint.clone();
-            fingerprint.drivers.retain(|name, _| !matches!(name.as_str(), "docker" | "podman"));
+            fingerprint
+                .drivers
+                .retain(|name, _| !matches!(name.as_str(), "docker" | "podman"));
             fingerprint.drivers.extend(engine.drivers);
             fingerprint.attributes.extend(engine.attributes);
             *fingerprint != before
@@ -171,6 +187,12 @@ pub(crate) fn node_values(settings: &AgentSettings, attributes: &StringMap) -> S
     ];
     let own = own.into_iter().map(|(name, value)| (format!("node.{name}"), value));
     let attributes = attributes.iter().map(|(name, value)| (format!("attr.{name}"), value));
-    let meta = settings.meta.iter().map(|(name, value)| (format!("meta.{name}"), value));
-    own.chain(attributes).chain(meta).map(|(name, value)| (name, value.clone())).collect()
+    let meta = settings
+        .meta
+        .iter()
+        .map(|(name, value)| (format!("meta.{name}"), value));
+    own.chain(attributes)
+        .chain(meta)
+        .map(|(name, value)| (name, value.clone()))
+        .collect()
 }

@@ -39,7 +39,9 @@ pub(crate) fn of_runtime(agent: &Path, id: WorkId) -> PathBuf {
 pub(crate) fn allocation_ids(agent: &Path) -> Vec<WorkId> {
     let folders = [ALLOCATIONS, RUNTIME].map(|name| fs::read_dir(agent.join(name)));
     let entries = folders.into_iter().flatten().flatten().flatten();
-    let mut ids: Vec<WorkId> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    let mut ids: Vec<WorkId> = entries
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .collect();
     ids.sort_unstable();
     ids.dedup();
     ids
@@ -93,10 +95,17 @@ pub(crate) fn create(allocation: &Path, tasks: &[&str]) -> io::Result<()> {
     }
     for task in tasks {
         if !is_task_name(task) {
-            return Err(io::Error::other(format!("{task:?} cannot be the name of a folder: rename the task")));
+            return Err(io::Error::other(format!(
+                "{task:?} cannot be the name of a folder: rename the task"
+            )));
         }
         let own = provide(top.as_fd(), task.as_ref(), 0o1777)?;
-        for (name, mode) in [("local", 0o777), ("secrets", 0o777), ("private", 0o777), ("tmp", 0o1777)] {
+        for (name, mode) in [
+            ("local", 0o777),
+            ("secrets", 0o777),
+            ("private", 0o777),
+            ("tmp", 0o1777),
+        ] {
             provide(own.as_fd(), name.as_ref(), mode)?;
         }
     }

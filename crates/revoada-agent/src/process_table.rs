@@ -96,7 +96,9 @@ impl ProcessRow {
 
 /// Returns true for the cgroups of a container, but not for those of podman's monitor of it.
 fn is_cgroup_of(cgroups: &str, id: &str) -> bool {
-    cgroups.split(['\n', '/']).any(|name| name.contains(id) && !name.contains("conmon"))
+    cgroups
+        .split(['\n', '/'])
+        .any(|name| name.contains(id) && !name.contains("conmon"))
 }
 
 /// Returns true if podman's file `.containerenv` is this container's. Other mounts with the id do not count: all processes of
@@ -143,7 +145,10 @@ mod tests {
     #[test]
     fn a_process_that_only_sees_a_container_is_not_in_it() {
         assert!(is_cgroup_of("0::/system.slice/docker-abc123.scope\n", "abc123"));
-        assert!(!is_cgroup_of("0::/machine.slice/libpod-conmon-abc123.scope\n", "abc123"));
+        assert!(!is_cgroup_of(
+            "0::/machine.slice/libpod-conmon-abc123.scope\n",
+            "abc123"
+        ));
         let outside = "61 25 0:52 / /var/lib/containers/abc123/userdata/shm rw - tmpfs shm rw\n";
         let inside = "90 80 0:24 /containers/abc123/userdata/.containerenv /run/.containerenv rw - tmpfs tmpfs rw\n";
         assert!(!has_marker_of(outside, "abc123"));

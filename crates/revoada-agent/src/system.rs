@@ -20,7 +20,9 @@ const SIGNAL_MAX: i32 = 64;
 /// Closes all descriptors but the standard three. Call it before the process opens any.
 pub(crate) fn close_inherited() {
     let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-    let numbers: Vec<i32> = open.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect();
+    let numbers: Vec<i32> = open
+        .filter_map(|file| file.file_name().to_str()?.parse().ok())
+        .collect();
     for number in numbers.into_iter().filter(|number| *number > 2) {
         // SAFETY: no value that is used again owns the descriptor.
         unsafe { libc::close(number) };
@@ -149,5 +151,9 @@ pub(crate) fn make_read_only(mount: BorrowedFd<'_>) -> io::Result<()> {
             size_of_val(&attributes),
         )
     };
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if result == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
 }

@@ -24,9 +24,15 @@ fn awaited_group(of: &AllocationContext, assignment: &NodeAssignment) -> Option<
         let (is_met, aim): (fn(&PeerAllocation) -> bool, _) = match condition {
             "healthy" => (|peer| peer.ready, "be healthy"),
             "completed" => (|peer| peer.status == ClientStatus::Complete, "complete"),
-            _ => (|peer| matches!(peer.status, ClientStatus::Running | ClientStatus::Complete), "start"),
+            _ => (
+                |peer| matches!(peer.status, ClientStatus::Running | ClientStatus::Complete),
+                "start",
+            ),
         };
-        let mut peers = assignment.peers.iter().filter(|peer| peer.job == of.allocation.job && peer.group == group);
+        let mut peers = assignment
+            .peers
+            .iter()
+            .filter(|peer| peer.job == of.allocation.job && peer.group == group);
         let is_wanted = of.version.job.group(group).is_some_and(|other| other.count > 0);
         (is_wanted && !peers.any(is_met)).then(|| format!("Waiting for group {group:?} to {aim}"))
     })
@@ -37,9 +43,17 @@ pub(super) fn taken_port(of: &AllocationContext) -> Option<String> {
     of.allocation.ports.iter().find_map(|port| {
         let ip: IpAddr = port.host_ip.parse().unwrap_or(of.settings.address);
         let address = SocketAddr::new(ip, port.value);
-        let socket = if ip.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.ok()?;
+        let socket = if ip.is_ipv4() {
+            TcpSocket::new_v4()
+        } else {
+            TcpSocket::new_v6()
+        }
+        .ok()?;
         socket.set_reuseaddr(true).ok()?;
-        socket.bind(address).err().filter(|error| error.kind() == std::io::ErrorKind::AddrInUse)?;
+        socket
+            .bind(address)
+            .err()
+            .filter(|error| error.kind() == std::io::ErrorKind::AddrInUse)?;
         let holder = revoada_supervise::holder(address).unwrap_or_else(|| "another program".to_owned());
         Some(format!(
             "port {:?} ({address}) is already in use by {holder}: stop that program, or give the job another port",
@@ -54,7 +68,10 @@ impl AllocationRunner {
         let assignment = Arc::clone(&self.agent.assignment.borrow());
         let before = |id: &WorkId| assignment.allocations.iter().find(|other| other.id == *id)?.previous;
         let chain = std::iter::successors(self.context().allocation.previous, before);
-        chain.take(PREDECESSORS_MAX).find_map(|id| self.agent.runner(id)).filter(|other| other.id != self.id)
+        chain
+            .take(PREDECESSORS_MAX)
+            .find_map(|id| self.agent.runner(id))
+            .filter(|other| other.id != self.id)
     }
 
     /// Returns the allocation that has yet to take the data of this one.
@@ -73,7 +90,10 @@ impl AllocationRunner {
     /// Waits for the end of an allocation that is stopping.
     async fn wait_for(&self, other: &Self, role: &str) {
         if other.read(&|board| board.is_ending() && !board.progress.is_over) {
-            let waiting = event("Waiting", &format!("Waiting for {role} {} to terminate", other.id.short()));
+            let waiting = event(
+                "Waiting",
+                &format!("Waiting for {role} {} to terminate", other.id.short()),
+            );
             self.change(&mut |board| board.note_all(&waiting));
             other.ended().await;
         }
@@ -82,8 +102,12 @@ impl AllocationRunner {
     /// Waits for the allocation that this one replaces, and takes its data. One that is stopped meanwhile does that too, so that
     /// its own replacement finds the data.
     pub(super) async fn succeed(&self) {
-        self.until(&|board| board.is_assigned.is_some() || board.is_ending()).await;
-        if let Some(previous) = self.predecessor().filter(|_| !self.read(&|board| board.progress.has_succeeded)) {
+        self.until(&|board| board.is_assigned.is_some() || board.is_ending())
+            .await;
+        if let Some(previous) = self
+            .predecessor()
+            .filter(|_| !self.read(&|board| board.progress.has_succeeded))
+        {
             self.wait_for(&previous, "previous alloc").await;
             if self.is_sticky() && previous.read(&|board| board.progress.is_over) {
                 let (from, to) = (previous.context(), self.context());

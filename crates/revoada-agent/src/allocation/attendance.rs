@@ -76,7 +76,12 @@ impl TaskRunner {
 
     /// Has a new supervisor run the task, and returns when that has ended.
     pub async fn launch(&self, prepared: PreparedTask) -> Result<TaskRun, StartFailure> {
-        let PreparedTask { task, driver, launch, template_env } = prepared;
+        let PreparedTask {
+            task,
+            driver,
+            launch,
+            template_env,
+        } = prepared;
         let failed = |message| StartFailure::recoverable("Driver Failure", message);
         let guard = self.guard().await.map_err(failed)?;
         let program = &task.of.settings.program;
@@ -88,7 +93,7 @@ impl TaskRunner {
         let allocation = task.of.folder.clone();
         let confinement = blocking(move || driver.confine(&task)).await;
         let mut plan = SupervisorPlan {
-            number: now_ns(),
+            number: now_ns().max(self.of.board.borrow().task(&self.name).ended_run + 1),
             allocation,
             task: self.name.clone(),
             launch,
@@ -113,7 +118,10 @@ impl TaskRunner {
     pub async fn attach(&self) -> Option<TaskRun> {
         if let Some(link) = self.connect().await {
             let guard = self.guard().await.inspect_err(|reason| self.note("Driver", reason));
-            if let Some(ended) = self.attend(link, guard.ok().flatten(), None, &TaskLaunch::default()).await {
+            if let Some(ended) = self
+                .attend(link, guard.ok().flatten(), None, &TaskLaunch::default())
+                .await
+            {
                 return Some(ended);
             }
         }
@@ -142,7 +150,7 @@ impl TaskRunner {
         if run.boot != boot {
             run.lease = None;
         }
-        if run.exit.is_some() || self.of.read(&|board| board.task(&self.name).ended_run == run.number) {
+        if run.exit.is_some() || self.of.read(&|board| board.task(&self.name).ended_run >= run.number) {
             return Some(run);
         }
         let (left, mut backoff) = (Arc::new(run.clone()), RETRY);
@@ -151,7 +159,10 @@ impl TaskRunner {
             if blocking(move || halt::clear_away(&left)).await {
                 break;
             }
-            self.note("Driver", "A process of the task survives SIGKILL; waiting for it to exit");
+            self.note(
+                "Driver",
+                "A process of the task survives SIGKILL; waiting for it to exit",
+            );
             backoff.wait().await;
         }
         let cause = match run.leader {
@@ -178,7 +189,12 @@ impl TaskRunner {
         launch: &TaskLaunch,
     ) -> Option<TaskRun> {
         let (sender, report) = oneshot::channel();
-        let mut attendance = Attendance { link, guard, run, running: Some(sender) };
+        let mut attendance = Attendance {
+            link,
+            guard,
+            run,
+            running: Some(sender),
+        };
         let accompany = async {
             if let Ok((run, template_env)) = report.await {
                 self.accompany(&run, template_env, launch).await;
@@ -218,13 +234,23 @@ impl TaskRunner {
                 false
             });
             stop_due_ms = stop_due_ms.or(sent.should_stop.then(|| now_ms() + sent.kill_timeout_ms));
-            let due_ms = stop_due_ms.into_iter().chain(sent.lease.map(|lease| lease.kill_at_ms)).min();
+            let due_ms = stop_due_ms
+                .into_iter()
+                .chain(sent.lease.map(|lease| lease.kill_at_ms))
+                .min();
             let overdue_ms = due_ms.map(|due_ms| due_ms.saturating_add(OVERDUE_MS));
-            if let Some(run) = attendance.run.clone().filter(|_| overdue_ms.is_some_and(|time| now_ms() >= time)) {
+            if let Some(run) = attendance
+                .run
+                .clone()
+                .filter(|_| overdue_ms.is_some_and(|time| now_ms() >= time))
+            {
                 // The supervisor may be frozen.
                 blocking(move || (run.kill(), run.supervisor.signal(Signal::CONT))).await;
             }
-            let next_ms = overdue_ms.filter(|time| *time > now_ms()).unwrap_or(u64::MAX).min(repeat_at_ms);
+            let next_ms = overdue_ms
+                .filter(|time| *time > now_ms())
+                .unwrap_or(u64::MAX)
+                .min(repeat_at_ms);
             let report = tokio::select! {
                 report = attendance.link.receive() => report,
                 _ = changes.changed() => continue,
@@ -234,7 +260,9 @@ impl TaskRunner {
                 Some(Ok(SupervisorReport::Ended(run))) => return Some(run),
                 Some(Ok(SupervisorReport::Running(run, template_env))) => {
                     attendance.run = Some(run.clone());
-                    drop(attendance.running.take().map(|running| running.send((run, template_env))));
+                    if let Some(running) = attendance.running.take() {
+                        drop(running.send((run, template_env)));
+                    }
                     repeat_at_ms = 0;
                 }
                 Some(Ok(SupervisorReport::Logs(problem))) => self.note("Logs", &problem),
@@ -256,7 +284,9 @@ impl TaskRunner {
                 self.adopt_lease(board, run);
             }
         });
-        let Ok((task, driver)) = self.describe(&template_env) else { return };
+        let Ok((task, driver)) = self.describe(&template_env) else {
+            return;
+        };
         if self.of.read(&|board| board.task(&self.name).started_run != run.number) {
             driver.started(&task, launch).await;
         }
@@ -273,7 +303,9 @@ impl TaskRunner {
     /// Waits until the task has to stop or to restart, takes its services away, waits for the delays, and orders the stop.
     async fn stop_when_due(&self) {
         let reason = |board: &AllocationBoard| board.stop_reason(self.spec(board));
-        self.of.until(&|board| reason(board).is_some() || board.task(&self.name).restart.is_some()).await;
+        self.of
+            .until(&|board| reason(board).is_some() || board.task(&self.name).restart.is_some())
+            .await;
         let mut group_due_ms = None;
         self.of.change(&mut |board| {
             if let Some(reason) = reason(board) {
@@ -285,17 +317,25 @@ impl TaskRunner {
             board.live_mut(&self.name).is_leaving = true;
         });
         let is_urgent = |board: &AllocationBoard| {
-            board.progress.ending.is_some_and(|ending| ending >= AllocationEnding::Lost || board.context.allocation.no_shutdown_delay)
+            board
+                .progress
+                .ending
+                .is_some_and(|ending| ending >= AllocationEnding::Lost || board.context.allocation.no_shutdown_delay)
         };
         let group_delay = Duration::from_millis(group_due_ms.map_or(0, |due| due.saturating_sub(now_ms())));
         self.delay(group_delay, &is_urgent).await;
-        self.of.until(&|board| reason(board).is_none() || board.is_next_to_stop(self.spec(board))).await;
+        self.of
+            .until(&|board| reason(board).is_none() || board.is_next_to_stop(self.spec(board)))
+            .await;
         let own_delay = Duration::from_nanos(self.spec(&self.of.board.borrow()).shutdown_delay);
         self.delay(own_delay, &is_urgent).await;
         self.of.change(&mut |board| {
             if reason(board).is_some() && !std::mem::replace(&mut board.task_mut(&self.name).is_killed, true) {
                 let limit = duration_text(Duration::from_nanos(self.spec(board).kill_timeout));
-                let killing = event("Killing", &format!("Sent interrupt. Waiting {limit} before force killing"));
+                let killing = event(
+                    "Killing",
+                    &format!("Sent interrupt. Waiting {limit} before force killing"),
+                );
                 board.record(&self.name, events::with(killing, "kill_timeout", &limit));
             }
             board.live_mut(&self.name).should_stop = true;
@@ -304,7 +344,10 @@ impl TaskRunner {
 
     async fn delay(&self, delay: Duration, is_urgent: &(dyn Fn(&AllocationBoard) -> bool + Sync)) {
         if !delay.is_zero() && !self.of.read(is_urgent) {
-            let message = format!("Waiting for shutdown_delay of {} before killing the task.", duration_text(delay));
+            let message = format!(
+                "Waiting for shutdown_delay of {} before killing the task.",
+                duration_text(delay)
+            );
             self.note("Waiting for shutdown delay", &message);
             drop(timeout(delay, self.of.until(is_urgent)).await);
         }
@@ -323,6 +366,7 @@ impl Attendance {
             run.lease = run.lease.max(terms.lease);
             guard::announce(guard, run);
         }
-        self.link.offer(&line(&SupervisorOrder::Terms(with_life(terms.clone()))));
+        self.link
+            .offer(&line(&SupervisorOrder::Terms(with_life(terms.clone()))));
     }
 }

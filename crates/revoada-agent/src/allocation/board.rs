@@ -177,12 +177,19 @@ impl AllocationBoard {
 
     /// Returns its tasks in the order of the job.
     pub fn tasks(&self) -> impl Iterator<Item = (&TaskSpec, &StoredTask)> + Clone {
-        self.context.group.tasks.iter().map(|spec| (spec, self.task(&spec.name)))
+        self.context
+            .group
+            .tasks
+            .iter()
+            .map(|spec| (spec, self.task(&spec.name)))
     }
 
     /// Returns true if all its tasks have ended for good.
     pub fn is_dead(&self) -> bool {
-        self.progress.tasks.values().all(|task| task.state.phase == TaskPhase::Dead)
+        self.progress
+            .tasks
+            .values()
+            .all(|task| task.state.phase == TaskPhase::Dead)
     }
 
     /// Returns true if one of its tasks has failed for good.
@@ -200,12 +207,20 @@ impl AllocationBoard {
         let state = &mut self.task_mut(name).state;
         state.failed |= event.fails_task;
         state.events.push(event);
-        state.events.drain(..state.events.len().saturating_sub(TASK_EVENTS_KEPT));
+        state
+            .events
+            .drain(..state.events.len().saturating_sub(TASK_EVENTS_KEPT));
     }
 
     /// Adds an event to a task, unless its last one says the same.
     pub fn note(&mut self, name: &str, event: TaskEvent) {
-        if self.task(name).state.events.last().is_none_or(|last| last.message != event.message) {
+        if self
+            .task(name)
+            .state
+            .events
+            .last()
+            .is_none_or(|last| last.message != event.message)
+        {
             self.record(name, event);
         }
     }
@@ -249,7 +264,11 @@ impl AllocationBoard {
 
     /// Asks a task that runs to restart. Returns false if it does not run.
     pub fn ask_restart(&mut self, name: &str, reason: &str, is_failure: bool) -> bool {
-        let runs = self.progress.tasks.get(name).is_some_and(|task| task.state.phase == TaskPhase::Running);
+        let runs = self
+            .progress
+            .tasks
+            .get(name)
+            .is_some_and(|task| task.state.phase == TaskPhase::Running);
         if runs && self.task(name).restart.is_none() {
             self.record(name, event("Restart Signaled", reason));
             self.task_mut(name).restart = Some(is_failure);
@@ -262,7 +281,9 @@ impl AllocationBoard {
         let live = self.live.get_mut(name).filter(|live| live.running.is_some());
         let signals = &mut live.ok_or("Task not running")?.signals;
         if signals.len() >= SIGNALS_MAX {
-            return Err(format!("{SIGNALS_MAX} signals already wait for the task {name:?}: try again later"));
+            return Err(format!(
+                "{SIGNALS_MAX} signals already wait for the task {name:?}: try again later"
+            ));
         }
         signals.push(signal.to_owned());
         let message = format!("Task being sent signal {signal}{reason}");
@@ -275,7 +296,8 @@ impl AllocationBoard {
         let is_winding_up = || {
             let mut tasks = self.tasks();
             tasks.clone().any(|(_, task)| task.state.started_ns > 0)
-                && tasks.all(|(spec, task)| task.state.phase == TaskPhase::Dead || TaskRole::of(spec) == TaskRole::Poststop)
+                && tasks
+                    .all(|(spec, task)| task.state.phase == TaskPhase::Dead || TaskRole::of(spec) == TaskRole::Poststop)
         };
         match self.progress.ending.and_then(AllocationEnding::loss) {
             Some(reason) if self.progress.is_over => (ClientStatus::Lost, reason),
@@ -290,17 +312,32 @@ impl AllocationBoard {
     pub fn state(&self) -> AllocationState {
         let (status, description) = self.status();
         let is_serving = !self.is_ending();
-        let stays = |name: &str| self.live.get(name).is_none_or(|live| live.running.is_some() && !live.is_leaving);
-        let services = self.services.services.iter().filter(|service| is_serving && stays(&service.task));
+        let stays = |name: &str| {
+            self.live
+                .get(name)
+                .is_none_or(|live| live.running.is_some() && !live.is_leaving)
+        };
+        let services = self
+            .services
+            .services
+            .iter()
+            .filter(|service| is_serving && stays(&service.task));
         let mut main = self.tasks().filter(|(spec, _)| TaskRole::of(spec) == TaskRole::Main);
         AllocationState {
             status,
             description: description.to_owned(),
-            tasks: self.tasks().map(|(spec, task)| (spec.name.clone(), task.state.clone())).collect(),
+            tasks: self
+                .tasks()
+                .map(|(spec, task)| (spec.name.clone(), task.state.clone()))
+                .collect(),
             health: self.progress.health.clone(),
             services: services.cloned().collect(),
             ready: is_serving && self.services.passing && main.all(|(spec, _)| stays(&spec.name)),
-            listening: if self.progress.is_over { Vec::new() } else { self.listening.clone() },
+            listening: if self.progress.is_over {
+                Vec::new()
+            } else {
+                self.listening.clone()
+            },
         }
     }
 }

@@ -29,7 +29,11 @@ pub(crate) fn write_failure(path: &Path, error: &io::Error) -> String {
 pub(super) fn duration_text(time: Duration) -> String {
     let (seconds, milliseconds) = (time.as_secs(), time.subsec_millis());
     let fraction = format!(".{milliseconds:03}");
-    let rest = format!("{}{}s", seconds % 60, fraction.trim_end_matches('0').trim_end_matches('.'));
+    let rest = format!(
+        "{}{}s",
+        seconds % 60,
+        fraction.trim_end_matches('0').trim_end_matches('.')
+    );
     match seconds {
         0 if milliseconds > 0 => format!("{milliseconds}ms"),
         0..60 => rest,
@@ -72,7 +76,11 @@ pub(super) fn with(mut event: TaskEvent, name: &str, value: &str) -> TaskEvent {
 
 /// Returns the event of an exit.
 pub(super) fn terminated(exit: &TaskExit) -> TaskEvent {
-    let note = if exit.is_out_of_memory { "OOM Killed" } else { &exit.message };
+    let note = if exit.is_out_of_memory {
+        "OOM Killed"
+    } else {
+        &exit.message
+    };
     let mut message = format!("Exit Code: {}", exit.code);
     if exit.signal != 0 {
         message += &format!(", Signal: {}", exit.signal);
@@ -86,7 +94,11 @@ pub(super) fn terminated(exit: &TaskExit) -> TaskEvent {
         ("oom_killed", exit.is_out_of_memory.to_string()),
         ("exit_message", note.to_owned()),
     ];
-    details.iter().fold(event("Terminated", &message), |event, (name, value)| with(event, name, value))
+    details
+        .iter()
+        .fold(event("Terminated", &message), |event, (name, value)| {
+            with(event, name, value)
+        })
 }
 
 #[cfg(test)]

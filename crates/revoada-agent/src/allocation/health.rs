@@ -24,28 +24,44 @@ impl HealthRule {
         let (allocation, group) = (&board.context.allocation, &board.context.group);
         let judged = board.progress.health.as_ref().map(|health| health.deployment);
         let (kind, min_healthy_time, healthy_deadline) = if allocation.deployment.is_some() {
-            let update = group.update.as_ref().filter(|_| judged != Some(allocation.deployment))?;
+            let update = group
+                .update
+                .as_ref()
+                .filter(|_| judged != Some(allocation.deployment))?;
             (&update.health_check, update.min_healthy_time, update.healthy_deadline)
         } else {
-            let migrate = group.migrate.as_ref().filter(|_| judged.is_none() && allocation.previous.is_some())?;
-            (&migrate.health_check, migrate.min_healthy_time, migrate.healthy_deadline)
+            let migrate = group
+                .migrate
+                .as_ref()
+                .filter(|_| judged.is_none() && allocation.previous.is_some())?;
+            (
+                &migrate.health_check,
+                migrate.min_healthy_time,
+                migrate.healthy_deadline,
+            )
         };
         (kind != "manual" && board.progress.ending.is_none()).then(|| Self {
             deployment: allocation.deployment,
             needs_checks: kind != "task_states",
             min_healthy_time: Duration::from_nanos(min_healthy_time),
-            healthy_deadline: Duration::from_nanos(if healthy_deadline == 0 { u64::MAX } else { healthy_deadline }),
+            healthy_deadline: Duration::from_nanos(if healthy_deadline == 0 {
+                u64::MAX
+            } else {
+                healthy_deadline
+            }),
         })
     }
 }
 
 /// Returns true if each task runs or has done its work.
 fn tasks_work(board: &AllocationBoard) -> bool {
-    board.tasks().all(|(spec, task)| match (TaskRole::of(spec), task.state.phase) {
-        (TaskRole::Poststop, _) | (_, TaskPhase::Dead) => true,
-        (TaskRole::Prestart, TaskPhase::Running) => is_sidecar(spec),
-        (_, phase) => phase == TaskPhase::Running,
-    })
+    board
+        .tasks()
+        .all(|(spec, task)| match (TaskRole::of(spec), task.state.phase) {
+            (TaskRole::Poststop, _) | (_, TaskPhase::Dead) => true,
+            (TaskRole::Prestart, TaskPhase::Running) => is_sidecar(spec),
+            (_, phase) => phase == TaskPhase::Running,
+        })
 }
 
 /// The watch over one allocation.
@@ -71,14 +87,23 @@ impl HealthWatch {
         let works = tasks_work(board) && (board.services.passing || !rule.needs_checks);
         let unbroken = self.working.filter(|(known, _)| *known == restarts);
         self.working = works.then(|| unbroken.unwrap_or((restarts, now)));
-        let has_lasted = self.working.is_some_and(|(_, since)| now >= since + rule.min_healthy_time);
+        let has_lasted = self
+            .working
+            .is_some_and(|(_, since)| now >= since + rule.min_healthy_time);
         let healthy = !board.has_failed() && (has_lasted || board.is_dead());
         if !healthy && !board.has_failed() {
             if self.next_look().is_some_and(|time| now < time) {
                 return false;
             }
-            let subject = if tasks_work(board) && !works { "Checks not passing" } else { "Task not running" };
-            let (least, deadline) = (duration_text(rule.min_healthy_time), duration_text(rule.healthy_deadline));
+            let subject = if tasks_work(board) && !works {
+                "Checks not passing"
+            } else {
+                "Task not running"
+            };
+            let (least, deadline) = (
+                duration_text(rule.min_healthy_time),
+                duration_text(rule.healthy_deadline),
+            );
             let message = format!("{subject} for min_healthy_time of {least} by healthy_deadline of {deadline}");
             board.note_all(&event("Alloc Unhealthy", &message));
         }

@@ -63,7 +63,12 @@ impl AllocationBoard {
     /// Returns true if all tasks that come before this one are far enough.
     pub fn may_start(&self, task: &TaskSpec) -> bool {
         let role = TaskRole::of(task);
-        let is_ordered = self.context.group.meta.get(META_ORDERED_INIT).is_some_and(|value| value == "true");
+        let is_ordered = self
+            .context
+            .group
+            .meta
+            .get(META_ORDERED_INIT)
+            .is_some_and(|value| value == "true");
         let earlier = self.tasks().take_while(|(other, _)| other.name != task.name);
         let is_far_enough = |(other, stored): (&TaskSpec, &StoredTask)| match TaskRole::of(other) {
             _ if is_dead(stored) => true,
@@ -71,11 +76,15 @@ impl AllocationBoard {
             TaskRole::Prestart if !is_sidecar(other) => false,
             _ => stored.has_started,
         };
-        let mut in_order = earlier.filter(|(other, _)| is_ordered && role == TaskRole::Prestart && TaskRole::of(other) == role);
+        let mut in_order =
+            earlier.filter(|(other, _)| is_ordered && role == TaskRole::Prestart && TaskRole::of(other) == role);
         self.is_assigned == Some(true)
             && self.progress.is_admitted
             && self.live.values().all(|live| live.is_examined)
-            && self.tasks().filter(|(other, _)| TaskRole::of(other) < role).all(is_far_enough)
+            && self
+                .tasks()
+                .filter(|(other, _)| TaskRole::of(other) < role)
+                .all(is_far_enough)
             && in_order.all(is_far_enough)
     }
 
@@ -86,10 +95,15 @@ impl AllocationBoard {
         }
         if TaskRole::of(task) == TaskRole::Poststop {
             let has_run = || self.progress.is_admitted && self.tasks().any(|(_, other)| other.state.started_ns > 0);
-            let ending = self.progress.ending.filter(|ending| *ending > AllocationEnding::Stopped || !has_run());
+            let ending = self
+                .progress
+                .ending
+                .filter(|ending| *ending > AllocationEnding::Stopped || !has_run());
             return ending.map(StopReason::Ending);
         }
-        let mut working = self.tasks().filter(|(other, _)| TaskRole::of(other) != TaskRole::Poststop);
+        let mut working = self
+            .tasks()
+            .filter(|(other, _)| TaskRole::of(other) != TaskRole::Poststop);
         if let Some(ending) = self.progress.ending {
             Some(StopReason::Ending(ending))
         } else if let Some((failed, _)) = self.tasks().find(|(_, other)| other.state.failed) {
@@ -98,7 +112,8 @@ impl AllocationBoard {
             Some(StopReason::Leader)
         } else {
             let has_main = working.clone().any(|(other, _)| !is_sidecar(other));
-            (has_main && working.all(|(other, stored)| is_sidecar(other) || is_dead(stored))).then_some(StopReason::MainTasks)
+            (has_main && working.all(|(other, stored)| is_sidecar(other) || is_dead(stored)))
+                .then_some(StopReason::MainTasks)
         }
     }
 
@@ -106,6 +121,9 @@ impl AllocationBoard {
     pub fn is_next_to_stop(&self, task: &TaskSpec) -> bool {
         let rank = |task: &TaskSpec| (!task.leader, is_sidecar(task));
         let is_lost = self.progress.ending.and_then(AllocationEnding::loss).is_some();
-        is_lost || self.tasks().all(|(other, stored)| rank(other) >= rank(task) || stored.state.phase != TaskPhase::Running)
+        is_lost
+            || self
+                .tasks()
+                .all(|(other, stored)| rank(other) >= rank(task) || stored.state.phase != TaskPhase::Running)
     }
 }

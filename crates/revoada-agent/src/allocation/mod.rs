@@ -45,7 +45,10 @@ const RELEASE_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Runs code that blocks on a thread for that.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+    match tokio::task::spawn_blocking(work)
+        .await
+        .map_err(tokio::task::JoinError::try_into_panic)
+    {
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime shuts down.
@@ -121,7 +124,10 @@ impl AllocationRunner {
         spec: &TaskSpec,
         template_env: &StringMap,
     ) -> Result<TaskContext, String> {
-        let has_own_root = self.agent.driver(&spec.driver).is_some_and(|driver| driver.has_own_root());
+        let has_own_root = self
+            .agent
+            .driver(&spec.driver)
+            .is_some_and(|driver| driver.has_own_root());
         let values = fingerprint::node_values(&of.settings, &self.agent.fingerprint.borrow().attributes);
         environment::task_context(of, spec, has_own_root, values, template_env)
     }
@@ -169,7 +175,11 @@ impl AllocationRunner {
     pub fn stop(&self) {
         self.change(&mut |board| {
             let may_start = board.is_assigned == Some(true);
-            board.end(if may_start { AllocationEnding::Stopped } else { AllocationEnding::Withdrawn });
+            board.end(if may_start {
+                AllocationEnding::Stopped
+            } else {
+                AllocationEnding::Withdrawn
+            });
         });
     }
 
@@ -253,7 +263,8 @@ impl AllocationRunner {
         }
         self.until(&|board| board.is_assigned == Some(false)).await;
         while let Some(heir) = self.heir() {
-            heir.until(&|board| board.progress.has_succeeded || board.progress.is_over).await;
+            heir.until(&|board| board.progress.has_succeeded || board.progress.is_over)
+                .await;
         }
         let runner = Arc::clone(self);
         let deleted = blocking(move || {
@@ -271,11 +282,22 @@ impl AllocationRunner {
     /// Runs the tasks until all have ended for good.
     async fn work(self: &Arc<Self>) {
         let context = self.context();
-        let runners: Vec<TaskRunner> = context.group.tasks.iter().map(|spec| TaskRunner::new(self, spec)).collect();
+        let runners: Vec<TaskRunner> = context
+            .group
+            .tasks
+            .iter()
+            .map(|spec| TaskRunner::new(self, spec))
+            .collect();
         let mut health = HealthWatch::default();
         let beside = async {
             let tasks = join_all(runners.iter().map(|runner| Box::pin(runner.run())));
-            tokio::join!(tasks, self.admit(), self.keep_services(), self.keep_network(), self.keep_time(&mut health));
+            tokio::join!(
+                tasks,
+                self.admit(),
+                self.keep_services(),
+                self.keep_network(),
+                self.keep_time(&mut health)
+            );
         };
         let end = async {
             // A failure shows when a task prepares its own folder.
@@ -283,7 +305,8 @@ impl AllocationRunner {
             let has_folder = blocking(move || folders::create(&folder, &[])).await.is_ok();
             self.change(&mut |board| board.has_folder |= has_folder);
             self.succeed().await;
-            self.until(&|board| board.is_dead() && board.live.values().all(|live| live.is_examined)).await;
+            self.until(&|board| board.is_dead() && board.live.values().all(|live| live.is_examined))
+                .await;
         };
         tokio::select! {
             () = beside => {}
@@ -298,9 +321,9 @@ impl AllocationRunner {
         loop {
             let mut lease_end_ms = None;
             self.board.send_if_modified(|board| {
-                let before = board.progress.ending;
-                board.check_lease(now_ms());
-                lease_end_ms = board.lease.map(|lease| lease.kill_at_ms).filter(|end| now_ms() < *end || before < Some(AllocationEnding::LeaseOver) && board.is_lease_used && !board.is_dead());
+                let (before, now) = (board.progress.ending, now_ms());
+                board.check_lease(now);
+                lease_end_ms = board.lease.map(|lease| lease.kill_at_ms).filter(|end| now < *end);
                 health.look(board, Instant::now()) || board.progress.ending != before
             });
             let verdict = health.next_look();
@@ -322,7 +345,10 @@ impl AllocationRunner {
                 self.change(&mut |board| board.listening.clone_from(&ports));
             }
         };
-        tokio::join!(Box::pin(self.agent.containers.keep_network(self.context(), sender)), copy);
+        tokio::join!(
+            Box::pin(self.agent.containers.keep_network(self.context(), sender)),
+            copy
+        );
     }
 
     /// Runs the checks, and starts them again when an update in place changes the services.
@@ -351,7 +377,8 @@ impl AllocationRunner {
         let running = watch::Sender::new(self.running_tasks(context));
         let (sender, mut health) = watch::channel(ServiceHealth::default());
         let runner = Arc::clone(self);
-        let restart = move |task: &str, reason: String| runner.change(&mut |board| _ = board.ask_restart(task, &reason, true));
+        let restart =
+            move |task: &str, reason: String| runner.change(&mut |board| _ = board.ask_restart(task, &reason, true));
         let keep = Box::pin(checks::keep(tasks, running.subscribe(), sender, Box::new(restart)));
         let copy_health = async {
             while health.changed().await.is_ok() {
@@ -373,7 +400,11 @@ impl AllocationRunner {
 
     fn running_pids(&self) -> Vec<Option<u32>> {
         let board = self.board.borrow();
-        board.live.values().map(|live| Some(live.running.as_ref()?.pid)).collect()
+        board
+            .live
+            .values()
+            .map(|live| Some(live.running.as_ref()?.pid))
+            .collect()
     }
 
     /// Returns the tasks that run, as this version of the job describes them.

@@ -35,12 +35,20 @@ pub(super) struct PreparedTask {
 impl StartFailure {
     /// Returns a failure after which the restart policy applies.
     pub fn recoverable(kind: &'static str, message: String) -> Self {
-        Self { kind, message, is_recoverable: true }
+        Self {
+            kind,
+            message,
+            is_recoverable: true,
+        }
     }
 
     /// Returns a failure with which the task fails at once.
     pub fn fatal(kind: &'static str, message: String) -> Self {
-        Self { kind, message, is_recoverable: false }
+        Self {
+            kind,
+            message,
+            is_recoverable: false,
+        }
     }
 
     fn of(kind: &'static str) -> impl Fn(TaskSetupError) -> Self {
@@ -64,7 +72,10 @@ impl TaskRunner {
         let unknown = || StartFailure::fatal("Driver Failure", format!("this node has no driver {:?}", spec.driver));
         let driver = self.of.agent.driver(&spec.driver).ok_or_else(unknown)?;
         let task = self.of.task_context(&context, &spec, template_env);
-        Ok((Arc::new(task.map_err(|reason| StartFailure::fatal("Setup Failure", reason))?), driver))
+        Ok((
+            Arc::new(task.map_err(|reason| StartFailure::fatal("Setup Failure", reason))?),
+            driver,
+        ))
     }
 
     /// Waits for the task's turn, and prepares one start. Dropping the future ends that.
@@ -77,9 +88,17 @@ impl TaskRunner {
         let template_env = self.first_rendering(&task).await?;
         let (task, driver) = self.describe(&template_env)?;
         let progress = |message: String| self.note("Driver", &message);
-        let launch = driver.prepare(&task, &progress).await.map_err(StartFailure::of("Driver Failure"))?;
+        let launch = driver
+            .prepare(&task, &progress)
+            .await
+            .map_err(StartFailure::of("Driver Failure"))?;
         self.wait_for_turn().await;
-        Ok(PreparedTask { task, driver, launch, template_env })
+        Ok(PreparedTask {
+            task,
+            driver,
+            launch,
+            template_env,
+        })
     }
 
     async fn wait_for_delay(&self) {
@@ -103,7 +122,10 @@ impl TaskRunner {
         };
         self.of.until(&has_turn).await;
         if !self.of.read(&has_lease) {
-            self.note("Waiting", "Waiting for the leader's lease, because the group is exclusive");
+            self.note(
+                "Waiting",
+                "Waiting for the leader's lease, because the group is exclusive",
+            );
         }
         self.of.until(&|board| has_turn(board) && has_lease(board)).await;
     }
@@ -132,9 +154,12 @@ impl TaskRunner {
         let has_new_secrets = created.await?;
         if (is_first || has_new_secrets) && !task.spec.artifacts.is_empty() {
             self.note("Downloading Artifacts", "Client is downloading artifacts");
-            Box::pin(artifacts::download(task)).await.map_err(StartFailure::of("Failed Artifact Download"))?;
+            Box::pin(artifacts::download(task))
+                .await
+                .map_err(StartFailure::of("Failed Artifact Download"))?;
         }
-        self.of.change(&mut |board| (board.has_folder, board.task_mut(&self.name).has_artifacts) = (true, true));
+        self.of
+            .change(&mut |board| (board.has_folder, board.task_mut(&self.name).has_artifacts) = (true, true));
         Ok(())
     }
 
@@ -170,7 +195,11 @@ impl TaskRunner {
     async fn first_rendering(&self, task: &Arc<TaskContext>) -> Result<StringMap, StartFailure> {
         let mut last = None;
         while !task.spec.templates.is_empty() {
-            match self.render_next(task, &mut last).await.map_err(StartFailure::of("Template"))? {
+            match self
+                .render_next(task, &mut last)
+                .await
+                .map_err(StartFailure::of("Template"))?
+            {
                 RenderedTemplates::Written { env, .. } => return Ok(env),
                 RenderedTemplates::Missing(names) => self.note("Template", &format!("Missing: {}", names.join(", "))),
             }
@@ -195,25 +224,38 @@ impl TaskRunner {
                     let acting: Vec<&TaskTemplate> = changed.filter(|each| each.change_mode != "noop").collect();
                     self.act_on(&acting, running).await;
                 }
-                Ok(RenderedTemplates::Missing(names)) => self.note("Template", &format!("Missing: {}", names.join(", "))),
+                Ok(RenderedTemplates::Missing(names)) => {
+                    self.note("Template", &format!("Missing: {}", names.join(", ")))
+                }
                 Err(error) => self.note("Template", &error.message),
             }
         }
     }
 
     async fn act_on(&self, changed: &[&TaskTemplate], running: &RunningTask) {
-        let Some(splay) = changed.iter().map(|each| each.splay).max() else { return };
+        let Some(splay) = changed.iter().map(|each| each.splay).max() else {
+            return;
+        };
         sleep(Duration::from_nanos(random() % splay.max(1))).await;
         let with_mode = |mode: &'static str| changed.iter().filter(move |each| each.change_mode == mode);
-        if changed.iter().any(|each| !matches!(each.change_mode.as_str(), "signal" | "script")) {
+        if changed
+            .iter()
+            .any(|each| !matches!(each.change_mode.as_str(), "signal" | "script"))
+        {
             let reason = "Template with change_mode restart re-rendered";
-            return self.of.change(&mut |board| _ = board.ask_restart(&self.name, reason, false));
+            return self
+                .of
+                .change(&mut |board| _ = board.ask_restart(&self.name, reason, false));
         }
         let names: std::collections::BTreeSet<_> = with_mode("signal").map(|each| &each.change_signal).collect();
         for name in names {
             let mut sent = signals::parse(name).map(|(_, name)| name);
             self.of.change(&mut |board| {
-                let ask = |name: String| board.ask_signal(&self.name, &name, ": Template re-rendered").map(|()| name);
+                let ask = |name: String| {
+                    board
+                        .ask_signal(&self.name, &name, ": Template re-rendered")
+                        .map(|()| name)
+                };
                 sent = sent.clone().and_then(ask);
             });
             if let Err(reason) = sent {
@@ -224,13 +266,22 @@ impl TaskRunner {
             let words = [&script.command].into_iter().chain(&script.args);
             let command: Vec<String> = words.map(|word| running.task.interpolate(word)).collect();
             let limit = Some(Duration::from_nanos(script.timeout)).filter(|limit| !limit.is_zero());
-            let result = Box::pin(checks::run_script(running, &command, limit.unwrap_or(SCRIPT_TIME_DEFAULT))).await;
+            let result = Box::pin(checks::run_script(
+                running,
+                &command,
+                limit.unwrap_or(SCRIPT_TIME_DEFAULT),
+            ))
+            .await;
             let outcome = match &result {
                 Ok((code, _)) => format!("ran script {:?} on change. Exit code: {code}", script.command),
                 Err(reason) => format!("failed to run script {:?} on change: {reason}", script.command),
             };
             let has_worked = matches!(result, Ok((0, _)));
-            let kind = if has_worked { "Task hook message" } else { "Task hook failed" };
+            let kind = if has_worked {
+                "Task hook message"
+            } else {
+                "Task hook failed"
+            };
             let mut event = event(kind, &format!("Template {outcome}"));
             event.fails_task = !has_worked && script.fail_on_error;
             self.record(&event);

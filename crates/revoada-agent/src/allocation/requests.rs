@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use revoada_plan::TaskPhase;
+use revoada_plan::{DesiredStatus, TaskPhase};
 
 use super::board::AllocationBoard;
 use super::events::event;
@@ -18,9 +18,20 @@ impl AllocationBoard {
         if let Some(name) = task.filter(|name| !self.live.contains_key(*name)) {
             return Err(format!("Could not find task runner for task: {name}"));
         }
-        let running = self.live.iter().filter(|(_, live)| live.running.is_some()).map(|(name, _)| name);
-        let names: Vec<String> = running.filter(|name| task.is_none_or(|task| task == *name)).cloned().collect();
-        if names.is_empty() { Err("Task not running".to_owned()) } else { Ok(names) }
+        let running = self
+            .live
+            .iter()
+            .filter(|(_, live)| live.running.is_some())
+            .map(|(name, _)| name);
+        let names: Vec<String> = running
+            .filter(|name| task.is_none_or(|task| task == *name))
+            .cloned()
+            .collect();
+        if names.is_empty() {
+            Err("Task not running".to_owned())
+        } else {
+            Ok(names)
+        }
     }
 
     fn restart(&mut self, task: Option<&str>, all: bool) -> Result<(), String> {
@@ -85,7 +96,8 @@ impl AllocationRunner {
 
     /// Returns true if it has ended, and no replacement may want its data.
     pub fn is_garbage(&self) -> bool {
-        let is_kept = self.is_sticky() && self.read(&|board| board.has_failed() && board.context.allocation.desired == Default::default());
+        let is_kept = self.is_sticky()
+            && self.read(&|board| board.has_failed() && board.context.allocation.desired == DesiredStatus::Run);
         self.read(&|board| board.progress.is_over) && !is_kept && self.heir().is_none()
     }
 

@@ -50,7 +50,10 @@ pub(super) enum RestartedExits {
 impl RestartedExits {
     /// Returns the rule of a task.
     pub fn of(kind: JobType, group: &TaskGroup, task: &TaskSpec) -> Self {
-        let is_sidecar = task.lifecycle.as_ref().map(|lifecycle| lifecycle.sidecar && lifecycle.hook != "poststop");
+        let is_sidecar = task
+            .lifecycle
+            .as_ref()
+            .map(|lifecycle| lifecycle.sidecar && lifecycle.hook != "poststop");
         let of_group = group.meta.get(META_RESTART).filter(|_| is_sidecar != Some(true));
         match task.meta.get(META_RESTART).or(of_group).map(String::as_str) {
             Some("never") => Self::Never,
@@ -83,13 +86,18 @@ impl RestartCount {
     ) -> RestartVerdict {
         let fail = |reason: &str| RestartVerdict::Fail(reason.to_owned());
         match (end, exits) {
-            (AttemptEnd::Success, RestartedExits::OnFailure | RestartedExits::Never) => return RestartVerdict::Complete,
+            (AttemptEnd::Success, RestartedExits::OnFailure | RestartedExits::Never) => {
+                return RestartVerdict::Complete;
+            }
             (AttemptEnd::Unrecoverable, _) => return fail("Error was unrecoverable"),
             (AttemptEnd::Failure, RestartedExits::Never) => return fail("Policy allows no restarts"),
             _ if policy.attempts == 0 => return fail("Policy allows no restarts"),
             _ => {}
         }
-        if now_ns.checked_sub(self.since_ns).is_none_or(|passed| passed > policy.interval) {
+        if now_ns
+            .checked_sub(self.since_ns)
+            .is_none_or(|passed| passed > policy.interval)
+        {
             (self.since_ns, self.count) = (now_ns, 0);
         }
         let floor = DELAY_FLOOR * (1 << self.count.min(FLOOR_DOUBLINGS_MAX));
@@ -126,19 +134,29 @@ mod tests {
             mode: mode.to_owned(),
         };
         let mut count = RestartCount::default();
-        let decide = |second: &u64| {
-            match count.decide(&policy, RestartedExits::Always, AttemptEnd::Success, second * SECOND, SECOND) {
-                RestartVerdict::Restart(delay, _) => Some(delay.as_millis()),
-                _ => None,
-            }
+        let decide = |second: &u64| match count.decide(
+            &policy,
+            RestartedExits::Always,
+            AttemptEnd::Success,
+            second * SECOND,
+            SECOND,
+        ) {
+            RestartVerdict::Restart(delay, _) => Some(delay.as_millis()),
+            _ => None,
         };
         seconds.iter().map(decide).collect()
     }
 
     #[test]
     fn attempts_count_within_an_interval() {
-        assert_eq!(delays(1, 4 * SECOND, "fail", &[1, 70, 80]), [Some(5_000), Some(5_000), None]);
-        assert_eq!(delays(1, 4 * SECOND, "delay", &[1, 10, 61]), [Some(5_000), Some(50_000), Some(5_000)]);
+        assert_eq!(
+            delays(1, 4 * SECOND, "fail", &[1, 70, 80]),
+            [Some(5_000), Some(5_000), None]
+        );
+        assert_eq!(
+            delays(1, 4 * SECOND, "delay", &[1, 10, 61]),
+            [Some(5_000), Some(50_000), Some(5_000)]
+        );
     }
 
     #[test]

@@ -98,9 +98,14 @@ impl AllocationFiles {
         };
         if !self.has_context(&context) {
             folders::create_private(&context.runtime)?;
-            write(ALLOCATION, serde_json::to_vec(&(&context.allocation, &context.version))?)?;
+            write(
+                ALLOCATION,
+                serde_json::to_vec(&(&context.allocation, &context.version))?,
+            )?;
         }
-        self.progress = write(PROGRESS, serde_json::to_vec(&progress)?).is_ok().then_some(progress);
+        self.progress = write(PROGRESS, serde_json::to_vec(&progress)?)
+            .is_ok()
+            .then_some(progress);
         self.context = Some(context);
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use revoada_plan::{TaskEvent, TaskPhase, TaskSpec};
 
 use super::AllocationRunner;
-use super::board::{AllocationBoard, AllocationEnding, LiveTask};
+use super::board::{AllocationBoard, AllocationEnding};
 use super::events::{self, duration_text, event, now_ns};
 use super::lifecycle::StopReason;
 use super::restarts::{AttemptEnd, RestartVerdict, RestartedExits};
@@ -48,7 +48,11 @@ impl TaskRunner {
         // A task with any other name never starts.
         let name = Some(spec.name.as_str()).filter(|name| folders::is_task_name(name));
         Self {
-            folder: of.context().runtime.join(folders::SUPERVISORS).join(name.unwrap_or("alloc")),
+            folder: of
+                .context()
+                .runtime
+                .join(folders::SUPERVISORS)
+                .join(name.unwrap_or("alloc")),
             of: Arc::clone(of),
             name: spec.name.clone(),
         }
@@ -67,14 +71,17 @@ impl TaskRunner {
 
     /// Adds an event, unless the last one says the same.
     pub fn note(&self, kind: &str, message: &str) {
-        self.of.change(&mut |board| board.note(&self.name, event(kind, message)));
+        self.of
+            .change(&mut |board| board.note(&self.name, event(kind, message)));
     }
 
     /// Runs the task whenever it should run. It never returns.
     pub async fn run(&self) {
         self.adopt().await;
         loop {
-            self.of.until(&|board| board.task(&self.name).state.phase != TaskPhase::Dead).await;
+            self.of
+                .until(&|board| board.task(&self.name).state.phase != TaskPhase::Dead)
+                .await;
             let must_stop = |board: &AllocationBoard| board.stop_reason(self.spec(board)).is_some();
             let prepared = tokio::select! {
                 biased;
@@ -98,14 +105,23 @@ impl TaskRunner {
     async fn adopt(&self) {
         let found = Box::pin(self.attach()).await;
         self.of.change(&mut |board| {
-            match found.as_ref().filter(|run| run.number != board.task(&self.name).ended_run) {
+            match found
+                .as_ref()
+                .filter(|run| run.number > board.task(&self.name).ended_run)
+            {
                 Some(run) => self.conclude(board, run),
                 None if board.task(&self.name).state.phase == TaskPhase::Running => {
                     let exit = Some(TaskExit {
                         cause: TaskEndCause::Halted,
                         ..TaskExit::default()
                     });
-                    self.conclude(board, &TaskRun { exit, ..TaskRun::default() });
+                    self.conclude(
+                        board,
+                        &TaskRun {
+                            exit,
+                            ..TaskRun::default()
+                        },
+                    );
                 }
                 None => {}
             }
@@ -128,7 +144,13 @@ impl TaskRunner {
             },
             StopReason::Failed => return,
         };
-        if !board.task(&self.name).state.events.iter().any(|earlier| earlier.message == event.message) {
+        if !board
+            .task(&self.name)
+            .state
+            .events
+            .iter()
+            .any(|earlier| earlier.message == event.message)
+        {
             board.record(&self.name, event);
         }
     }
@@ -159,9 +181,11 @@ impl TaskRunner {
             self.mark_started(board, run.number);
             board.record(&self.name, events::terminated(&exit));
         }
-        let was_attended = std::mem::replace(board.live_mut(&self.name), LiveTask { is_examined: true, ..LiveTask::default() }).is_examined;
+        let live = board.live_mut(&self.name);
+        let was_attended = std::mem::take(live).is_examined;
+        live.is_examined = true;
         let task = board.task_mut(&self.name);
-        (task.state.phase, task.ended_run) = (TaskPhase::Pending, run.number);
+        (task.state.phase, task.ended_run) = (TaskPhase::Pending, run.number.max(task.ended_run));
         let (restart, is_killed) = (task.restart.take(), std::mem::take(&mut task.is_killed));
         match exit.cause {
             TaskEndCause::Abandoned => board.end(AllocationEnding::Abandoned),
@@ -175,7 +199,11 @@ impl TaskRunner {
             (TaskEndCause::Halted, _) => {
                 let task = board.task_mut(&self.name);
                 (task.has_started, task.has_artifacts) = (false, false);
-                self.restart_after(board, INTERRUPTION_PAUSE, "The node's machine or its tasks were stopped");
+                self.restart_after(
+                    board,
+                    INTERRUPTION_PAUSE,
+                    "The node's machine or its tasks were stopped",
+                );
             }
             (TaskEndCause::Lease | TaskEndCause::Abandoned, _) => {
                 self.restart_after(board, INTERRUPTION_PAUSE, "No leader renewed the lease in time");
@@ -201,14 +229,25 @@ impl TaskRunner {
 
     fn fail_start(&self, board: &mut AllocationBoard, failure: &StartFailure) {
         board.record(&self.name, event(failure.kind, &failure.message));
-        self.apply_policy(board, if failure.is_recoverable { AttemptEnd::Obstacle } else { AttemptEnd::Unrecoverable });
+        self.apply_policy(
+            board,
+            if failure.is_recoverable {
+                AttemptEnd::Obstacle
+            } else {
+                AttemptEnd::Unrecoverable
+            },
+        );
     }
 
     fn apply_policy(&self, board: &mut AllocationBoard, end: AttemptEnd) {
         let spec = self.spec(board);
         let exits = RestartedExits::of(board.context.version.job.kind, &board.context.group, spec);
         let (policy, must_stop) = (spec.restart_policy.clone(), board.stop_reason(spec).is_some());
-        match board.task_mut(&self.name).recent.decide(&policy, exits, end, now_ns(), random()) {
+        match board
+            .task_mut(&self.name)
+            .recent
+            .decide(&policy, exits, end, now_ns(), random())
+        {
             RestartVerdict::Complete => board.bury(&self.name),
             _ if must_stop => self.end_waiting(board),
             RestartVerdict::Restart(delay, reason) => self.restart_after(board, delay, reason),
@@ -223,8 +262,15 @@ impl TaskRunner {
 
     fn restart_after(&self, board: &mut AllocationBoard, delay: Duration, reason: &str) {
         let is_usual = matches!(reason, "" | "Restart within policy");
-        let prefix = if is_usual { String::new() } else { format!("{reason} - ") };
-        let restarting = event("Restarting", &format!("{prefix}Task restarting in {}", duration_text(delay)));
+        let prefix = if is_usual {
+            String::new()
+        } else {
+            format!("{reason} - ")
+        };
+        let restarting = event(
+            "Restarting",
+            &format!("{prefix}Task restarting in {}", duration_text(delay)),
+        );
         let restarting = events::with(restarting, "start_delay", &delay.as_nanos().to_string());
         board.record(&self.name, events::with(restarting, "restart_reason", reason));
         let task = board.task_mut(&self.name);

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use rustix::process::{Gid, Pid, Signal, Uid, WaitOptions, waitpid};
-use rustix::thread;
+use rustix::thread::{self, CapabilitySet, CapabilitySets};
 use serde::{Deserialize, Serialize};
 
 use super::root::{self, RootMount};
@@ -36,12 +36,22 @@ pub(crate) struct TaskConfinement {
     pub folder: PathBuf,
     /// The mounts in its folder, if that is its root. It then has its own processes too, and cannot gain privileges.
     pub root: Option<Vec<RootMount>>,
+    /// Its working directory, relative to its folder or as it sees it.
+    pub work_dir: PathBuf,
+    /// It sees the machine's processes, although it has its own root.
+    pub has_host_pids: bool,
+    /// The same for the machine's System V IPC.
+    pub has_host_ipc: bool,
+    /// The capabilities that it keeps as another user than root, as bits.
+    pub added_capabilities: u64,
+    /// The capabilities that it lacks as root.
+    pub dropped_capabilities: u64,
 }
 
 impl TaskConfinement {
     /// Starts the first process of a task, in a session of its own. A process does this once.
     pub fn start(&self, command: Command) -> Result<Pid, String> {
-        if self.root.is_some() {
+        if self.root.is_some() && !self.has_host_pids {
             system::start_pid_namespace().map_err(|error| format!("cannot create a PID namespace: {error}"))?;
         }
         let confinement = self.clone();
@@ -52,7 +62,7 @@ impl TaskConfinement {
         rustix::process::setsid().map_err(|error| format!("cannot start a session: {error}"))?;
         self.join_cgroups()?;
         match (&self.root, &self.user) {
-            (Some(mounts), _) => root::enter(&self.folder, mounts)?,
+            (Some(mounts), _) => root::enter(&self.folder, mounts, self.has_host_ipc)?,
             (None, Some(user)) => root::uncover(self.folder.parent().unwrap_or(&self.folder), user)
                 .and_then(|()| std::env::set_current_dir(&self.folder))
                 .map_err(|error| format!("cannot open the task's folder to user {:?}: {error}", user.name))?,
@@ -72,12 +82,38 @@ impl TaskConfinement {
         Ok(())
     }
 
+    /// Takes on the user, and only then enters the working directory, which may be a link.
     fn drop_privileges(&self) -> Result<(), String> {
-        let Some(user) = &self.user else { return Ok(()) };
+        self.user.as_ref().map_or(Ok(()), |user| self.become_user(user))?;
+        std::env::set_current_dir(Path::new(".").join(&self.work_dir))
+            .map_err(|error| format!("cannot enter the work_dir {:?}: {error}", self.work_dir))
+    }
+
+    /// Lets the task's program have the added capabilities, after the change of the user (capabilities(7), "Ambient").
+    fn pass_on_capabilities(&self) -> rustix::io::Result<()> {
+        let added = CapabilitySet::from_bits_truncate(self.added_capabilities);
+        let sets = CapabilitySets {
+            effective: added,
+            permitted: added,
+            inheritable: added,
+        };
+        thread::set_capabilities(None, sets)?;
+        added
+            .iter()
+            .try_for_each(|each| thread::configure_capability_in_ambient_set(each, true))
+    }
+
+    fn become_user(&self, user: &TaskUser) -> Result<(), String> {
+        let adds = self.added_capabilities != 0 && user.uid != 0;
+        for dropped in CapabilitySet::from_bits_retain(self.dropped_capabilities & !self.added_capabilities).iter() {
+            // An older kernel does not have all of them.
+            let _ = thread::remove_capability_from_bounding_set(dropped);
+        }
         let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
         // Otherwise it could not open `/dev/stdout`.
         for output in [io::stdout().as_fd(), io::stderr().as_fd()] {
-            if rustix::fs::fstat(output).is_ok_and(|found| rustix::fs::FileType::from_raw_mode(found.st_mode).is_fifo()) {
+            if rustix::fs::fstat(output).is_ok_and(|found| rustix::fs::FileType::from_raw_mode(found.st_mode).is_fifo())
+            {
                 let _ = rustix::fs::fchown(output, Some(uid), Some(gid));
             }
         }
@@ -87,18 +123,24 @@ impl TaskConfinement {
             .map_or(Ok(()), |_| thread::set_no_new_privs(true))
             .and_then(|()| thread::set_thread_groups(&groups))
             .and_then(|()| thread::set_thread_res_gid(gid, gid, gid))
+            .and_then(|()| thread::set_keep_capabilities(adds))
             .and_then(|()| thread::set_thread_res_uid(uid, uid, uid))
+            .and_then(|()| if adds { self.pass_on_capabilities() } else { Ok(()) })
             .map_err(|error| format!("cannot become user {:?}: {error}", user.name))
     }
 
-    /// Moves this process into the surroundings of the running task `pid`, except its PID namespace.
+    /// Moves this process into the surroundings of a running task, with these of its namespaces.
     fn join(&self, namespaces: &[File]) -> Result<(), String> {
         self.join_cgroups()?;
         for namespace in namespaces {
             thread::move_into_link_name_space(namespace.as_fd(), None)
                 .map_err(|error| format!("cannot enter the task's namespaces: {error}"))?;
         }
-        let folder = if self.root.is_some() { Path::new("/") } else { &self.folder };
+        let folder = if self.root.is_some() {
+            Path::new("/")
+        } else {
+            &self.folder
+        };
         std::env::set_current_dir(folder).map_err(|error| format!("cannot enter the task's folder: {error}"))?;
         self.drop_privileges()
     }
@@ -150,10 +192,10 @@ pub(crate) fn enter_main(arguments: &[OsString]) -> ExitCode {
 /// Runs `revoada task probe FOLDER`, which succeeds if a program runs as an `exec` task with that folder as its root.
 pub(crate) fn probe_main(folder: &Path) -> Result<(), String> {
     let confinement = TaskConfinement {
-        cgroups: Vec::new(),
         user: Some(TaskUser::find(NOBODY)?),
         folder: folder.to_owned(),
         root: Some(Vec::new()),
+        ..TaskConfinement::default()
     };
     let mut command = Command::new("/bin/sh");
     command.args(["-c", ":"]).env_clear();

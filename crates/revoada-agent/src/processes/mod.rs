@@ -13,6 +13,7 @@ use std::path::{Component, Path, PathBuf};
 use async_trait::async_trait;
 use revoada_plan::StringMap;
 use rustix::fs::{CWD, FileType, Mode, OFlags};
+use rustix::thread::CapabilitySet;
 use serde_json::Value;
 
 pub(crate) use confinement::{TaskConfinement, enter_main, probe_main};
@@ -54,6 +55,23 @@ fn cgroup_name(task: &TaskContext) -> String {
     format!("revoada-{}-{}", task.of.allocation.id, &digest[..8])
 }
 
+/// Returns the bits of the capabilities in a list such as `["net_raw", "CAP_CHOWN"]`.
+fn capabilities(names: Option<&Value>) -> Result<u64, String> {
+    let mut names = names
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str);
+    names.try_fold(0, |bits, name| {
+        match name.to_ascii_uppercase().trim_start_matches("CAP_") {
+            "ALL" => Ok(rustix::thread::capabilities(None).map_or(0, |own| own.permitted.bits())),
+            short => CapabilitySet::from_name(short)
+                .map(|one| bits | one.bits())
+                .ok_or_else(|| format!("unknown capability {name:?}: use a name such as \"net_raw\"")),
+        }
+    })
+}
+
 impl ProcessDriver {
     fn user(self, task: &TaskContext) -> Result<Option<TaskUser>, String> {
         let name = task.interpolate(&task.spec.user);
@@ -75,10 +93,22 @@ impl ProcessDriver {
     /// Returns the surroundings of a task, without its cgroups. It blocks.
     fn surroundings(self, task: &TaskContext) -> Result<TaskConfinement, String> {
         if self == Self::Raw && !task.spec.volume_mounts.is_empty() {
-            return Err("raw_exec cannot mount volumes: use the volume's path on the node, or the driver exec".to_owned());
+            return Err(
+                "raw_exec cannot mount volumes: use the volume's path on the node, or the driver exec".to_owned(),
+            );
         }
+        let option = |name| task.spec.config.get(name).and_then(Value::as_str).unwrap_or_default();
+        // The permission is for the job's text, so no variable may give these values.
+        let written = task.of.group.tasks.iter().find(|spec| spec.name == task.spec.name);
+        let written = |name| written.and_then(|spec| spec.config.get(name));
+        let is_host = |name| written(name).and_then(Value::as_str) == Some("host");
         Ok(TaskConfinement {
             cgroups: Vec::new(),
+            work_dir: option("work_dir").into(),
+            has_host_pids: is_host("pid_mode"),
+            has_host_ipc: is_host("ipc_mode"),
+            added_capabilities: capabilities(written("cap_add"))?,
+            dropped_capabilities: capabilities(written("cap_drop"))?,
             user: self.user(task)?,
             folder: task.folder.clone(),
             root: (self == Self::Isolated).then(|| mounts(task)).transpose()?,
@@ -113,20 +143,29 @@ impl ProcessDriver {
     /// Returns the path of a task's program. As in Nomad, a file in `local` or in the task's folder comes before `PATH`, and is
     /// made executable, because a download is not.
     fn program(self, task: &TaskContext, command: &str) -> PathBuf {
-        let seen = if self == Self::Raw { &task.folder } else { Path::new("/") };
+        let seen = if self == Self::Raw {
+            &task.folder
+        } else {
+            Path::new("/")
+        };
         let path = Path::new(command);
         let candidates = match path.strip_prefix(seen) {
             Ok(inside) => vec![inside.to_owned()],
             Err(_) => vec![Path::new("local").join(path), path.to_owned()],
         };
-        let found = candidates.iter().find(|file| make_executable(&task.folder, file).is_some());
+        let found = candidates
+            .iter()
+            .find(|file| make_executable(&task.folder, file).is_some());
         found.map_or_else(|| path.to_owned(), |file| seen.join(file))
     }
 
     /// Describes one start of a task. It blocks.
     fn launch(self, task: &TaskContext) -> Result<TaskLaunch, String> {
         let config = &task.spec.config;
-        let command = config.get("command").and_then(Value::as_str).filter(|text| !text.is_empty());
+        let command = config
+            .get("command")
+            .and_then(Value::as_str)
+            .filter(|text| !text.is_empty());
         let command = command.ok_or("the task's config has no `command`")?;
         let arguments = config.get("args").and_then(Value::as_array).into_iter().flatten();
         let signal = Some(task.spec.kill_signal.as_str()).filter(|name| !name.is_empty());
@@ -149,7 +188,9 @@ impl ProcessDriver {
 fn make_executable(folder: &Path, file: &Path) -> Option<()> {
     let mut parent = folders::open(CWD, folder).ok()?;
     for part in file.parent()?.components() {
-        let (Component::Normal(_) | Component::CurDir) = part else { return None };
+        let (Component::Normal(_) | Component::CurDir) = part else {
+            return None;
+        };
         parent = folders::open(parent.as_fd(), part.as_ref()).ok()?;
     }
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
@@ -177,7 +218,8 @@ fn mounts(task: &TaskContext) -> Result<Vec<RootMount>, String> {
             false => request.source.clone(),
         };
         let volume = task.of.settings.volumes.get(&name);
-        let volume = volume.ok_or_else(|| format!("this node has no host volume {name:?}: add it to `jobs.volumes`"))?;
+        let volume =
+            volume.ok_or_else(|| format!("this node has no host volume {name:?}: add it to `jobs.volumes`"))?;
         mounts.push(RootMount {
             source: volume.path.clone().into(),
             destination: task.interpolate(&mount.destination).into(),
@@ -192,7 +234,10 @@ fn mounts(task: &TaskContext) -> Result<Vec<RootMount>, String> {
 /// Adds up the processes of a task. It blocks.
 fn measure(task: &RunningTask) -> Option<TaskUsage> {
     let members = cgroups::processes(&cgroups::existing(&cgroup_name(&task.task)));
-    let mut rows: Vec<ProcessRow> = members.iter().filter_map(|pid| ProcessRow::read(pid.as_raw_pid())).collect();
+    let mut rows: Vec<ProcessRow> = members
+        .iter()
+        .filter_map(|pid| ProcessRow::read(pid.as_raw_pid()))
+        .collect();
     if rows.is_empty() {
         rows = process_table::families(&|row| u32::try_from(row.stamp.pid) == Ok(task.pid));
     }
@@ -233,7 +278,9 @@ impl TaskDriver for ProcessDriver {
             Ok(CommandLine {
                 program: task.of.settings.program.clone(),
                 arguments: own.into_iter().chain(command).collect(),
-                env: env.map(|(name, value)| (format!("{}{name}", confinement::ENTER_PREFIX), value)).collect(),
+                env: env
+                    .map(|(name, value)| (format!("{}{name}", confinement::ENTER_PREFIX), value))
+                    .collect(),
                 folder: None,
             })
         })

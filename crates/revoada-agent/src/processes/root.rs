@@ -54,13 +54,21 @@ pub(crate) struct RootMount {
 /// Gives this process mounts of its own. Those of the machine still reach it, but none the other way.
 fn separate(others: UnshareFlags) -> io::Result<()> {
     system::unshare(UnshareFlags::NEWNS | others)?;
-    Ok(mount::mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?)
+    Ok(mount::mount_change(
+        "/",
+        MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,
+    )?)
 }
 
 /// Makes a task's folder the root of this process, which is in the task's PID namespace.
-pub(super) fn enter(task: &Path, mounts: &[RootMount]) -> Result<(), String> {
+pub(super) fn enter(task: &Path, mounts: &[RootMount], has_host_ipc: bool) -> Result<(), String> {
     let failed = |step: &'static str| move |error: io::Error| format!("cannot {step} for the task: {error}");
-    separate(UnshareFlags::NEWIPC).map_err(failed("create namespaces"))?;
+    let ipc = if has_host_ipc {
+        UnshareFlags::empty()
+    } else {
+        UnshareFlags::NEWIPC
+    };
+    separate(ipc).map_err(failed("create namespaces"))?;
     let root = mount::mount_bind_recursive(task, task).and_then(|()| folders::open(CWD, task));
     let root = root.map_err(io::Error::from).map_err(failed("mount the root folder"))?;
     let present = SYSTEM_FOLDERS.iter().filter(|folder| Path::new(folder).is_dir());
@@ -119,9 +127,9 @@ fn mount_point(root: BorrowedFd<'_>, path: &Path, is_folder: bool) -> io::Result
 fn step(folder: BorrowedFd<'_>, name: &Path) -> io::Result<OwnedFd> {
     match folders::open(folder, name) {
         Err(rustix::io::Errno::NOENT) => folders::provide(folder, name, 0o755),
-        Err(rustix::io::Errno::NOTDIR | rustix::io::Errno::LOOP) => {
-            Err(io::Error::other(format!("{name:?} is a link or a file, and not a folder")))
-        }
+        Err(rustix::io::Errno::NOTDIR | rustix::io::Errno::LOOP) => Err(io::Error::other(format!(
+            "{name:?} is a link or a file, and not a folder"
+        ))),
         opened => Ok(opened?),
     }
 }
@@ -164,8 +172,20 @@ fn mount_devices(root: BorrowedFd<'_>) -> io::Result<()> {
         symlink(target, folder.join(name))?;
     }
     let flags = MountFlags::NOSUID | MountFlags::NOEXEC;
-    mount_new(top.as_fd(), "shm", "tmpfs", flags | MountFlags::NODEV, c"size=64m,mode=1777")?;
-    drop(mount_new(top.as_fd(), "pts", "devpts", flags, c"newinstance,ptmxmode=0666,mode=0620"));
+    mount_new(
+        top.as_fd(),
+        "shm",
+        "tmpfs",
+        flags | MountFlags::NODEV,
+        c"size=64m,mode=1777",
+    )?;
+    drop(mount_new(
+        top.as_fd(),
+        "pts",
+        "devpts",
+        flags,
+        c"newinstance,ptmxmode=0666,mode=0620",
+    ));
     Ok(())
 }
 
@@ -178,7 +198,11 @@ pub(super) fn uncover(allocation: &Path, user: &super::TaskUser) -> io::Result<(
     let is_closed = |folder: &&Path| {
         folder.metadata().is_ok_and(|found| {
             let is_member = found.gid() == user.gid || user.groups.contains(&found.gid());
-            let shift = if found.uid() == user.uid { 6 } else { 3 * u32::from(is_member) };
+            let shift = if found.uid() == user.uid {
+                6
+            } else {
+                3 * u32::from(is_member)
+            };
             found.mode() >> shift & 1 == 0
         })
     };

@@ -33,20 +33,28 @@ impl TaskUser {
     }
 
     fn find_in(user: &str, users: &str, groups: &str) -> Option<Self> {
-        let listed = users.lines().find_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
-            [name, _, uid, gid, _, home, ..] if name == user || uid == user => {
-                Some((name, uid.parse().ok()?, gid.parse().ok()?, home))
-            }
-            _ => None,
-        });
-        let id = if user == NOBODY { Some(NOBODY_ID) } else { user.parse().ok() };
+        let listed = users
+            .lines()
+            .find_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
+                [name, _, uid, gid, _, home, ..] if name == user || uid == user => {
+                    Some((name, uid.parse().ok()?, gid.parse().ok()?, home))
+                }
+                _ => None,
+            });
+        let id = if user == NOBODY {
+            Some(NOBODY_ID)
+        } else {
+            user.parse().ok()
+        };
         // The highest id tells the kernel to change nothing.
         let unlisted = id.filter(|id| *id != u32::MAX).map(|id| (user, id, id, "/"));
         let (name, uid, gid, home) = listed.or(unlisted)?;
-        let groups = groups.lines().filter_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
-            [_, _, gid, members] if members.split(',').any(|member| member == name) => gid.parse::<u32>().ok(),
-            _ => None,
-        });
+        let groups = groups
+            .lines()
+            .filter_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
+                [_, _, gid, members] if members.split(',').any(|member| member == name) => gid.parse::<u32>().ok(),
+                _ => None,
+            });
         Some(Self {
             name: name.to_owned(),
             uid,
@@ -63,7 +71,13 @@ mod tests {
 
     #[test]
     fn a_user_is_found_by_name_or_id_with_its_groups() {
-        let find = |user| TaskUser::find_in(user, "ana:x:1000:100::/home/ana:/bin/sh\n", "video:x:44:bo,ana\nadm:x:4:\n");
+        let find = |user| {
+            TaskUser::find_in(
+                user,
+                "ana:x:1000:100::/home/ana:/bin/sh\n",
+                "video:x:44:bo,ana\nadm:x:4:\n",
+            )
+        };
         let ana = find("ana").unwrap();
         assert_eq!((ana.uid, ana.gid, &ana.groups[..]), (1000, 100, &[44][..]));
         assert_eq!(find("1000"), Some(ana));

@@ -60,7 +60,10 @@ impl StopSchedule {
         let last = self.abandon_at_ms.saturating_sub(ABANDONED_KILL_MS);
         let first = last.saturating_sub(self.kill_timeout_ms.min(ABANDONED_STOP_MS_MAX));
         let leased = self.lease.map(|lease| {
-            let first = lease.kill_at_ms.saturating_sub(self.kill_timeout_ms).max(lease.stop_at_ms);
+            let first = lease
+                .kill_at_ms
+                .saturating_sub(self.kill_timeout_ms)
+                .max(lease.stop_at_ms);
             (TaskEndCause::Lease, first, lease.kill_at_ms)
         });
         let mut next_ms = u64::MAX;
@@ -68,7 +71,11 @@ impl StopSchedule {
             if now_ms >= signal_at_ms.min(kill_at_ms) {
                 self.stop(cause, now_ms < kill_at_ms, now_ms);
             }
-            next_ms = next_ms.min(if now_ms < signal_at_ms { signal_at_ms } else { kill_at_ms });
+            next_ms = next_ms.min(if now_ms < signal_at_ms {
+                signal_at_ms
+            } else {
+                kill_at_ms
+            });
         }
         match self.kill_at_ms {
             None => StopAction::WaitUntil(next_ms),
@@ -111,14 +118,26 @@ mod tests {
 
     #[test]
     fn an_abandoned_task_is_dead_in_time_whatever_its_kill_timeout() {
-        assert_eq!(course(&terms(5_000, None)), (Some(24_500), 29_500, TaskEndCause::Abandoned));
-        assert_eq!(course(&terms(u64::MAX, None)), (Some(19_500), 29_500, TaskEndCause::Abandoned));
+        assert_eq!(
+            course(&terms(5_000, None)),
+            (Some(24_500), 29_500, TaskEndCause::Abandoned)
+        );
+        assert_eq!(
+            course(&terms(u64::MAX, None)),
+            (Some(19_500), 29_500, TaskEndCause::Abandoned)
+        );
     }
 
     #[test]
     fn the_stop_signal_of_a_lease_comes_kill_timeout_early_but_not_before_stop() {
-        assert_eq!(course(&terms(2_000, Some(0))), (Some(12_000), 14_000, TaskEndCause::Lease));
-        assert_eq!(course(&terms(60_000, Some(0))), (Some(9_000), 14_000, TaskEndCause::Lease));
+        assert_eq!(
+            course(&terms(2_000, Some(0))),
+            (Some(12_000), 14_000, TaskEndCause::Lease)
+        );
+        assert_eq!(
+            course(&terms(60_000, Some(0))),
+            (Some(9_000), 14_000, TaskEndCause::Lease)
+        );
     }
 
     #[test]

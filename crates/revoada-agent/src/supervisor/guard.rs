@@ -80,8 +80,12 @@ impl GuardedRuns {
 
     /// Kills the runs whose leases are over, by `kill`, which returns true if one had processes. Returns true if the watchdog is fed.
     fn look(&mut self, now_ms: u64, kill: &dyn Fn(&TaskRun) -> bool) -> bool {
-        self.0.retain(|_, run| run.lease.is_some_and(|lease| now_ms < lease.kill_at_ms || kill(run)));
-        self.0.values().filter_map(|run| run.lease).all(|lease| now_ms < lease.starve_at_ms)
+        self.0
+            .retain(|_, run| run.lease.is_some_and(|lease| now_ms < lease.kill_at_ms || kill(run)));
+        self.0
+            .values()
+            .filter_map(|run| run.lease)
+            .all(|lease| now_ms < lease.starve_at_ms)
     }
 }
 
@@ -103,8 +107,15 @@ pub(crate) fn guard_main(device: &Path) -> io::Result<()> {
         files.push(listener.as_fd());
         let mut ready = super::readable(&files, Some(&LOOK)).into_iter();
         connections.retain_mut(|link| {
-            let lines = if ready.next() == Some(true) { link.receive() } else { Ok(Vec::new()) };
-            let announced = lines.iter().flatten().filter_map(|line| serde_json::from_slice(line).ok());
+            let lines = if ready.next() == Some(true) {
+                link.receive()
+            } else {
+                Ok(Vec::new())
+            };
+            let announced = lines
+                .iter()
+                .flatten()
+                .filter_map(|line| serde_json::from_slice(line).ok());
             announced.for_each(|run| runs.accept(run));
             lines.is_ok()
         });

@@ -27,8 +27,14 @@ pub(crate) fn clear_away(run: &TaskRun) -> bool {
         return true;
     }
     let is_dead = holds_within(KILL_TIME_MAX, &mut || !run.kill());
-    if let Some(Ok(mut engine)) = run.container.as_ref().map(|container| command_of(&container.remove).spawn()) {
-        holds_within(Duration::from_millis(REMOVE_MS_MAX), &mut || !matches!(engine.try_wait(), Ok(None)));
+    if let Some(Ok(mut engine)) = run
+        .container
+        .as_ref()
+        .map(|container| command_of(&container.remove).spawn())
+    {
+        holds_within(Duration::from_millis(REMOVE_MS_MAX), &mut || {
+            !matches!(engine.try_wait(), Ok(None))
+        });
         drop(engine.kill());
         drop(engine.wait());
     }
@@ -49,8 +55,15 @@ fn holds_within(limit: Duration, condition: &mut dyn FnMut() -> bool) -> bool {
 
 /// Ends the tasks of these allocations, so that the next agent may start them again. Returns the number of those that ran.
 pub(crate) fn halt(agent: &Path, allocations: &[WorkId], gently: bool) -> io::Result<usize> {
-    let parents = allocations.iter().map(|id| folders::of_runtime(agent, *id).join(folders::SUPERVISORS));
-    let supervisors: Vec<PathBuf> = parents.flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path()).collect();
+    let parents = allocations
+        .iter()
+        .map(|id| folders::of_runtime(agent, *id).join(folders::SUPERVISORS));
+    let supervisors: Vec<PathBuf> = parents
+        .flat_map(fs::read_dir)
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .collect();
     // All get the order first, so that they stop side by side.
     let mut links = Vec::new();
     for folder in &supervisors {
@@ -82,13 +95,16 @@ fn order(folder: &Path, gently: bool) -> io::Result<UnixStream> {
 
 /// Does the work of a supervisor that hangs or was killed.
 fn finish(folder: &Path) -> io::Result<()> {
-    let Some(mut run) = TaskRun::read(folder).filter(|run| run.exit.is_none() && run.boot == process_table::boot_id()) else {
+    let Some(mut run) = TaskRun::read(folder).filter(|run| run.exit.is_none() && run.boot == process_table::boot_id())
+    else {
         return Ok(());
     };
     run.supervisor.signal(Signal::KILL);
     if !clear_away(&run) {
         let task = folder.file_name().unwrap_or_default();
-        return Err(io::Error::other(format!("a process of the task {task:?} survives SIGKILL")));
+        return Err(io::Error::other(format!(
+            "a process of the task {task:?} survives SIGKILL"
+        )));
     }
     run.exit = Some(TaskExit {
         cause: TaskEndCause::Halted,

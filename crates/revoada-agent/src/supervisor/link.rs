@@ -22,7 +22,10 @@ pub(crate) struct HelperLink(FramedRead<tokio::net::UnixStream, LinesCodec>);
 
 impl HelperLink {
     fn new(stream: tokio::net::UnixStream) -> Self {
-        Self(FramedRead::new(stream, LinesCodec::new_with_max_length(MESSAGE_BYTES_MAX)))
+        Self(FramedRead::new(
+            stream,
+            LinesCodec::new_with_max_length(MESSAGE_BYTES_MAX),
+        ))
     }
 
     /// Connects to the process that listens on `socket`; none if it has exited. After an error it may still run.
@@ -37,7 +40,11 @@ impl HelperLink {
     /// Starts `PROGRAM task COMMAND ARGUMENT`, which listens on `socket`, and connects to it.
     pub async fn start(program: &Path, command: &str, argument: &Path, socket: PathBuf) -> io::Result<Self> {
         let mut helper = tokio::process::Command::new(program);
-        helper.args(["task", command]).arg(argument).env_clear().current_dir("/");
+        helper
+            .args(["task", command])
+            .arg(argument)
+            .env_clear()
+            .current_dir("/");
         helper.stdout(Stdio::null()).stderr(Stdio::null());
         let stream = blocking(move || {
             crate::folders::create_private(socket.parent().unwrap_or(&socket))?;
@@ -73,5 +80,8 @@ impl HelperLink {
 /// Returns true if a connection failed because nobody listens.
 pub(super) fn is_absent(error: &io::Error) -> bool {
     use ErrorKind::{ConnectionRefused, InvalidFilename, InvalidInput, NotADirectory, NotFound};
-    matches!(error.kind(), NotFound | NotADirectory | InvalidFilename | InvalidInput | ConnectionRefused)
+    matches!(
+        error.kind(),
+        NotFound | NotADirectory | InvalidFilename | InvalidInput | ConnectionRefused
+    )
 }

@@ -68,7 +68,15 @@ impl RotatingLog {
         let folder = folders::provide(folders::open(CWD, &self.shared)?.as_fd(), "logs".as_ref(), 0o777)?;
         let entries = Dir::read_from(&folder)?.take(ENTRIES_MAX).map_while(Result::ok);
         let numbers: Vec<u64> = entries
-            .filter_map(|entry| entry.file_name().to_str().ok()?.strip_prefix(&self.prefix)?.parse::<u32>().ok())
+            .filter_map(|entry| {
+                entry
+                    .file_name()
+                    .to_str()
+                    .ok()?
+                    .strip_prefix(&self.prefix)?
+                    .parse::<u32>()
+                    .ok()
+            })
             .map(u64::from)
             .collect();
         let newest = numbers.iter().copied().fold(self.number, u64::max);
@@ -80,7 +88,10 @@ impl RotatingLog {
                 break;
             }
         }
-        for old in numbers.iter().filter(|old| **old + u64::from(rotation.files) <= self.number) {
+        for old in numbers
+            .iter()
+            .filter(|old| **old + u64::from(rotation.files) <= self.number)
+        {
             let _ = unlinkat(&folder, format!("{}{old}", self.prefix), AtFlags::empty());
         }
         opened
@@ -95,7 +106,12 @@ impl RotatingLog {
                 openat(folder, &name, flags, Mode::empty())?
             }
             Ok(_) => return Ok(None),
-            Err(_) => openat(folder, &name, flags | OFlags::CREATE | OFlags::EXCL, Mode::from_raw_mode(0o644))?,
+            Err(_) => openat(
+                folder,
+                &name,
+                flags | OFlags::CREATE | OFlags::EXCL,
+                Mode::from_raw_mode(0o644),
+            )?,
         };
         let file = File::from(file);
         let found = file.metadata()?;
@@ -111,12 +127,17 @@ mod tests {
 
     use super::*;
 
-    const ROTATION: LogRotation = LogRotation { files: 2, file_bytes: 4 };
+    const ROTATION: LogRotation = LogRotation {
+        files: 2,
+        file_bytes: 4,
+    };
 
     fn listing(allocation: &Path) -> Vec<String> {
         let files = fs::read_dir(allocation.join("alloc/logs")).unwrap().flatten();
         let text = |path| fs::read_to_string(path).unwrap();
-        let mut all: Vec<_> = files.map(|file| format!("{}={}", file.file_name().display(), text(file.path()))).collect();
+        let mut all: Vec<_> = files
+            .map(|file| format!("{}={}", file.file_name().display(), text(file.path())))
+            .collect();
         all.sort();
         all
     }
@@ -142,11 +163,15 @@ mod tests {
         symlink(outside.join("file"), logs.join("t.stdout.0")).unwrap();
         fs::hard_link(outside.join("file"), logs.join("t.stderr.0")).unwrap();
         for stream in ["stdout", "stderr"] {
-            RotatingLog::new(place.path(), "t", stream).write(b"a", ROTATION).unwrap();
+            RotatingLog::new(place.path(), "t", stream)
+                .write(b"a", ROTATION)
+                .unwrap();
         }
         fs::remove_dir_all(&logs).unwrap();
         symlink(&outside, &logs).unwrap();
-        RotatingLog::new(place.path(), "t", "stdout").write(b"b", ROTATION).unwrap();
+        RotatingLog::new(place.path(), "t", "stdout")
+            .write(b"b", ROTATION)
+            .unwrap();
         assert_eq!(listing(place.path()), ["t.stdout.0=b"]);
         assert_eq!(fs::read(outside.join("file")).unwrap(), b"");
         assert_eq!(fs::read_dir(outside).unwrap().count(), 1);

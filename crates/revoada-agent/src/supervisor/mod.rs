@@ -168,13 +168,16 @@ impl TaskSupervisor {
 
     fn start(&mut self, folder: &Path) -> Result<(), String> {
         let path = folder.join(protocol::RECORD);
-        self.open_record(&path).map_err(|error| crate::allocation::write_failure(&path, &error))?;
+        self.open_record(&path)
+            .map_err(|error| crate::allocation::write_failure(&path, &error))?;
         // The helpers that an engine leaves behind serve other containers too.
         if self.run.container.is_none() {
             process::set_child_subreaper(Some(process::getpid())).map_err(|error| error.to_string())?;
         }
         let mut command = command_of(&self.plan.launch.run);
-        command.stdout(self.open_output("stdout")?).stderr(self.open_output("stderr")?);
+        command
+            .stdout(self.open_output("stdout")?)
+            .stderr(self.open_output("stderr")?);
         let started = self.plan.confinement.start(command);
         self.has_children = true;
         let leader = started?;
@@ -188,7 +191,12 @@ impl TaskSupervisor {
 
     /// Writes the record over that of the last run, whose blocks it keeps.
     fn open_record(&mut self, path: &Path) -> io::Result<()> {
-        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        let file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(path)?;
         let old = usize::try_from(file.metadata()?.len()).unwrap_or(0);
         let size = (line(&self.run).len() + RECORD_SPARE_BYTES).next_multiple_of(4 << 10);
         self.record = Some((file, size.max(old)));
@@ -196,7 +204,9 @@ impl TaskSupervisor {
     }
 
     fn save(&self) -> io::Result<()> {
-        let Some((file, size)) = &self.record else { return Ok(()) };
+        let Some((file, size)) = &self.record else {
+            return Ok(());
+        };
         let mut bytes = line(&self.run);
         bytes.resize(bytes.len().max(*size), b' ');
         file.write_all_at(&bytes, 0)
@@ -222,12 +232,12 @@ impl TaskSupervisor {
                 StopAction::Signal => {
                     let names = [&self.plan.terms.stop_signal, &self.plan.launch.stop_signal];
                     let name = names.into_iter().find(|name| !name.is_empty()).cloned();
-                    self.signal(&name.unwrap_or_else(|| "SIGTERM".to_owned()), true);
+                    self.signal(&name.unwrap_or_else(|| "SIGTERM".to_owned()));
                 }
                 StopAction::Kill => {
                     self.kill();
                     if killed_at_ms.is_none() {
-                        self.signal("SIGKILL", true);
+                        self.signal("SIGKILL");
                     }
                     if now >= *killed_at_ms.get_or_insert(now) + ENGINE_EXIT_MS_MAX {
                         let _ = process::kill_process_group(leader, Signal::KILL);
@@ -239,18 +249,17 @@ impl TaskSupervisor {
         self.had_container |= killed_at_ms.is_none();
     }
 
-    /// Sends a signal to the task. One that stops it goes to its whole process group, as Ctrl-C does: a shell waits for its
-    /// command before it acts on SIGINT.
-    fn signal(&mut self, name: &str, stops: bool) {
+    /// Sends a signal to the task's first process, which passes it on as it sees fit.
+    fn signal(&mut self, name: &str) {
         if let Some(container) = &self.run.container {
             let mut command = container.signal.clone();
-            command.arguments.iter_mut().for_each(|text| *text = text.replace("{signal}", name));
+            command
+                .arguments
+                .iter_mut()
+                .for_each(|text| *text = text.replace("{signal}", name));
             self.ask_engine(&command);
         } else if let (Some(leader), Ok((signal, _))) = (self.leader, signals::parse(name)) {
-            let _ = match stops {
-                true => process::kill_process_group(leader, signal),
-                false => process::kill_process(leader, signal),
-            };
+            let _ = process::kill_process(leader, signal);
         }
     }
 
@@ -291,7 +300,10 @@ impl TaskSupervisor {
                 }
             }
             // An engine that hangs may still start the container, which an exclusive task cannot risk.
-            if self.had_container || self.run.lease.is_none() || command.is_some() && self.last_engine_success == command {
+            if self.had_container
+                || self.run.lease.is_none()
+                || command.is_some() && self.last_engine_success == command
+            {
                 break;
             }
             while now_ms() < limit && !self.kill() {
@@ -388,15 +400,17 @@ impl TaskSupervisor {
             };
             if self.leader.take_if(|leader| *leader == pid).is_some() {
                 self.status = Some(status);
-            } else if status.exit_status() == Some(0) {
-                self.last_engine_success = self.engine_commands.last().filter(|last| **last == pid).copied().or(self.last_engine_success);
+            } else if status.exit_status() == Some(0) && self.engine_commands.last() == Some(&pid) {
+                self.last_engine_success = Some(pid);
             }
             self.engine_commands.retain(|other| *other != pid);
         }
     }
 
     fn accept(&mut self) {
-        let Ok((stream, _)) = self.listener.accept() else { return };
+        let Ok((stream, _)) = self.listener.accept() else {
+            return;
+        };
         let mut connection = LineConnection::new(stream);
         if self.greet(&mut connection) {
             if self.connections.len() >= CONNECTIONS_MAX {
@@ -410,7 +424,10 @@ impl TaskSupervisor {
         self.run.lease = self.schedule.lease;
         let running = SupervisorReport::Running(self.run.clone(), self.plan.template_env.clone());
         let problem = self.log_problem.clone().map(SupervisorReport::Logs);
-        [running].iter().chain(&problem).all(|report| connection.send(&line(report)))
+        [running]
+            .iter()
+            .chain(&problem)
+            .all(|report| connection.send(&line(report)))
     }
 
     fn obey(&mut self, order: &[u8]) {
@@ -419,7 +436,7 @@ impl TaskSupervisor {
                 self.schedule.accept(&terms, now_ms());
                 self.plan.terms = terms;
             }
-            Ok(SupervisorOrder::Signal(name)) => self.signal(&name, false),
+            Ok(SupervisorOrder::Signal(name)) => self.signal(&name),
             Ok(SupervisorOrder::Halt { gently }) => self.schedule.stop(TaskEndCause::Halted, gently, now_ms()),
             // It is of a later version.
             Err(_) => {}

@@ -12,10 +12,10 @@ use revoada_core::fencing::{BootTime, FenceTiming};
 use revoada_plan::StringMap;
 use serde::{Deserialize, Serialize};
 
+use crate::cgroups;
 use crate::driver::{ContainerControl, TaskLaunch};
 use crate::process_table::{self, ProcessStamp};
 use crate::processes::TaskConfinement;
-use crate::cgroups;
 
 /// The socket of a supervisor, in its folder.
 pub(crate) const SOCKET: &str = "socket";
@@ -103,7 +103,7 @@ pub(crate) struct SupervisorTerms {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SupervisorPlan {
-    /// The number of this run, which differs from that of the last one.
+    /// The number of this run, which is higher than that of the last one.
     pub number: u64,
     /// The folder of the allocation.
     pub allocation: PathBuf,

@@ -1,0 +1,352 @@
+//! The agent with real supervisors and tasks. This program is also the one that supervises.
+
+#![allow(
+    clippy::unwrap_used,
+    reason = "without the harness, clippy does not see that these are tests"
+)]
+
+mod bench;
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use bench::{AgentBench, MS, eventually, is_alive, kinds, says, send, task};
+use futures::future::LocalBoxFuture;
+use revoada_plan::ClientStatus::{Complete, Failed, Lost, Pending, Running};
+use revoada_plan::{AllocatedPort, DesiredStatus, JobVariable, NamespacedName, PeerAllocation, WorkId};
+use rustix::process::Signal;
+use serde_json::json;
+
+/// Prints its own id, its supervisor's, and that of a daemon, and stays.
+const STAYS: &str = "setsid sleep 100 & echo $$ $PPID $!; exec sleep 100";
+/// The same, but only SIGKILL ends it.
+const STUBBORN: &str = "trap '' INT; setsid sleep 100 & echo $$ $PPID $!; exec sleep 100";
+
+type BenchTest = fn(&mut AgentBench) -> LocalBoxFuture<'_, ()>;
+
+macro_rules! tests {
+    ($(async fn $name:ident($bench:ident) $body:block)*) => {
+        const TESTS: &[(&str, BenchTest)] = &[$((stringify!($name), |$bench| Box::pin(async move $body))),*];
+    };
+}
+
+fn main() -> ExitCode {
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    if arguments.first().is_some_and(|first| first == "task") {
+        return revoada_agent::helper_main(&arguments[1..]);
+    }
+    let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
+    let filter = arguments
+        .iter()
+        .filter_map(|text| text.to_str())
+        .take_while(|_| !has("--list") && !has("--skip"));
+    let filter = filter.filter(|text| !text.starts_with('-')).last().unwrap_or_default();
+    let chosen = TESTS
+        .iter()
+        .filter(|(name, _)| name.contains(filter) && !has("--ignored"));
+    if has("--list") {
+        chosen.for_each(|(name, _)| println!("{name}: test"));
+        return ExitCode::SUCCESS;
+    }
+    let start = |(name, test): &'static (&str, BenchTest)| {
+        let run = || {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap();
+            runtime.block_on(async { test(&mut AgentBench::start().await).await });
+        };
+        (
+            name,
+            std::thread::Builder::new().name((*name).to_owned()).spawn(run).unwrap(),
+        )
+    };
+    let mut code = ExitCode::SUCCESS;
+    for (name, thread) in chosen.map(start).collect::<Vec<_>>() {
+        let has_passed = thread.join().is_ok();
+        println!("test {name} ... {}", if has_passed { "ok" } else { "FAILED" });
+        code = if has_passed { code } else { ExitCode::FAILURE };
+    }
+    code
+}
+
+/// Returns true if this machine lets the agent isolate tasks.
+async fn isolates(bench: &AgentBench) -> bool {
+    let mut fingerprint = bench.agent.fingerprint();
+    let detected = fingerprint.wait_for(|node| node.drivers.contains_key("exec"));
+    rustix::process::geteuid().is_root() && tokio::time::timeout(Duration::from_secs(5), detected).await.is_ok()
+}
+
+tests! {
+    async fn a_task_has_its_environment_and_nothing_of_the_node(bench) {
+        let script = "echo $A $NOMAD_META_MY_KEY $NOMAD_ALLOC_NAME ${NOMAD_PORT_a-b} $NOMAD_HOST_PORT_a_b ${unknown}.$CARGO
+            ls /proc/self/fd | xargs; grep -E 'Sig(Blk|Ign)' /proc/self/status | grep -c '[1-9]'; setsid sleep 100 & echo $!";
+        let fields = json!({"Env": {"A": "${meta.rack}/${attr.kernel.name}"}, "Meta": {"my-key": "${node.unique.name}"}});
+        let port = AllocatedPort { label: "a-b".to_owned(), value: 0, to: 80, host_ip: "127.0.0.1".to_owned() };
+        let id = bench.run_with("batch", json!({"Tasks": [task("t", script, fields)]}), |new| new.ports = vec![port]);
+        let state = bench.ends(id, Complete).await;
+        assert_eq!(kinds(&state, "t"), ["Received", "Task Setup", "Started", "Terminated"]);
+        assert_eq!(bench.line(id, 0).await, ["r4/linux", "node-1", "job0.g[0]", "80", "0", "."]);
+        assert_eq!(bench.line(id, 1).await, ["0", "1", "2", "3"]);
+        assert_eq!(bench.line(id, 2).await, ["0"]);
+        assert!(!is_alive(&bench.line(id, 3).await[0]));
+        bench.assignment.allocations.clear();
+        bench.assign();
+        eventually("the folder is deleted", || bench.agent.states().borrow().is_empty()).await;
+        assert!(!bench.folder(id).exists());
+    }
+
+    async fn a_task_that_fails_restarts_by_its_policy_and_ends_its_siblings(bench) {
+        let id = bench.run("batch", &[task("t", "echo try; exit 7", json!({})), task("other", STAYS, json!({}))]);
+        let state = bench.ends(id, Failed).await;
+        assert_eq!((state.tasks["t"].restarts, bench.read(id, "alloc/logs/t.stdout.0").as_str()), (1, "try\ntry\n"));
+        assert!(says(&state, "t", "Exit Code: 7") && says(&state, "t", "Exceeded allowed attempts 1 in interval 1m0s"));
+        assert!(kinds(&state, "other").contains(&"Sibling Task Failed") && !state.tasks["other"].failed);
+        let id = bench.run("service", &[task("t", "", json!({"Config": {"command": "no-such-program"}}))]);
+        assert!(says(&*bench.ends(id, Failed).await, "t", "cannot run \"no-such-program\""));
+    }
+
+    async fn hooks_run_in_their_order(bench) {
+        let hook = |name: &str, hook: &str, sidecar: bool, script: &str| {
+            let script = format!("{script}; echo {name} >> $NOMAD_ALLOC_DIR/data/order");
+            task(name, &script, json!({"Lifecycle": {"Hook": hook, "Sidecar": sidecar}}))
+        };
+        let tasks = [
+            hook("last", "poststop", false, ":"),
+            task("t", "cd $NOMAD_ALLOC_DIR/data; echo main >> order; touch a; until [ -e b ]; do sleep 0.01; done", json!({})),
+            hook("first", "prestart", false, "ls -R /etc > /dev/null 2>&1"),
+            hook("second", "prestart", false, ":"),
+            hook("sidecar", "prestart", true, "exec sleep 100"),
+            hook("after", "poststart", false, "cd $NOMAD_ALLOC_DIR/data; until [ -e a ]; do sleep 0.01; done; touch b"),
+        ];
+        let id = bench.run_with("batch", json!({"Tasks": tasks, "Meta": {"revoada.ordered-init": "true"}}), |_| {});
+        assert!(kinds(&*bench.ends(id, Complete).await, "sidecar").contains(&"Main Tasks Dead"));
+        assert_eq!(bench.read(id, "alloc/data/order"), "first\nsecond\nmain\nafter\nlast\n");
+    }
+
+    async fn a_stop_waits_for_the_delay_and_kills_after_the_timeout(bench) {
+        let id = bench.run("service", &[task("t", STUBBORN, json!({"KillTimeout": 50 * MS, "ShutdownDelay": 50 * MS}))]);
+        let pids = bench.line(id, 0).await;
+        bench.until(id, |state| state.status == Running).await;
+        bench.change(id, |old| old.desired = DesiredStatus::Stop);
+        let state = bench.ends(id, Complete).await;
+        assert_eq!(kinds(&state, "t")[3..], ["Waiting for shutdown delay", "Killing", "Terminated", "Killed"]);
+        assert!(says(&state, "t", "Exit Code: 137, Signal: 9") && !is_alive(&pids[0]) && !is_alive(&pids[2]));
+    }
+
+    async fn the_next_agent_adopts_a_task_and_an_empty_assignment_stops_it(bench) {
+        let id = bench.run("service", &[task("t", STAYS, json!({}))]);
+        let pids = bench.line(id, 0).await;
+        let before = bench.until(id, |state| state.status == Running).await;
+        bench.agent.detach().await;
+        bench.resume().await;
+        assert_eq!(bench.until(id, |_| true).await.tasks, before.tasks);
+        assert!(is_alive(&pids[0]));
+        bench.assignment.allocations.clear();
+        bench.assign();
+        eventually("the folder is deleted", || !bench.folder(id).exists()).await;
+        assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
+    }
+
+    async fn a_task_that_ended_without_an_agent_is_reported_and_restarts(bench) {
+        let id = bench.run("service", &[task("t", STAYS, json!({}))]);
+        let pids = bench.line(id, 0).await;
+        bench.agent.detach().await;
+        send(&pids[0], Signal::KILL);
+        eventually("the supervisor exits", || !is_alive(&pids[1])).await;
+        bench.resume().await;
+        assert_eq!(bench.until(id, |state| says(state, "t", "Exit Code: 137")).await.status, Pending);
+        bench.assign();
+        bench.until(id, |state| state.status == Running && state.tasks["t"].restarts == 1).await;
+    }
+
+    async fn a_killed_supervisor_leaves_no_process(bench) {
+        let id = bench.run("service", &[task("t", STAYS, json!({}))]);
+        let pids = bench.line(id, 0).await;
+        bench.until(id, |state| state.status == Running).await;
+        send(&pids[1], Signal::KILL);
+        bench.line(id, 1).await;
+        assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
+    }
+
+    async fn an_abandoned_task_is_stopped_and_then_reported_as_lost(bench) {
+        let id = bench.run("service", &[task("t", STUBBORN, json!({}))]);
+        let pids = bench.line(id, 0).await;
+        bench.agent.detach().await;
+        bench.abandon(id);
+        assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
+        bench.resume().await;
+        bench.assign();
+        assert_eq!(bench.ends(id, Lost).await.tasks["t"].restarts, 0);
+    }
+
+    async fn tasks_start_again_after_a_power_loss_unless_they_are_lost(bench) {
+        let once = json!({"RestartPolicy": {"Attempts": 0}});
+        let [kept, lost] = [(); 2].map(|()| bench.run("service", &[task("t", STUBBORN, once.clone())]));
+        let pids = [bench.line(kept, 0).await, bench.line(lost, 0).await].concat();
+        bench.agent.detach().await;
+        assert_eq!(revoada_agent::kill_tasks(&bench.settings.folder, false).unwrap(), 2);
+        eventually("all have exited", || !pids.iter().any(|pid| is_alive(pid))).await;
+        bench.resume().await;
+        bench.change(lost, |old| old.state.status = Lost);
+        bench.line(kept, 1).await;
+        bench.ends(lost, Lost).await;
+        assert_eq!(bench.read(lost, "alloc/logs/t.stdout.0").lines().count(), 1);
+    }
+
+    async fn an_exclusive_task_needs_a_lease_and_dies_with_it_without_an_agent(bench) {
+        let id = bench.run_with("service", json!({"Tasks": [task("t", STUBBORN, json!({}))]}), |new| new.exclusive = true);
+        bench.until(id, |state| says(state, "t", "Waiting for the leader's lease")).await;
+        let renew = async {
+            loop {
+                bench.grant(id, Duration::from_secs(3));
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        let pids = tokio::select! { pids = bench.line(id, 0) => pids, never = renew => never };
+        bench.agent.detach().await;
+        eventually("all have exited", || !pids.iter().any(|pid| is_alive(pid))).await;
+        bench.resume().await;
+        bench.assign();
+        bench.grant(id, Duration::from_secs(60));
+        assert!(bench.ends(id, Lost).await.description.contains("lease"));
+        assert_eq!(bench.read(id, "alloc/logs/t.stdout.0").lines().count(), 1);
+    }
+
+    async fn the_agent_kills_an_exclusive_task_whose_supervisor_is_frozen(bench) {
+        let id = bench.run_with("service", json!({"Tasks": [task("t", STUBBORN, json!({}))]}), |new| new.exclusive = true);
+        bench.grant(id, Duration::from_secs(5));
+        let pids = bench.line(id, 0).await;
+        send(&pids[1], Signal::STOP);
+        bench.ends(id, Lost).await;
+        assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
+    }
+
+    async fn an_exclusive_task_does_not_start_with_a_file_as_its_watchdog(bench) {
+        bench.agent.detach().await;
+        let file = bench.place.path().join("plain-file");
+        std::fs::write(&file, "").unwrap();
+        bench.settings.watchdog = Some(file);
+        bench.resume().await;
+        let id = bench.run_with("service", json!({"Tasks": [task("t", STAYS, json!({}))]}), |new| new.exclusive = true);
+        bench.grant(id, Duration::from_secs(60));
+        assert!(says(&*bench.ends(id, Failed).await, "t", "Inappropriate ioctl"));
+    }
+
+    async fn a_replacement_waits_for_its_predecessor_and_takes_its_data(bench) {
+        let group = |script| json!({"Tasks": [task("t", script, json!({}))], "EphemeralDisk": {"Sticky": true}});
+        let script = "trap 'sleep 0.1; echo a > local/f; echo b > ../alloc/data/f; exit' INT; echo up; while :; do sleep 0.05; done";
+        let old = bench.run_with("service", group(script), |_| {});
+        bench.line(old, 0).await;
+        bench.assignment.allocations.clear();
+        let new = bench.run_with("batch", group("cat local/f ../alloc/data/f | xargs"), |new| new.previous = Some(old));
+        assert_eq!(bench.line(new, 0).await, ["a", "b"]);
+        eventually("the old folder is deleted", || !bench.folder(old).exists()).await;
+    }
+
+    async fn each_deployment_gets_a_verdict_and_waiting_for_a_group_does_not_count(bench) {
+        let update = |deadline| json!({"HealthCheck": "task_states", "MinHealthyTime": 20 * MS, "HealthyDeadline": deadline});
+        let meta = json!({"revoada.depends-on": "other:healthy"});
+        let group = json!({"Tasks": [task("t", STAYS, json!({}))], "Update": update(60_000 * MS), "Meta": meta});
+        let id = bench.run_with("service", group, |new| new.deployment = Some(WorkId(1)));
+        bench.until(id, |state| says(state, "t", "Waiting for group \"other\" to be healthy")).await;
+        let job = bench.assignment.allocations[0].job.clone();
+        bench.assignment.peers = vec![PeerAllocation { job, group: "other".to_owned(), ready: true, ..Default::default() }];
+        for deployment in [Some(WorkId(1)), Some(WorkId(2))] {
+            bench.change(id, |old| old.deployment = deployment);
+            bench.until(id, |state| state.health.as_ref().is_some_and(|it| it.healthy && it.deployment == deployment)).await;
+        }
+        let group = json!({"Tasks": [task("t", STAYS, json!({}))], "Update": update(MS)});
+        let id = bench.run_with("service", group, |new| new.deployment = Some(WorkId(3)));
+        bench.until(id, |state| state.health.as_ref().is_some_and(|health| !health.healthy)).await;
+    }
+
+    async fn a_task_waits_for_its_variable_and_follows_its_changes(bench) {
+        let text = r#"V={{ with nomadVar "nomad/jobs" }}{{ .v }}{{ end }}"#;
+        let template = json!({"EmbeddedTmpl": text, "DestPath": "secrets/env", "Envvars": true, "ChangeMode": "restart"});
+        let id = bench.run("service", &[task("t", "echo $V; exec sleep 100", json!({"Templates": [template]}))]);
+        bench.until(id, |state| says(state, "t", "Missing: ")).await;
+        for (number, value) in ["one", "two"].into_iter().enumerate() {
+            let (key, items) = (NamespacedName::new("default", "nomad/jobs"), [("v".to_owned(), value.to_owned())].into());
+            bench.assignment.variables = vec![JobVariable { key, items, ..Default::default() }.into()];
+            bench.assign();
+            assert_eq!(bench.line(id, number).await, [value]);
+        }
+    }
+
+    async fn a_script_check_runs_inside_its_task_and_requests_reach_it(bench) {
+        let isolated = json!({"Driver": "exec"});
+        for mut fields in [json!({})].into_iter().chain(isolates(bench).await.then_some(isolated)) {
+            let script = "test -e $NOMAD_TASK_DIR/f && test $(id -u) = $(cat local/f)";
+            let check = json!({"Type": "script", "Command": "sh", "Args": ["-c", script], "Interval": 20 * MS, "Timeout": 5_000 * MS});
+            fields["Services"] = json!([{"Name": "web", "Checks": [check]}]);
+            let script = "trap 'id -u > local/f' HUP; echo up; while :; do sleep 0.05; done";
+            let id = bench.run("service", &[task("t", script, fields)]);
+            bench.line(id, 0).await;
+            assert!(!bench.until(id, |state| !state.services.is_empty()).await.ready);
+            bench.put(id, "signal", r#"{"Signal": "SIGHUP"}"#).await;
+            bench.until(id, |state| state.ready).await;
+            bench.put(id, "restart", "{}").await;
+            bench.line(id, 1).await;
+            bench.change(id, |old| old.desired = DesiredStatus::Stop);
+            let state = bench.ends(id, Complete).await;
+            assert!(state.services.is_empty() && state.tasks["t"].restarts == 1);
+        }
+    }
+
+    async fn a_port_that_another_program_holds_is_named_before_the_start(bench) {
+        let holder = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = AllocatedPort { label: "http".to_owned(), value: holder.local_addr().unwrap().port(), ..Default::default() };
+        let id = bench.run_with("service", json!({"Tasks": [task("t", STAYS, json!({}))]}), |new| new.ports = vec![port]);
+        let state = bench.ends(id, Failed).await;
+        assert!(says(&state, "t", "is already in use by") && !kinds(&state, "t").contains(&"Started"));
+    }
+
+    async fn a_full_disk_drops_output_and_does_not_block_the_task(bench) {
+        if !isolates(bench).await {
+            return;
+        }
+        let disk = bench.settings.folder.join("allocs");
+        std::fs::create_dir(&disk).unwrap();
+        rustix::mount::mount("tmpfs", &disk, "tmpfs", rustix::mount::MountFlags::empty(), c"size=64k").unwrap();
+        let id = bench.run("batch", &[task("t", "head -c 5000000 /dev/zero", json!({}))]);
+        let state = bench.until(id, |state| state.status.is_terminal()).await;
+        rustix::mount::unmount(&disk, rustix::mount::UnmountFlags::DETACH).unwrap();
+        assert!(state.status == Complete && says(&state, "t", "disk is full"), "{state:#?}");
+    }
+
+    async fn an_exec_task_is_nobody_in_its_own_root(bench) {
+        if !isolates(bench).await {
+            return;
+        }
+        let volume = bench.place.path().join("volume");
+        std::fs::create_dir(&volume).unwrap();
+        std::fs::set_permissions(&volume, std::fs::Permissions::from_mode(0o777)).unwrap();
+        let script = "echo $(id -un) $$ $NOMAD_TASK_DIR $(grep NoNewPrivs /proc/self/status) > /dev/stdout
+            touch /local/f /alloc/data/f /secrets/f /srv/rw/f && ! touch /ro/g && ! test -e /home && stat -fc %T /secrets";
+        let mounts = json!([{"Volume": "v", "Destination": "/srv/rw"}, {"Volume": "v", "Destination": "/ro", "ReadOnly": true}]);
+        let tasks = [task("t", script, json!({"Driver": "exec", "VolumeMounts": mounts}))];
+        let id = bench.run_with("batch", json!({"Tasks": tasks, "Volumes": {"v": {"Source": "volume"}}}), |_| {});
+        bench.ends(id, Complete).await;
+        assert_eq!(bench.read(id, "alloc/logs/t.stdout.0"), "nobody 2 /local NoNewPrivs: 1\ntmpfs\n");
+        assert!(volume.join("f").exists() && bench.folder(id).join("alloc/data/f").exists());
+        let script = "echo $PWD $(grep CapEff /proc/self/status)";
+        let config = json!({"command": "sh", "args": ["-c", script], "work_dir": "/alloc", "cap_add": ["chown"]});
+        let id = bench.run("batch", &[task("t", "", json!({"Driver": "exec", "Config": config}))]);
+        assert_eq!(bench.line(id, 0).await, ["/alloc", "CapEff:", "0000000000000001"]);
+        let id = bench.run("batch", &[task("t", "head -c 100000000 /dev/zero | tail", json!({"Driver": "exec"}))]);
+        assert!(says(&*bench.ends(id, Failed).await, "t", "OOM Killed"));
+    }
+
+    async fn raw_exec_runs_as_another_user_and_refuses_volumes(bench) {
+        let id = bench.run("batch", &[task("t", ":", json!({"VolumeMounts": [{"Volume": "v", "Destination": "/v"}]}))]);
+        assert!(says(&*bench.ends(id, Failed).await, "t", "raw_exec cannot mount volumes"));
+        if isolates(bench).await {
+            let script = "touch $NOMAD_TASK_DIR/f $NOMAD_SECRETS_DIR/f && id -un";
+            let id = bench.run("batch", &[task("t", script, json!({"User": "nobody"}))]);
+            bench.ends(id, Complete).await;
+            assert_eq!(bench.line(id, 0).await, ["nobody"]);
+        }
+    }
+}
