@@ -15,14 +15,19 @@ mod confined;
 mod containers;
 mod driver;
 mod duplex;
+mod encoding;
 mod environment;
 mod fingerprint;
+#[cfg(test)]
+mod fixtures;
 mod folders;
 mod helpers;
+mod outbound;
 mod process_table;
 mod processes;
 mod routes;
 mod signals;
+mod subprocess;
 mod supervisor;
 #[expect(
     unsafe_code,
@@ -30,6 +35,7 @@ mod supervisor;
 )]
 mod system;
 mod task;
+mod task_paths;
 mod templates;
 
 pub use agent::{AgentSettings, NodeAgent, PeerDialer, TaskLease};
