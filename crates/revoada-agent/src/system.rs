@@ -66,9 +66,19 @@ pub(crate) fn next_signal(mut signals: &File) -> Option<i32> {
 
 /// Gives all signals their default action, and blocks none.
 pub(crate) fn reset_signals() {
+    // Not by the C library, which refuses the two signals that its own `posix_spawn` leaves ignored.
+    let (default, mask_bytes) = ([0_u64; 4], size_of::<u64>());
     for signal in 1..=SIGNAL_MAX {
-        // SAFETY: the default action runs no code of this process.
-        unsafe { libc::signal(signal, libc::SIG_DFL) };
+        // SAFETY: a `struct sigaction` of zeros is the default action, which runs no code of this process.
+        unsafe {
+            libc::syscall(
+                libc::SYS_rt_sigaction,
+                signal,
+                default.as_ptr(),
+                ptr::null::<u64>(),
+                mask_bytes,
+            )
+        };
     }
     block(&[]);
 }

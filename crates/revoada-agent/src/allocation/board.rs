@@ -125,6 +125,8 @@ pub(super) struct AllocationBoard {
     pub has_folder: bool,
     /// Its services and their checks.
     pub services: ServiceHealth,
+    /// The processes that those results are about.
+    pub checked_pids: Vec<Option<u32>>,
     /// The ports inside its network.
     pub listening: Vec<u16>,
     /// The end of the group's `shutdown_delay` on the clock of leases, once its services are taken away.
@@ -145,6 +147,7 @@ impl AllocationBoard {
             is_assigned: None,
             has_folder,
             services: ServiceHealth::default(),
+            checked_pids: Vec::new(),
             listening: Vec::new(),
             shutdown_at_ms: None,
             lease: None,
@@ -200,6 +203,19 @@ impl AllocationBoard {
     /// Returns true if it has ended, or is about to.
     pub fn is_ending(&self) -> bool {
         self.progress.ending.is_some() || self.has_failed() || self.is_dead()
+    }
+
+    /// Returns the first process of each task.
+    pub fn running_pids(&self) -> Vec<Option<u32>> {
+        self.live
+            .values()
+            .map(|live| Some(live.running.as_ref()?.pid))
+            .collect()
+    }
+
+    /// Returns true if the checks of the tasks that run now pass.
+    pub fn checks_pass(&self) -> bool {
+        self.services.passing && self.checked_pids == self.running_pids()
     }
 
     /// Adds an event to a task.
@@ -332,7 +348,7 @@ impl AllocationBoard {
                 .collect(),
             health: self.progress.health.clone(),
             services: services.cloned().collect(),
-            ready: is_serving && self.services.passing && main.all(|(spec, _)| stays(&spec.name)),
+            ready: is_serving && self.checks_pass() && main.all(|(spec, _)| stays(&spec.name)),
             listening: if self.progress.is_over {
                 Vec::new()
             } else {

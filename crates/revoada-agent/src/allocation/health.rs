@@ -84,7 +84,7 @@ impl HealthWatch {
             (self.rule, self.working) = (Some((rule, now)), None);
         }
         let restarts = board.tasks().map(|(_, task)| u64::from(task.state.restarts)).sum();
-        let works = tasks_work(board) && (board.services.passing || !rule.needs_checks);
+        let works = tasks_work(board) && (board.checks_pass() || !rule.needs_checks);
         let unbroken = self.working.filter(|(known, _)| *known == restarts);
         self.working = works.then(|| unbroken.unwrap_or((restarts, now)));
         let has_lasted = self

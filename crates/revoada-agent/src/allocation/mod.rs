@@ -379,32 +379,25 @@ impl AllocationRunner {
         let runner = Arc::clone(self);
         let restart =
             move |task: &str, reason: String| runner.change(&mut |board| _ = board.ask_restart(task, &reason, true));
-        let keep = Box::pin(checks::keep(tasks, running.subscribe(), sender, Box::new(restart)));
-        let copy_health = async {
-            while health.changed().await.is_ok() {
-                let services = health.borrow().clone();
-                self.change(&mut |board| board.services.clone_from(&services));
+        let mut keep = Box::pin(checks::keep(tasks, running.subscribe(), sender, Box::new(restart)));
+        let mut changes = self.board.subscribe();
+        let mut pids = changes.borrow().running_pids();
+        // The checks see the tasks before their results count: without any task, all of them pass.
+        while futures::poll!(tokio::task::unconstrained(&mut keep)).is_pending() {
+            let services = health.borrow_and_update().clone();
+            self.change(&mut |board| (board.services, board.checked_pids) = (services.clone(), pids.clone()));
+            tokio::select! {
+                () = &mut keep => break,
+                _ = health.changed() => {}
+                _ = changes.wait_for(|board| board.running_pids() != pids) => {}
             }
-        };
-        let copy_tasks = async {
-            let mut changes = self.board.subscribe();
-            let mut pids = self.running_pids();
-            while changes.changed().await.is_ok() {
-                if std::mem::replace(&mut pids, self.running_pids()) != pids {
-                    running.send_replace(self.running_tasks(context));
-                }
+            let now = changes.borrow().running_pids();
+            if now != pids {
+                pids = now;
+                running.send_replace(self.running_tasks(context));
             }
-        };
-        tokio::join!(keep, copy_health, copy_tasks);
-    }
-
-    fn running_pids(&self) -> Vec<Option<u32>> {
-        let board = self.board.borrow();
-        board
-            .live
-            .values()
-            .map(|live| Some(live.running.as_ref()?.pid))
-            .collect()
+        }
+        pending().await
     }
 
     /// Returns the tasks that run, as this version of the job describes them.
