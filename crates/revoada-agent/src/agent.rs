@@ -1,7 +1,7 @@
 //! The agent of a node: gives each assigned allocation a runner, and passes assignments, leases and requests to those.
 //!
-//! An assignment is all of the node's work, so the agent only compares. Rejected: orders to start and to stop, of which a lost
-//! one would be lost for good.
+//! An assignment is all of the node's work, so the agent only compares. Rejected: orders to start and to stop, of which
+//! a lost one would be lost for good.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,7 +31,8 @@ use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::{AllocationContext, RunningTask};
 use crate::{fingerprint, folders, signals};
 
-/// Sends a request to the agent of an allocation of the same job: its path is `/v1/client/allocation/ID/connect?port=N`.
+/// Sends a request to the agent of an allocation of the same job: its path is
+/// `/v1/client/allocation/ID/connect?port=N`.
 pub type PeerDialer =
     Arc<dyn Fn(axum::extract::Request) -> BoxFuture<'static, io::Result<axum::response::Response>> + Send + Sync>;
 
@@ -141,7 +142,8 @@ impl AgentShared {
 #[derive(Clone)]
 pub struct NodeAgent(Arc<AgentShared>);
 
-/// Returns the version of its job that an allocation runs. A job that was purged and submitted again has its numbers twice.
+/// Returns the version of its job that an allocation runs. A job that was purged and submitted again has its numbers
+/// twice.
 fn version_of<'a>(allocation: &Allocation, assignment: &'a NodeAssignment) -> Option<&'a Arc<JobVersion>> {
     let versions = assignment.jobs.iter().filter(|version| {
         version.version == allocation.job_version
@@ -311,8 +313,8 @@ impl NodeAgent {
         self.0.fingerprint.subscribe()
     }
 
-    /// Returns the states of all allocations that it has. An assigned allocation that should stop and that it does not have
-    /// counts as complete.
+    /// Returns the states of all allocations that it has. An assigned allocation that should stop and that it does not
+    /// have counts as complete.
     pub fn states(&self) -> watch::Receiver<BTreeMap<WorkId, Arc<AllocationState>>> {
         self.0.states.subscribe()
     }

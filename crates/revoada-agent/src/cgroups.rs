@@ -1,8 +1,8 @@
 //! The cgroups of tasks, which hold their limits and find all their processes.
 //!
-//! With cgroup v2 a task has one group below `revoada.slice`, or below the node's own group if that is all that it may write.
-//! With v1 it has one below the node's for each controller that it needs. A node that can create none runs tasks without.
-//! Rejected: scopes of systemd, which not every machine has.
+//! With cgroup v2 a task has one group below `revoada.slice`, or below the node's own group if that is all that it may
+//! write. With v1 it has one below the node's for each controller that it needs. A node that can create none runs tasks
+//! without. Rejected: scopes of systemd, which not every machine has.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};

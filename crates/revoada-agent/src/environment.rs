@@ -1,7 +1,7 @@
 //! The environment of a task, and its `config` with `${…}` replaced.
 //!
-//! There are four layers: Nomad's variables, the metadata, the task's `env`, and its templates. The values of a layer see only
-//! those below it. Rejected: entries of `env` that see each other, whose result would depend on their order.
+//! There are four layers: Nomad's variables, the metadata, the task's `env`, and its templates. The values of a layer
+//! see only those below it. Rejected: entries of `env` that see each other, whose result would depend on their order.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -116,7 +116,8 @@ impl ContextBuilder {
         }
     }
 
-    /// Replaces the variables in the strings of a value. Only the keys of labels have any: other keys decide on permissions.
+    /// Replaces the variables in the strings of a value. Only the keys of labels have any: other keys decide on
+    /// permissions.
     fn replace_in(&mut self, value: &mut Value, in_keys: bool) {
         match value {
             Value::String(text) => *text = self.replace(text),

@@ -1,6 +1,7 @@
 //! The description of a machine, with the names of Nomad's attributes.
 //!
-//! Each change of it is committed to the log, so it has only values that stay: the size of the disk, and not its free space.
+//! Each change of it is committed to the log, so it has only values that stay: the size of the disk, and not its free
+//! space.
 
 use std::fs;
 use std::path::Path;
@@ -142,7 +143,8 @@ async fn isolation_works(settings: &AgentSettings) -> bool {
         && matches!(tokio::time::timeout(PROBE_TIME_MAX, probe.status()).await, Ok(Ok(status)) if status.success())
 }
 
-/// Adds the other drivers to an agent's fingerprint, and keeps that of the engine current. Drops `detected` after the first round.
+/// Adds the other drivers to an agent's fingerprint, and keeps that of the engine current. Drops `detected` after the
+/// first round.
 pub(crate) async fn keep(agent: Arc<AgentShared>, detected: oneshot::Sender<()>) {
     let isolation = async {
         if isolation_works(&agent.settings).await {

@@ -1,7 +1,8 @@
 //! The folders of allocations: creates them, hands them over, and deletes them.
 //!
-//! A task can replace anything below `ALLOC/alloc` and `ALLOC/TASK` by a link. So each step below those two goes through an open
-//! folder and follows no link. Rejected: to check a path and then use it, which a running task can race.
+//! A task can replace anything below `ALLOC/alloc` and `ALLOC/TASK` by a link. So each step below those two goes
+//! through an open folder and follows no link. Rejected: to check a path and then use it, which a running task can
+//! race.
 
 use std::ffi::{CString, OsStr, OsString};
 use std::fs::{self, DirBuilder};
@@ -162,7 +163,8 @@ pub(crate) fn delete(folder: &Path) -> io::Result<()> {
         Err(Errno::NOENT) => return Ok(()),
         top => top?,
     };
-    // Each folder first moves to the top. So any depth needs two descriptors and no stack, and the kernel refuses mount points.
+    // Each folder first moves to the top. So any depth needs two descriptors and no stack, and the kernel refuses mount
+    // points.
     let mut trash = FolderTrash {
         top: top.as_fd(),
         prefix: format!(".deleted-{}-", crate::allocation::now_ns()),

@@ -10,8 +10,8 @@ use revoada_core::error::ErrorChain;
 use crate::supervisor::{self, guard, halt};
 use crate::{containers, folders, processes};
 
-/// Runs the hidden command `revoada task`: a supervisor or another process of the agent. Call it before any thread is started,
-/// and before any file is opened: it closes all descriptors but the standard three.
+/// Runs the hidden command `revoada task`: a supervisor or another process of the agent. Call it before any thread is
+/// started, and before any file is opened: it closes all descriptors but the standard three.
 pub fn helper_main(arguments: &[OsString]) -> ExitCode {
     let (name, rest) = arguments.split_first().unzip();
     let result = match (name.and_then(|name| name.to_str()), rest.unwrap_or_default()) {
@@ -34,8 +34,9 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
     )
 }
 
-/// Ends all tasks, containers and supervisors of the agent with this folder, whose node does not run, and waits for that:
-/// as their jobs say if `gently`, for 30 s at most, otherwise as a power loss does. Returns their number; 0 without the folder.
+/// Ends all tasks, containers and supervisors of the agent with this folder, whose node does not run, and waits for
+/// that: as their jobs say if `gently`, for 30 s at most, otherwise as a power loss does. Returns their number; 0
+/// without the folder.
 ///
 /// # Errors
 /// A process survives SIGKILL, or the engine does not delete a container.

@@ -101,8 +101,8 @@ fn is_cgroup_of(cgroups: &str, id: &str) -> bool {
         .any(|name| name.contains(id) && !name.contains("conmon"))
 }
 
-/// Returns true if podman's file `.containerenv` is this container's. Other mounts with the id do not count: all processes of
-/// the machine see the container's shared memory.
+/// Returns true if podman's file `.containerenv` is this container's. Other mounts with the id do not count: all
+/// processes of the machine see the container's shared memory.
 fn has_marker_of(mounts: &str, id: &str) -> bool {
     mounts.lines().any(|line| {
         let mut fields = line.split(' ').skip(3);

@@ -1,7 +1,8 @@
 //! The system calls of supervisors that have no safe form.
 //!
-//! Only the processes of `revoada task` call these. They have a single thread, so a child may run any code after `fork`.
-//! Rejected: a second program between the supervisor and the task, which would run as root with the task's environment.
+//! Only the processes of `revoada task` call these. They have a single thread, so a child may run any code after
+//! `fork`. Rejected: a second program between the supervisor and the task, which would run as root with the task's
+//! environment.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -83,8 +84,8 @@ pub(crate) fn reset_signals() {
     block(&[]);
 }
 
-/// Starts a child that the kernel kills when this process ends. `prepare` runs in the child, before it becomes the program.
-/// The caller reaps it.
+/// Starts a child that the kernel kills when this process ends. `prepare` runs in the child, before it becomes the
+/// program. The caller reaps it.
 pub(crate) fn spawn(
     mut command: Command,
     prepare: Box<dyn Fn() -> Result<(), String> + Send + Sync>,
@@ -121,8 +122,9 @@ pub(crate) fn unshare(namespaces: UnshareFlags) -> io::Result<()> {
     Ok(unsafe { rustix::thread::unshare_unsafe(namespaces - UnshareFlags::FILES) }?)
 }
 
-/// Puts all further children into a new PID namespace. Its first process only reaps orphans, and ends with this process; the
-/// kernel then kills all others. A task as the first process would ignore each signal that it does not handle.
+/// Puts all further children into a new PID namespace. Its first process only reaps orphans, and ends with this
+/// process; the kernel then kills all others. A task as the first process would ignore each signal that it does not
+/// handle.
 pub(crate) fn start_pid_namespace() -> io::Result<()> {
     unshare(UnshareFlags::NEWPID)?;
     // SAFETY: this process has one thread, and the child never returns to the owners of the descriptors that it closes.

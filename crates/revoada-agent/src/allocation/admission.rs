@@ -1,4 +1,5 @@
-//! The things that an allocation waits for before its first task starts: its predecessors, their data, and other groups.
+//! The things that an allocation waits for before its first task starts: its predecessors, their data, and other
+//! groups.
 //!
 //! Each wait is an event of its tasks, and none counts against `healthy_deadline`.
 
@@ -99,8 +100,8 @@ impl AllocationRunner {
         }
     }
 
-    /// Waits for the allocation that this one replaces, and takes its data. One that is stopped meanwhile does that too, so that
-    /// its own replacement finds the data.
+    /// Waits for the allocation that this one replaces, and takes its data. One that is stopped meanwhile does that
+    /// too, so that its own replacement finds the data.
     pub(super) async fn succeed(&self) {
         self.until(&|board| board.is_assigned.is_some() || board.is_ending())
             .await;

@@ -1,6 +1,7 @@
 //! The agent's side of a run: starts or finds the supervisor, shows it life, and stops the task when the board says so.
 //!
-//! Only the supervisor's report or its exit ends a run. So a task never starts while a process of its last run is alive.
+//! Only the supervisor's report or its exit ends a run. So a task never starts while a process of its last run is
+//! alive.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -114,7 +115,8 @@ impl TaskRunner {
         })
     }
 
-    /// Follows the supervisor that an earlier agent has started. Returns the last run when it has ended; none if there was none.
+    /// Follows the supervisor that an earlier agent has started. Returns the last run when it has ended; none if there
+    /// was none.
     pub async fn attach(&self) -> Option<TaskRun> {
         if let Some(link) = self.connect().await {
             let guard = self.guard().await.inspect_err(|reason| self.note("Driver", reason));
@@ -140,8 +142,8 @@ impl TaskRunner {
         }
     }
 
-    /// Returns the run of a supervisor that has exited, from its record or else from `known`. If that has no exit, it kills what
-    /// is left.
+    /// Returns the run of a supervisor that has exited, from its record or else from `known`. If that has no exit, it
+    /// kills what is left.
     async fn remains(&self, known: Option<TaskRun>) -> Option<TaskRun> {
         let folder = self.folder.clone();
         let (recorded, boot) = blocking(move || (TaskRun::read(&folder), process_table::boot_id())).await;
@@ -300,7 +302,8 @@ impl TaskRunner {
         Box::pin(self.keep_templates(&running)).await;
     }
 
-    /// Waits until the task has to stop or to restart, takes its services away, waits for the delays, and orders the stop.
+    /// Waits until the task has to stop or to restart, takes its services away, waits for the delays, and orders the
+    /// stop.
     async fn stop_when_due(&self) {
         let reason = |board: &AllocationBoard| board.stop_reason(self.spec(board));
         self.of

@@ -1,7 +1,7 @@
 //! The state of an allocation on its node: one value that all parts of its runner read, change and wait on.
 //!
-//! [`AllocationProgress`] is the part that is stored for the next agent. Rejected: messages between the tasks' runners, whose
-//! order would have to be restored after a restart.
+//! [`AllocationProgress`] is the part that is stored for the next agent. Rejected: messages between the tasks' runners,
+//! whose order would have to be restored after a restart.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

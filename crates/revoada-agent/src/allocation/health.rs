@@ -1,4 +1,5 @@
-//! The verdict on an allocation for a deployment or a drain: healthy once it has worked without a break for long enough.
+//! The verdict on an allocation for a deployment or a drain: healthy once it has worked without a break for long
+//! enough.
 
 use std::time::Duration;
 

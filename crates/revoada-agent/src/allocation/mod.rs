@@ -1,7 +1,8 @@
-//! The runner of an allocation: drives its tasks, services and verdict from its admission to the deletion of its folder.
+//! The runner of an allocation: drives its tasks, services and verdict from its admission to the deletion of its
+//! folder.
 //!
-//! All parts are futures of one tokio task, around one [`AllocationBoard`]. Each waits for a condition on the board, so nothing
-//! polls, and dropping the runner leaves the supervisors alone.
+//! All parts are futures of one tokio task, around one [`AllocationBoard`]. Each waits for a condition on the board, so
+//! nothing polls, and dropping the runner leaves the supervisors alone.
 
 mod admission;
 mod attendance;

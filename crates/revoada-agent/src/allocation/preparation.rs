@@ -207,8 +207,8 @@ impl TaskRunner {
         Ok(StringMap::new())
     }
 
-    /// Keeps the templates of a running task current, and acts on their changes. One that cannot be rendered any more keeps its
-    /// file, and the task runs on. It never returns.
+    /// Keeps the templates of a running task current, and acts on their changes. One that cannot be rendered any more
+    /// keeps its file, and the task runs on. It never returns.
     pub async fn keep_templates(&self, running: &RunningTask) {
         let described = self.describe(&StringMap::new()).ok();
         let Some((task, _)) = described.filter(|(task, _)| !task.spec.templates.is_empty()) else {

@@ -1,7 +1,7 @@
 //! The files from which the next agent adopts an allocation.
 //!
-//! They are not synced. No task outlives a power loss, and the assignment then has the rest. Rejected: a database with a sync for
-//! each event, which every start would wait for.
+//! They are not synced. No task outlives a power loss, and the assignment then has the rest. Rejected: a database with
+//! a sync for each event, which every start would wait for.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -85,8 +85,8 @@ impl AllocationFiles {
         self.context.as_ref().is_some_and(|saved| Arc::ptr_eq(saved, context))
     }
 
-    /// Writes the files that differ. It blocks. Only the allocation is needed to adopt a task, so a full disk may keep the progress
-    /// from being written without an error.
+    /// Writes the files that differ. It blocks. Only the allocation is needed to adopt a task, so a full disk may keep
+    /// the progress from being written without an error.
     pub fn save(&mut self, context: Arc<AllocationContext>, progress: AllocationProgress) -> io::Result<()> {
         if self.are_current(&context, &progress) {
             return Ok(());

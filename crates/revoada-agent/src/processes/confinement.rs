@@ -1,7 +1,7 @@
 //! The cgroups, the namespaces and the user of a task's processes.
 //!
-//! A new process takes them on between `fork` and `exec`, so the first program that sees the task's environment has the task's
-//! rights. Rejected: user namespaces for nodes without root, which many distributions switch off.
+//! A new process takes them on between `fork` and `exec`, so the first program that sees the task's environment has the
+//! task's rights. Rejected: user namespaces for nodes without root, which many distributions switch off.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -19,7 +19,8 @@ use super::root::{self, RootMount};
 use super::users::{NOBODY, TaskUser};
 use crate::{cgroups, system};
 
-/// The start of each variable that `revoada task enter` gives to its command. With it, `LD_PRELOAD` means nothing to the helper.
+/// The start of each variable that `revoada task enter` gives to its command. With it, `LD_PRELOAD` means nothing to
+/// the helper.
 pub(super) const ENTER_PREFIX: &str = "TASK_";
 /// The exit code of a command that cannot start, as a shell has it.
 const CANNOT_START: u8 = 127;

@@ -1,7 +1,8 @@
 //! The drivers `raw_exec` and `exec`, whose tasks are programs of the machine.
 //!
-//! Both describe the same command. `exec` adds a root, namespaces, a user without rights and limits, which the supervisor applies.
-//! Rejected: to run `exec` tasks by a container engine, which the machines that use this driver do not have.
+//! Both describe the same command. `exec` adds a root, namespaces, a user without rights and limits, which the
+//! supervisor applies. Rejected: to run `exec` tasks by a container engine, which the machines that use this driver do
+//! not have.
 
 mod confinement;
 mod root;
@@ -140,8 +141,8 @@ impl ProcessDriver {
         env
     }
 
-    /// Returns the path of a task's program. As in Nomad, a file in `local` or in the task's folder comes before `PATH`, and is
-    /// made executable, because a download is not.
+    /// Returns the path of a task's program. As in Nomad, a file in `local` or in the task's folder comes before
+    /// `PATH`, and is made executable, because a download is not.
     fn program(self, task: &TaskContext, command: &str) -> PathBuf {
         let seen = if self == Self::Raw {
             &task.folder

@@ -1,7 +1,7 @@
 //! The files that a task sees, built in a mount namespace of its own before its program starts.
 //!
-//! The mounts exist only there, and end with the task's last process. Rejected: Nomad's copy of the system folders into each
-//! task's folder, which takes seconds and a gigabyte.
+//! The mounts exist only there, and end with the task's last process. Rejected: Nomad's copy of the system folders into
+//! each task's folder, which takes seconds and a gigabyte.
 
 use std::fs::{self, File};
 use std::io;
@@ -191,8 +191,8 @@ fn mount_devices(root: BorrowedFd<'_>) -> io::Result<()> {
 
 /// Lets another user reach an allocation's folder by its path, although the node's folder is closed to it.
 ///
-/// An empty file system covers the first closed folder, and has only the way down. The user loses nothing by that. Where the
-/// node may not mount, the task still has its working directory.
+/// An empty file system covers the first closed folder, and has only the way down. The user loses nothing by that.
+/// Where the node may not mount, the task still has its working directory.
 pub(super) fn uncover(allocation: &Path, user: &super::TaskUser) -> io::Result<()> {
     let allocation = &allocation.canonicalize()?;
     let is_closed = |folder: &&Path| {

@@ -1,7 +1,8 @@
 //! The decision of a supervisor: when its task gets the stop signal, and when SIGKILL.
 //!
-//! Each look gets the time, so a machine that was suspended past a deadline acts at once. A stop that has begun is never taken
-//! back, because the task has its signal. Rejected: to resume after a late renewal, which leaves a task that is half stopped.
+//! Each look gets the time, so a machine that was suspended past a deadline acts at once. A stop that has begun is
+//! never taken back, because the task has its signal. Rejected: to resume after a late renewal, which leaves a task
+//! that is half stopped.
 
 use super::protocol::{LeaseDeadlines, SupervisorTerms, TaskEndCause};
 

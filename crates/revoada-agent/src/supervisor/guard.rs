@@ -1,8 +1,8 @@
 //! The guard of exclusive tasks: one process that feeds the machine's watchdog while any of them runs.
 //!
-//! The agent tells it each run and each renewal. Past a lease's `kill` it kills that run itself, since the supervisor may hang,
-//! and past `starve` it stops feeding while a process is left. It exits, and stops the timer, when nothing is left to guard.
-//! Rejected: feeding by the supervisors, because a watchdog device has one user.
+//! The agent tells it each run and each renewal. Past a lease's `kill` it kills that run itself, since the supervisor
+//! may hang, and past `starve` it stops feeding while a process is left. It exits, and stops the timer, when nothing is
+//! left to guard. Rejected: feeding by the supervisors, because a watchdog device has one user.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -78,7 +78,8 @@ impl GuardedRuns {
         }
     }
 
-    /// Kills the runs whose leases are over, by `kill`, which returns true if one had processes. Returns true if the watchdog is fed.
+    /// Kills the runs whose leases are over, by `kill`, which returns true if one had processes. Returns true if the
+    /// watchdog is fed.
     fn look(&mut self, now_ms: u64, kill: &dyn Fn(&TaskRun) -> bool) -> bool {
         self.0
             .retain(|_, run| run.lease.is_some_and(|lease| now_ms < lease.kill_at_ms || kill(run)));
@@ -92,7 +93,8 @@ impl GuardedRuns {
 /// Runs `revoada task guard DEVICE`.
 pub(crate) fn guard_main(device: &Path) -> io::Result<()> {
     let listener = super::detach_from_node(c"revoada-guard")?;
-    // An exit would reset the machine. At a shutdown the supervisors stop their tasks, and then nothing is left to guard.
+    // An exit would reset the machine. At a shutdown the supervisors stop their tasks, and then nothing is left to
+    // guard.
     let _signals = system::receive_signals(&[Signal::TERM, Signal::INT, Signal::HUP])?;
     revoada_supervise::guard::prefer_this_process();
     let mut first = LineConnection::new(listener.accept()?.0);

@@ -21,7 +21,8 @@ const KILL_TIME_MAX: Duration = Duration::from_secs(3);
 /// The pause between two looks at processes that have to end.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// Kills the processes of a run whose supervisor is dead, and deletes its container and cgroups. Returns false if some are left.
+/// Kills the processes of a run whose supervisor is dead, and deletes its container and cgroups. Returns false if some
+/// are left.
 pub(crate) fn clear_away(run: &TaskRun) -> bool {
     if run.boot != process_table::boot_id() {
         return true;
@@ -53,7 +54,8 @@ fn holds_within(limit: Duration, condition: &mut dyn FnMut() -> bool) -> bool {
     true
 }
 
-/// Ends the tasks of these allocations, so that the next agent may start them again. Returns the number of those that ran.
+/// Ends the tasks of these allocations, so that the next agent may start them again. Returns the number of those that
+/// ran.
 pub(crate) fn halt(agent: &Path, allocations: &[WorkId], gently: bool) -> io::Result<usize> {
     let parents = allocations
         .iter()

@@ -1,7 +1,8 @@
 //! The agent's end of the connection to a supervisor or a guard.
 //!
-//! The agent binds the socket, connects, and gives the listener to the new process as its input. So it never waits for a socket
-//! to appear, and a refused connection means that the process has exited. Rejected: files with process ids, which go stale.
+//! The agent binds the socket, connects, and gives the listener to the new process as its input. So it never waits for
+//! a socket to appear, and a refused connection means that the process has exited. Rejected: files with process ids,
+//! which go stale.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;

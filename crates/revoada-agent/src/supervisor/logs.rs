@@ -1,7 +1,7 @@
 //! The log files of one stream of a task: `alloc/logs/TASK.STREAM.N`, of which the newest few stay.
 //!
-//! The task can put links and pipes among them, so a file is used only if it is a regular one with a single name. Output that
-//! cannot be written is dropped. Rejected: to stop reading on a full disk, which would block the task.
+//! The task can put links and pipes among them, so a file is used only if it is a regular one with a single name.
+//! Output that cannot be written is dropped. Rejected: to stop reading on a full disk, which would block the task.
 
 use std::fs::File;
 use std::io::{self, Write as _};

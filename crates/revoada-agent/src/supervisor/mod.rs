@@ -1,7 +1,9 @@
-//! The supervisor of a task: a small process that starts it once, writes its logs, and leaves none of its processes behind.
+//! The supervisor of a task: a small process that starts it once, writes its logs, and leaves none of its processes
+//! behind.
 //!
-//! It has one thread and one `poll` loop, and needs the agent only for signs of life: it stops the task by itself when those or
-//! the lease run out. Restarts are the agent's matter. Rejected: one supervisor for all tasks, whose death would end them all.
+//! It has one thread and one `poll` loop, and needs the agent only for signs of life: it stops the task by itself when
+//! those or the lease run out. Restarts are the agent's matter. Rejected: one supervisor for all tasks, whose death
+//! would end them all.
 
 mod deadlines;
 pub(crate) mod guard;

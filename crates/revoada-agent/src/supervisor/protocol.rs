@@ -1,7 +1,7 @@
 //! The messages between an agent and a supervisor, one line of JSON each, and the record that a supervisor leaves.
 //!
-//! A supervisor outlives an upgrade of its node. So all fields have defaults, and none changes its meaning. Times whose names end
-//! in `_at_ms` are on `CLOCK_BOOTTIME`.
+//! A supervisor outlives an upgrade of its node. So all fields have defaults, and none changes its meaning. Times whose
+//! names end in `_at_ms` are on `CLOCK_BOOTTIME`.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixStream;

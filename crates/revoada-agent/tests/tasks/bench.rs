@@ -170,6 +170,17 @@ impl AgentBench {
         });
     }
 
+    /// Renews a short lease until the task `t` has printed its first line, and returns that.
+    pub async fn lease_until_started(&self, id: WorkId) -> Vec<String> {
+        eventually("the task starts", || {
+            self.grant(id, Duration::from_secs(3));
+            let runs = self.agent.states().borrow()[&id].status == ClientStatus::Running;
+            runs && !self.read(id, "alloc/logs/t.stdout.0").is_empty()
+        })
+        .await;
+        self.line(id, 0).await
+    }
+
     pub async fn until(&self, id: WorkId, condition: impl Fn(&AllocationState) -> bool) -> Arc<AllocationState> {
         let mut states = self.agent.states();
         let waiting = states.wait_for(|states| states.get(&id).is_some_and(|state| condition(state)));

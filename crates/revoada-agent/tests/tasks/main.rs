@@ -198,13 +198,7 @@ tests! {
     async fn an_exclusive_task_needs_a_lease_and_dies_with_it_without_an_agent(bench) {
         let id = bench.run_with("service", json!({"Tasks": [task("t", STUBBORN, json!({}))]}), |new| new.exclusive = true);
         bench.until(id, |state| says(state, "t", "Waiting for the leader's lease")).await;
-        let renew = async {
-            loop {
-                bench.grant(id, Duration::from_secs(3));
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        };
-        let pids = tokio::select! { pids = bench.line(id, 0) => pids, never = renew => never };
+        let pids = bench.lease_until_started(id).await;
         bench.agent.detach().await;
         eventually("all have exited", || !pids.iter().any(|pid| is_alive(pid))).await;
         bench.resume().await;
@@ -216,8 +210,7 @@ tests! {
 
     async fn the_agent_kills_an_exclusive_task_whose_supervisor_is_frozen(bench) {
         let id = bench.run_with("service", json!({"Tasks": [task("t", STUBBORN, json!({}))]}), |new| new.exclusive = true);
-        bench.grant(id, Duration::from_secs(5));
-        let pids = bench.line(id, 0).await;
+        let pids = bench.lease_until_started(id).await;
         send(&pids[1], Signal::STOP);
         bench.ends(id, Lost).await;
         assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
