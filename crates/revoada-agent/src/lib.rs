@@ -7,21 +7,37 @@
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
 mod agent;
+mod allocation;
 mod artifacts;
+mod cgroups;
 mod checks;
 mod confined;
 mod containers;
 mod driver;
 mod duplex;
 mod encoding;
+mod environment;
+mod fingerprint;
 #[cfg(test)]
 mod fixtures;
+mod folders;
+mod helpers;
 mod outbound;
+mod process_table;
+mod processes;
 mod routes;
+mod signals;
 mod subprocess;
+mod supervisor;
+#[expect(
+    unsafe_code,
+    reason = "fork, signal masks and inherited descriptors have no safe form"
+)]
+mod system;
 mod task;
 mod task_paths;
 mod templates;
 
-pub use agent::{AgentSettings, NodeAgent, TaskLease, helper_main, kill_tasks};
+pub use agent::{AgentSettings, NodeAgent, PeerDialer, TaskLease};
 pub use duplex::{body_of, stream_of};
+pub use helpers::{helper_main, kill_tasks};
