@@ -1,0 +1,340 @@
+//! The container of a service, as a task of the driver `docker`.
+
+use revoada_plan::StringMap;
+use serde_json::{Map, Value, json};
+
+use super::fields::{ComposeField, ComposeSection, SECOND_NS};
+use super::files::read_file;
+use super::ports::{self, PublishedPort};
+use super::variables::parse_env_file;
+use super::{ComposeInput, literal};
+
+/// Keys with one string, each with the driver's option.
+const STRING_OPTIONS: [(&str, &str); 7] = [
+    ("working_dir", "work_dir"),
+    ("hostname", "hostname"),
+    ("pid", "pid_mode"),
+    ("ipc", "ipc_mode"),
+    ("uts", "uts_mode"),
+    ("userns_mode", "userns_mode"),
+    ("runtime", "runtime"),
+];
+/// Keys with a list of strings.
+const LIST_OPTIONS: [(&str, &str); 7] = [
+    ("cap_add", "cap_add"),
+    ("cap_drop", "cap_drop"),
+    ("dns", "dns_servers"),
+    ("dns_search", "dns_search_domains"),
+    ("dns_opt", "dns_options"),
+    ("group_add", "group_add"),
+    ("security_opt", "security_opt"),
+];
+/// Keys with a boolean.
+const FLAG_OPTIONS: [(&str, &str); 5] = [
+    ("privileged", "privileged"),
+    ("init", "init"),
+    ("read_only", "readonly_rootfs"),
+    ("stdin_open", "interactive"),
+    ("tty", "tty"),
+];
+/// Keys without which a service still works.
+const WITHOUT_EFFECT: &str = "annotations attach blkio_config cgroup_parent cpu_count cpu_percent cpu_period cpu_quota \
+    cpu_rt_period cpu_rt_runtime cpu_shares cpuset develop domainname mac_address mem_swappiness memswap_limit \
+    oom_kill_disable oom_score_adj storage_opt";
+/// Keys without which it does not.
+const UNSUPPORTED: &str = "cgroup credential_spec device_cgroup_rules external_links gpus isolation label_file models \
+    post_start pre_stop provider use_api_socket volumes_from";
+/// The defaults of the specification.
+const STOP_GRACE_NS: u64 = 10 * SECOND_NS;
+const CHECK_INTERVAL_NS: u64 = 30 * SECOND_NS;
+const CHECK_TIMEOUT_NS: u64 = 30 * SECOND_NS;
+/// The longest name of a job's service (RFC 1123).
+const SERVICE_NAME_BYTES_MAX: usize = 63;
+
+/// Reads the ports of a service.
+pub fn published_ports(service: &ComposeSection<'_>) -> Vec<PublishedPort> {
+    // Documentation: the services of a project reach every port of each other.
+    service.get("expose").texts();
+    if matches!(service.get("network_mode").text(), Some("host" | "none")) {
+        service.ignore("ports", " with this network_mode");
+        return Vec::new();
+    }
+    ports::published(&service.get("ports"))
+}
+
+/// Returns the task of a service, without its mounts and resources.
+pub fn task(
+    input: ComposeInput<'_>,
+    variables: &StringMap,
+    service: &ComposeSection<'_>,
+    name: &str,
+    ports: &[PublishedPort],
+) -> Value {
+    service.ignore(WITHOUT_EFFECT, "");
+    service.ignore("logging", ": the node keeps and rotates the logs");
+    service.refuse(UNSUPPORTED, "");
+    service.refuse("extends", ": `docker compose config` prints the file without it");
+    let mut config = plain_options(service);
+    add_image(service, &mut config);
+    add_command(service, &mut config);
+    add_host_options(service, &mut config);
+    config.insert("ports".into(), ports.iter().map(PublishedPort::label).collect());
+    let services = health_check(&service.get("healthcheck").section(), name, &mut config);
+    config.retain(|_, value| !value.is_null() && *value != json!([]) && *value != json!([{}]));
+    json!({
+        "Name": name,
+        "Driver": "docker",
+        "User": service.get("user").text().map(literal),
+        "Config": config,
+        "Env": environment(input, variables, service),
+        "Services": services,
+        "KillSignal": service.get("stop_signal").text().map(signal_name),
+        "KillTimeout": service.get("stop_grace_period").duration_ns().unwrap_or(STOP_GRACE_NS),
+    })
+}
+
+fn signal_name(signal: &str) -> String {
+    format!("SIG{}", signal.to_ascii_uppercase().trim_start_matches("SIG"))
+}
+
+fn literals(texts: &[impl AsRef<str>]) -> Value {
+    texts.iter().map(|text| literal(text.as_ref())).collect()
+}
+
+/// Returns a mapping or a list of `KEY=VALUE` as a block of the driver.
+fn block(field: &ComposeField<'_>) -> Value {
+    let pair = |(key, value): (&str, Option<&str>)| (key.to_owned(), literal(value.unwrap_or_default()).into());
+    json!([field.pairs().into_iter().map(pair).collect::<Map<_, _>>()])
+}
+
+/// Reads the keys that the driver has under some name.
+fn plain_options(service: &ComposeSection<'_>) -> Map<String, Value> {
+    let mut config = Map::new();
+    for (key, option) in STRING_OPTIONS {
+        let field = service.get(key);
+        let text = field.text().filter(|text| !text.is_empty());
+        if text.is_some_and(|text| text.starts_with("service:") || text.starts_with("container:")) {
+            field.refuse("sharing a namespace with another container is not supported");
+        }
+        config.insert(option.into(), text.map(literal).into());
+    }
+    for (key, option) in LIST_OPTIONS {
+        config.insert(option.into(), literals(&service.get(key).texts()));
+    }
+    for (key, option) in FLAG_OPTIONS {
+        config.insert(option.into(), service.get(key).flag().filter(|is_on| *is_on).into());
+    }
+    config.insert("labels".into(), block(&service.get("labels")));
+    config.insert("shm_size".into(), service.get("shm_size").size_bytes().into());
+    config.insert(
+        "extra_hosts".into(),
+        literals(&extra_hosts(&service.get("extra_hosts"))),
+    );
+    config
+}
+
+/// Returns `HOST:ADDRESS` for each entry.
+fn extra_hosts(hosts: &ComposeField<'_>) -> Vec<String> {
+    let entry = |host: &str, address: &str| format!("{host}:{}", address.trim_matches(['[', ']']));
+    let mut entries = Vec::new();
+    if hosts.value.is_object() {
+        for (host, addresses) in hosts.entries() {
+            entries.extend(addresses.texts().iter().map(|address| entry(host, address)));
+        }
+        return entries;
+    }
+    for text in hosts.texts() {
+        match text.split_once(['=', ':']) {
+            Some((host, address)) => entries.push(entry(host, address)),
+            None => hosts.refuse(format!("{text:?} is not HOST=ADDRESS")),
+        }
+    }
+    entries
+}
+
+fn add_image(service: &ComposeSection<'_>, config: &mut Map<String, Value>) {
+    let (image, build) = (service.get("image"), service.get("build"));
+    if build.is_set() && !image.is_set() {
+        return build.refuse("is not supported: build and push the image, and name it in `image`");
+    }
+    service.ignore("build", ": nodes pull the image");
+    if image.is_set() || !service.get("extends").is_set() {
+        config.insert("image".into(), image.required().map(literal).into());
+    }
+    match service.get("pull_policy").text() {
+        None | Some("missing" | "if_not_present") => {}
+        Some("always") => drop(config.insert("force_pull".into(), true.into())),
+        Some(_) => service.ignore("pull_policy", ": a node pulls an image that it lacks"),
+    }
+}
+
+fn add_command(service: &ComposeSection<'_>, config: &mut Map<String, Value>) {
+    config.insert("args".into(), literals(&words(&service.get("command"))));
+    let entrypoint = service.get("entrypoint");
+    let mut program = words(&entrypoint);
+    if entrypoint.is_set() && program.is_empty() {
+        // Engines take an empty word for "none", and no word for "that of the image".
+        program.push(String::new());
+    }
+    config.insert("entrypoint".into(), literals(&program));
+}
+
+/// Reads a list of words, or a string that is split as a shell does, but not run by one.
+fn words(command: &ComposeField<'_>) -> Vec<String> {
+    let Some(line) = command.value.as_str() else {
+        return command.texts().into_iter().map(str::to_owned).collect();
+    };
+    split_words(line).unwrap_or_else(|| {
+        command.refuse("a quote is not closed");
+        Vec::new()
+    })
+}
+
+fn split_words(line: &str) -> Option<Vec<String>> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut letters = line.chars();
+    while let Some(letter) = letters.next() {
+        match (letter, quote) {
+            ('\\', None | Some('"')) => word.get_or_insert_default().push(letters.next()?),
+            ('"' | '\'', None) => {
+                quote = Some(letter);
+                word.get_or_insert_default();
+            }
+            (_, Some(open)) if letter == open => quote = None,
+            (' ' | '\t' | '\r' | '\n', None) => words.extend(word.take()),
+            _ => word.get_or_insert_default().push(letter),
+        }
+    }
+    words.extend(word);
+    quote.is_none().then_some(words)
+}
+
+/// Reads the further keys that need host access.
+fn add_host_options(service: &ComposeSection<'_>, config: &mut Map<String, Value>) {
+    let mode = service.get("network_mode");
+    match mode.text() {
+        None | Some("" | "bridge" | "default") => {}
+        Some(own @ ("host" | "none")) => drop(config.insert("network_mode".into(), own.into())),
+        Some(other) => mode.refuse(format!("{other:?} is not supported: use bridge, host or none")),
+    }
+    config.insert("sysctl".into(), block(&service.get("sysctls")));
+    let limits = service.get("ulimits").entries();
+    let limits = limits
+        .iter()
+        .map(|(name, limit)| ((*name).to_owned(), ulimit(limit).into()));
+    config.insert("ulimit".into(), json!([limits.collect::<Map<_, _>>()]));
+    let devices = service.get("devices").items();
+    config.insert("devices".into(), devices.iter().filter_map(device).collect());
+}
+
+/// Returns `SOFT:HARD`.
+fn ulimit(limit: &ComposeField<'_>) -> String {
+    let number = |field: &ComposeField<'_>| {
+        let number = field
+            .required()
+            .and_then(|_| field.parsed("a whole number", |text| text.parse::<i64>().ok()));
+        number.unwrap_or_default()
+    };
+    if !limit.value.is_object() {
+        return format!("{0}:{0}", number(limit));
+    }
+    let both = limit.section();
+    format!("{}:{}", number(&both.get("soft")), number(&both.get("hard")))
+}
+
+fn device(item: &ComposeField<'_>) -> Option<Value> {
+    let (source, target, permissions) = if item.value.is_object() {
+        let section = item.section();
+        let (target, permissions) = (section.get("target").text(), section.get("permissions").text());
+        (section.get("source").required()?, target, permissions)
+    } else {
+        let mut parts = item.required()?.splitn(3, ':');
+        (parts.next()?, parts.next(), parts.next())
+    };
+    if !source.starts_with('/') {
+        item.refuse("only the path of a device is supported");
+    }
+    let (target, permissions) = match target {
+        Some(target) if !target.starts_with('/') => (None, Some(target)),
+        _ => (target, permissions),
+    };
+    Some(json!({
+        "host_path": literal(source),
+        "container_path": literal(target.unwrap_or(source)),
+        "cgroup_permissions": literal(permissions.unwrap_or("rwm")),
+    }))
+}
+
+/// Returns the variables of `env_file`, and over them those of `environment`.
+fn environment(input: ComposeInput<'_>, variables: &StringMap, service: &ComposeSection<'_>) -> StringMap {
+    let mut all = StringMap::new();
+    for item in service.get("env_file").items() {
+        let (path, is_required) = if item.value.is_object() {
+            let section = item.section();
+            section.refuse("format", "");
+            (
+                section.get("path").required(),
+                section.get("required").flag() != Some(false),
+            )
+        } else {
+            (item.required(), true)
+        };
+        let Some(path) = path else { continue };
+        let read = read_file(input.files, path).and_then(|bytes| match bytes {
+            Some(bytes) => parse_env_file(&bytes, variables, &mut all).map_err(|why| format!("{path}, {why}")),
+            None if is_required => Err(format!("{path} does not exist")),
+            None => Ok(()),
+        });
+        read.unwrap_or_else(|why| item.refuse(why));
+    }
+    for (key, value) in service.get("environment").pairs() {
+        // Without a value it has that of the caller, or is not set.
+        match value.or(variables.get(key).map(String::as_str)) {
+            Some(value) => all.insert(key.to_owned(), value.to_owned()),
+            None => all.remove(key),
+        };
+    }
+    all.into_iter().map(|(key, value)| (key, literal(&value))).collect()
+}
+
+/// Returns the services of the task: one with the check as a script, if there is one.
+fn health_check(check: &ComposeSection<'_>, task: &str, config: &mut Map<String, Value>) -> Option<Value> {
+    let duration = |key, default: u64| {
+        let given = check.get(key).duration_ns().filter(|given| *given > 0);
+        given.unwrap_or(default).max(SECOND_NS)
+    };
+    let (interval, timeout) = (
+        duration("interval", CHECK_INTERVAL_NS),
+        duration("timeout", CHECK_TIMEOUT_NS),
+    );
+    // They extend the deadline of a deployment.
+    let _ = (check.get("retries"), check.get("start_period"));
+    check.get("start_interval").duration_ns();
+    let (test, is_disabled) = (check.get("test"), check.get("disable").flag() == Some(true));
+    let words = match test.value.as_str() {
+        Some(line) => vec!["CMD-SHELL", line],
+        None => test.texts(),
+    };
+    if is_disabled || !words.is_empty() {
+        // The engine would run that of the image besides.
+        config.insert("healthchecks".into(), json!([{"disable": true}]));
+    }
+    let (command, arguments) = match words.as_slice() {
+        _ if is_disabled => return None,
+        [] | ["NONE", ..] => return None,
+        ["CMD", command, arguments @ ..] => (*command, literals(arguments)),
+        ["CMD-SHELL", line @ ..] if !line.is_empty() => ("/bin/sh", literals(&["-c", &line.join(" ")])),
+        _ => {
+            test.refuse("has to be a string, NONE, or CMD or CMD-SHELL with a command");
+            return None;
+        }
+    };
+    let name = task[..task.floor_char_boundary(SERVICE_NAME_BYTES_MAX)].replace('_', "-");
+    Some(json!([{
+        "Name": name.trim_end_matches('-'),
+        "Checks": [{
+            "Name": "healthcheck", "Type": "script", "Command": literal(command), "Args": arguments,
+            "Interval": interval, "Timeout": timeout,
+        }],
+    }]))
+}

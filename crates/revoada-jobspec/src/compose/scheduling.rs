@@ -1,0 +1,212 @@
+//! The keys of a service that the scheduler acts on: replicas, resources, placement, restarts and updates.
+//!
+//! Compose files seldom state what a service needs, and their limits may add up to more than a machine has. So a service
+//! reserves little unless it asks for a reservation. Rejected: Nomad's default of 300 MB, at which databases are killed.
+
+use revoada_plan::META_RESTART;
+use serde_json::{Value, json};
+
+use super::fields::{ComposeField, ComposeSection, SECOND_NS};
+
+/// The reservations of a service that states none.
+const CPU_MHZ: u64 = 20;
+const MEMORY_MB: u64 = 32;
+const DISK_MB: u64 = 50;
+/// The rotation of its logs, which have to fit its disk.
+const LOG_FILES: u32 = 4;
+const LOG_FILE_MB: u64 = 10;
+/// The smallest memory that a task may ask for.
+const MEMORY_MB_MIN: u64 = 10;
+/// The speed that one of `cpus` stands for.
+const MHZ_PER_CPU: f64 = 2_000.0;
+/// A service is restarted this often in an interval, and then waits for the next one.
+const RESTARTS: u32 = 10;
+const RESTART_INTERVAL_NS: u64 = 60 * SECOND_NS;
+const RESTART_DELAY_NS: u64 = 2 * SECOND_NS;
+/// The interval in which a limited number of restarts counts.
+const ATTEMPTS_INTERVAL_NS: u64 = 24 * 3_600 * SECOND_NS;
+/// Time for which a service has to run before it is healthy.
+const HEALTHY_AFTER_NS: u64 = SECOND_NS;
+/// Time for pulling images and for dependencies, beyond the time that a healthcheck allows.
+const START_LIMIT_NS: u64 = 15 * 60 * SECOND_NS;
+
+/// Completes the group and the task of a service, and returns the type of job that it needs. With `is_awaited`, another
+/// service waits for its exit.
+pub fn add(service: &ComposeSection<'_>, is_awaited: bool, group: &mut Value, task: &mut Value) -> &'static str {
+    let deploy = service.get("deploy").section();
+    deploy.ignore("labels endpoint_mode rollback_config", "");
+    let mode = deploy.get("mode").parsed("replicated or global", |text| match text {
+        "replicated" => Some("service"),
+        "global" => Some("system"),
+        _ => None,
+    });
+    let mode = mode.unwrap_or("service");
+    let (replicas, scale) = (deploy.get("replicas").count(), service.get("scale").count());
+    group["Count"] = replicas.or(scale).unwrap_or(1).into();
+    group["EphemeralDisk"] = json!({"SizeMB": DISK_MB});
+    task["LogConfig"] = json!({"MaxFiles": LOG_FILES, "MaxFileSizeMB": LOG_FILE_MB});
+    add_resources(service, &deploy.get("resources").section(), task);
+    add_placement(service, &deploy.get("placement").section(), group);
+    let is_limited = add_restarts(service, &deploy.get("restart_policy").section(), group);
+    if mode == "system" {
+        deploy.ignore("update_config", " with mode: global");
+        return mode;
+    }
+    group["ReschedulePolicy"] = match is_limited {
+        true => json!({"Attempts": 0, "Unlimited": false}),
+        false => Value::Null,
+    };
+    group["Update"] = match is_awaited {
+        // A service that exits has no deployment, which would wait for it to run.
+        true => json!({"MaxParallel": 0}),
+        false => update(service, &deploy.get("update_config").section()),
+    };
+    group["Migrate"] = json!({"MinHealthyTime": HEALTHY_AFTER_NS});
+    mode
+}
+
+fn add_resources(service: &ComposeSection<'_>, resources: &ComposeSection<'_>, task: &mut Value) {
+    let (limits, reserved) = (
+        resources.get("limits").section(),
+        resources.get("reservations").section(),
+    );
+    reserved.refuse("devices generic_resources", "");
+    let megabytes = |field: ComposeField<'_>| {
+        let bytes = field.size_bytes().filter(|bytes| *bytes > 0)?;
+        Some(bytes.div_ceil(1 << 20).max(MEMORY_MB_MIN))
+    };
+    let megahertz = |field: ComposeField<'_>| {
+        let parse = |text: &str| text.parse().ok().filter(|cpus: &f64| (0.0..=4_096.0).contains(cpus));
+        let cpus = field.parsed("a number of CPUs", parse).filter(|cpus| *cpus > 0.0)?;
+        Some((cpus * MHZ_PER_CPU).ceil() as u64)
+    };
+    let memory_max = megabytes(limits.get("memory")).or(megabytes(service.get("mem_limit")));
+    let memory = megabytes(reserved.get("memory")).or(megabytes(service.get("mem_reservation")));
+    let cpu_max = megahertz(limits.get("cpus")).or(megahertz(service.get("cpus")));
+    let cpu = megahertz(reserved.get("cpus"));
+    task["Resources"] = json!({
+        "CPU": cpu_max.or(cpu).unwrap_or(CPU_MHZ),
+        "MemoryMB": memory.unwrap_or(MEMORY_MB).min(memory_max.unwrap_or(u64::MAX)),
+        "MemoryMaxMB": memory_max.map_or(json!(-1), Value::from),
+    });
+    if cpu_max.is_some() {
+        task["Config"]["cpu_hard_limit"] = true.into();
+    }
+    let processes = |field: ComposeField<'_>| field.parsed("a whole number", |text| text.parse::<i64>().ok());
+    if let Some(most @ 1..) = processes(limits.get("pids")).or(processes(service.get("pids_limit"))) {
+        task["Config"]["pids_limit"] = most.into();
+    }
+}
+
+fn constraint(left: &str, operand: &str, right: &str) -> Value {
+    json!({"LTarget": left, "Operand": operand, "RTarget": right})
+}
+
+fn add_placement(service: &ComposeSection<'_>, placement: &ComposeSection<'_>, group: &mut Value) {
+    let items = placement.get("constraints").items();
+    let form =
+        "a comparison by == or != of node.hostname, node.id, node.labels.NAME, node.platform.os or node.platform.arch";
+    let mut constraints: Vec<Value> = items.iter().filter_map(|item| item.parsed(form, comparison)).collect();
+    if let Some(architecture) = service
+        .get("platform")
+        .text()
+        .and_then(|platform| platform.split('/').nth(1))
+    {
+        constraints.extend(comparison(&format!("node.platform.arch=={architecture}")));
+    }
+    if let Some(most @ 1..) = placement.get("max_replicas_per_node").count() {
+        constraints.push(constraint("${node.unique.id}", "distinct_property", &most.to_string()));
+    }
+    let spread = |item: &ComposeField<'_>| {
+        let attribute = item
+            .section()
+            .get("spread")
+            .parsed("node.labels.NAME", node_attribute)?;
+        Some(json!({"Attribute": attribute, "Weight": 50}))
+    };
+    group["Spreads"] = placement.get("preferences").items().iter().filter_map(spread).collect();
+    group["Constraints"] = constraints.into();
+}
+
+fn comparison(text: &str) -> Option<Value> {
+    let ((left, right), operand) = match text.split_once("!=") {
+        Some(sides) => (sides, "!="),
+        None => (text.split_once("==")?, "="),
+    };
+    let right = match (left.trim(), right.trim()) {
+        ("node.platform.arch", "x86_64") => "amd64",
+        ("node.platform.arch", "aarch64") => "arm64",
+        (_, right) => right,
+    };
+    Some(constraint(&node_attribute(left.trim())?, operand, right))
+}
+
+/// Returns Nomad's name for an attribute of a Swarm node.
+fn node_attribute(name: &str) -> Option<String> {
+    let attribute = match name {
+        "node.hostname" => "node.unique.name".to_owned(),
+        "node.id" => "node.unique.id".to_owned(),
+        "node.platform.os" => "attr.kernel.name".to_owned(),
+        "node.platform.arch" => "attr.cpu.arch".to_owned(),
+        _ => format!("meta.{}", name.strip_prefix("node.labels.")?),
+    };
+    Some(format!("${{{attribute}}}"))
+}
+
+/// Reads `restart`, and `deploy.restart_policy`, which wins. Returns true if the number of restarts is limited.
+fn add_restarts(service: &ComposeSection<'_>, policy: &ComposeSection<'_>, group: &mut Value) -> bool {
+    let form = "no, always, unless-stopped, on-failure or on-failure:N";
+    let short = service.get("restart").parsed(form, |text| match text {
+        "" | "no" | "false" => Some(("never", None)),
+        "always" | "unless-stopped" => Some(("always", None)),
+        "on-failure" => Some(("on-failure", None)),
+        _ => Some(("on-failure", Some(text.strip_prefix("on-failure:")?.parse().ok()?))),
+    });
+    let condition = policy
+        .get("condition")
+        .parsed("none, on-failure or any", |text| match text {
+            "none" => Some("never"),
+            "on-failure" => Some("on-failure"),
+            "any" => Some("always"),
+            _ => None,
+        });
+    policy.ignore("window", "");
+    let (condition, attempts) = match policy.field.is_set() {
+        true => (condition.unwrap_or("always"), policy.get("max_attempts").count()),
+        false => short.unwrap_or(("never", None)),
+    };
+    let delay = policy
+        .get("delay")
+        .duration_ns()
+        .unwrap_or(RESTART_DELAY_NS)
+        .max(SECOND_NS);
+    let (attempts, interval, mode) = match attempts {
+        Some(attempts @ 1..) => (attempts, ATTEMPTS_INTERVAL_NS, "fail"),
+        _ => (RESTARTS, RESTART_INTERVAL_NS, "delay"),
+    };
+    let interval = interval.max(delay.saturating_mul(attempts.into()));
+    group["Meta"][META_RESTART] = condition.into();
+    group["RestartPolicy"] = json!({"Attempts": attempts, "Interval": interval, "Delay": delay, "Mode": mode});
+    mode == "fail"
+}
+
+fn update(service: &ComposeSection<'_>, config: &ComposeSection<'_>) -> Value {
+    config.ignore("delay max_failure_ratio order", "");
+    let check = service.get("healthcheck");
+    let attempts = u64::from(check.child("retries").count().unwrap_or_default().min(u16::MAX.into()));
+    let duration = |key| check.child(key).duration_ns().unwrap_or_default();
+    let allowed = duration("start_period").saturating_add(duration("interval").saturating_mul(attempts));
+    let healthy_after = config.get("monitor").duration_ns().unwrap_or(HEALTHY_AFTER_NS);
+    let deadline = START_LIMIT_NS + healthy_after + allowed.min(ATTEMPTS_INTERVAL_NS);
+    let action = config.get("failure_action");
+    if !matches!(action.text(), None | Some("rollback" | "pause")) {
+        action.warn("has no effect: a failed update stops");
+    }
+    json!({
+        "MaxParallel": config.get("parallelism").count().unwrap_or(1),
+        "MinHealthyTime": healthy_after,
+        "HealthyDeadline": deadline,
+        "ProgressDeadline": deadline + RESTART_INTERVAL_NS,
+        "AutoRevert": action.value == "rollback",
+    })
+}
