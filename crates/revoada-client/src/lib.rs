@@ -22,6 +22,7 @@ pub mod frames;
 mod http;
 pub mod login;
 pub mod message;
+pub mod nomad;
 mod path;
 #[cfg(test)]
 mod pinned;

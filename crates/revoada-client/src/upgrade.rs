@@ -2,7 +2,7 @@
 
 use http_body_util::{BodyExt as _, Limited};
 use hyper::client::conn::http1;
-use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, UPGRADE};
+use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, HeaderValue};
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -21,6 +21,18 @@ pub(super) async fn upgrade(
     path: &str,
     protocol: &'static str,
     mutation: bool,
+) -> Result<TokioIo<Upgraded>, ClientError> {
+    let refused = |status, _: &HeaderMap, body: &[u8]| client.refused(status, body, mutation);
+    upgrade_with(client, path, &[("upgrade", protocol)], mutation, &refused).await
+}
+
+/// The same with these headers, which name the protocol. `refused` reads any other answer than 101.
+pub(super) async fn upgrade_with(
+    client: &Client,
+    path: &str,
+    headers: &[(&'static str, &str)],
+    mutation: bool,
+    refused: &(dyn Fn(StatusCode, &HeaderMap, &[u8]) -> ClientError + Sync),
 ) -> Result<TokioIo<Upgraded>, ClientError> {
     let mut stream = client.transport().connect().await?;
     let signature = client.transport().sign(&mut stream).await?;
@@ -44,20 +56,22 @@ pub(super) async fn upgrade(
     request
         .headers_mut()
         .insert(CONNECTION, HeaderValue::from_static("upgrade"));
-    request
-        .headers_mut()
-        .insert(UPGRADE, HeaderValue::from_static(protocol));
+    for (name, value) in headers {
+        let value = HeaderValue::from_str(value).map_err(|error| ClientError::Request(error.into()))?;
+        request.headers_mut().insert(*name, value);
+    }
     let response = sender
         .send_request(request)
         .await
         .map_err(|error| client.no_answer(mutation, error))?;
     let status = response.status();
     if status != StatusCode::SWITCHING_PROTOCOLS {
-        let body = Limited::new(response.into_body(), REFUSAL_BYTES_MAX)
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, REFUSAL_BYTES_MAX)
             .collect()
             .await
             .map_err(|error| client.no_answer(mutation, error))?;
-        return Err(client.refused(status, &body.to_bytes(), mutation));
+        return Err(refused(status, &head.headers, &body.to_bytes()));
     }
     let upgraded = hyper::upgrade::on(response)
         .await

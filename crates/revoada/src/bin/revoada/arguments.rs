@@ -118,7 +118,7 @@ Example:
     #[command(after_help = commands::process::help("revoada start node-1"))]
     Start(commands::process::LocalNodeArguments),
 
-    /// Creates or updates resources
+    /// Creates or updates resources and jobs
     Apply(commands::apply::ApplyArguments),
     /// Reads one resource
     Get(commands::get::GetArguments),
@@ -128,10 +128,12 @@ Example:
     Delete(commands::delete::DeleteArguments),
     /// Prints every change of a kind as it happens
     Watch(commands::watch::WatchArguments),
-    /// Prints the log of a Pod, of a node, or of a Kubernetes component
+    /// Prints the log of a job, Pod, node or Kubernetes component
     Logs(commands::pods::LogsArguments),
-    /// Runs a command in a container of a Pod
+    /// Runs a command in a task of a job, or a container of a Pod
     Exec(commands::pods::ExecArguments),
+    /// Lists, shows, stops and scales the jobs that the nodes run
+    Job(commands::job::JobArguments),
 
     /// Shows nodes, roles and how many failures the cluster tolerates
     #[command(after_help = "\
@@ -273,7 +275,7 @@ mod tests {
     #[test]
     fn every_command_of_the_contract_is_there() {
         let command = Arguments::command();
-        let wanted = "up down node etcd kill pause resume start apply get list delete watch logs exec status health \
+        let wanted = "up down node etcd kill pause resume start apply get list delete watch logs exec job status health \
                       history events members roles top kubeconfig certs promote demote drain quarantine restore check simulate \
                       snapshot backup migrate chain upgrade recover drill bench key genesis completions man";
         for name in wanted.split_whitespace() {

@@ -33,7 +33,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Resources",
-        &["apply", "get", "list", "delete", "watch", "undo", "logs", "exec"],
+        &["apply", "get", "list", "delete", "watch", "undo", "logs", "exec", "job"],
     ),
     (
         "Nodes",

@@ -43,6 +43,10 @@ use output::FormattedOutput;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    // A process of the agent forks and enters namespaces, so it must have no other thread.
+    if std::env::args_os().nth(1).is_some_and(|command| command == "task") {
+        return revoada_agent::helper_main(&std::env::args_os().skip(2).collect::<Vec<_>>());
+    }
     // The allocator asks for huge pages, and a node that idles would take half as much memory again for them. A kernel
     // that does not know the call has none.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

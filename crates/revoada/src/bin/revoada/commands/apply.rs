@@ -1,4 +1,4 @@
-//! `apply`: stores resources.
+//! `apply`: stores resources, and submits jobs.
 //!
 //! Everything is parsed here before anything is sent, so a bad document changes nothing, wherever it stands. What is
 //! sent goes in requests of bounded size, one after another, in the order of the input.
@@ -7,21 +7,26 @@
 //! comes, it compares the cluster with the documents. Rejected: reporting only what was acknowledged, which may be
 //! nothing of hundreds of stored resources.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use revoada::client::message::{AppliedDocuments, AppliedResource, ApplyDocuments, Document, GetResource, Target};
+use revoada::client::message::{AppliedResource, ApplyDocuments, Document, GetResource, Target};
 use revoada_bridges::systemd::document as systemd;
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{Resource, ResourceFormat};
 use revoada_store::ApplyAction;
+use serde_json::{Value, json};
 
 use super::interruption::Interruption;
+use super::job::input::{ComposeArguments, PreparedJob};
+use super::job::work::{AppliedWork, ApplyStep};
+use super::job::{api, submit};
 use super::{declare, files, target};
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{FormattedOutput, OutputFormat, note};
+use crate::output::{OutputFormat, note, printable};
 
 /// The most documents of one request.
 const REQUEST_DOCUMENTS: usize = 500;
@@ -32,7 +37,7 @@ const REQUEST_BYTES: usize = 2 * 1024 * 1024;
 /// stored.
 const LAST_ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-/// Creates or updates resources
+/// Creates or updates resources and jobs
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -41,7 +46,9 @@ Examples:
   echo '{\"kind\":\"ConfigMap\",\"metadata\":{\"name\":\"a\"}}' | revoada apply -f -
   revoada apply -f web.yaml --if-revision 0    only if it does not exist yet
   revoada apply -f web.service      a unit file, if the backend is systemd
-  revoada apply -f web.nomad.hcl    a job file, if the backend is Nomad
+  revoada apply -f web.nomad.hcl    a job file, if the API or backend is Nomad
+  revoada apply -f compose.yaml     a Compose file, if the API is nomad
+  revoada apply -f compose.yaml --dry-run      the scheduler's plan
   revoada apply -f cluster.yaml     the declaration of the cluster itself
 
 A file may contain several documents. If one of them is invalid, nothing is
@@ -62,6 +69,8 @@ pub struct ApplyArguments {
     /// Confirms a change of the cluster's declaration
     #[arg(long)]
     pub yes: bool,
+    #[command(flatten)]
+    pub compose: ComposeArguments,
 }
 
 pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> CommandOutcome {
@@ -71,6 +80,7 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
         if_revision,
         dry_run,
         yes,
+        ..
     } = arguments;
     let format = context.out.format(OutputFormat::Table);
     if format == OutputFormat::Hcl {
@@ -84,53 +94,43 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
         }
         return declare::run(context, file, *dry_run, *yes).await;
     }
-    let mut resources = files::manifests(files, namespace.as_deref())?;
-    files::keep_drop_in_names(context, &mut resources).await;
-    if if_revision.is_some() && resources.len() != 1 {
-        let message = format!(
-            "--if-revision takes exactly one resource, and there are {}",
-            resources.len()
-        );
+    let mut documents = files::manifests(files, namespace.as_deref())?;
+    files::keep_drop_in_names(context, &mut documents.resources).await;
+    let total = documents.resources.len() + documents.compose.len();
+    if if_revision.is_some() && total != 1 {
+        let message = format!("--if-revision takes exactly one resource, and there are {total}");
         return Err(CliError::invalid(message));
     }
+    let work = Box::pin(AppliedWork::prepare(context, documents, arguments)).await?;
     context.name_target()?;
     let mut applying = ApplyProgress {
         context,
         interruption: Interruption::listen()?,
         is_interrupted: false,
         before: before(context).await?,
-        results: Vec::with_capacity(resources.len()),
+        results: Vec::with_capacity(total),
+        job_details: BTreeMap::new(),
     };
-    for chunk in chunks(&resources) {
-        let request = ApplyDocuments {
-            documents: chunk
-                .iter()
-                .map(|resource| document(resource, namespace.as_deref()))
-                .collect(),
-            if_revision: *if_revision,
-            dry_run: *dry_run,
-        };
-        let Err(mut error) = applying.send(&request).await else {
-            continue;
-        };
+    if let Err(mut error) = applying.send_all(&work, arguments).await {
         let is_open = applying.is_interrupted || error.kind() == ErrorKind::OutcomeUnknown;
-        if is_open && if_revision.is_none() && applying.results.len() == resources.len() {
-            // Everything is stored, although the answer that said so is missing.
-            break;
+        let stored = applying.results.len();
+        // Everything may be stored, although the answer that said so is missing. It does not run because of that.
+        if !(is_open && if_revision.is_none() && stored == total && !work.has_pods) {
+            if is_open && !dry_run {
+                error
+                    .failure
+                    .causes
+                    .push(format!("{stored} of {total} resources are stored"));
+                error = error.hint("run the same command again to continue");
+            }
+            if stored > 0 || is_open && format == OutputFormat::Json {
+                // The resources before the error are applied: report them.
+                applying.print(&work, *dry_run)?;
+            }
+            return Err(error);
         }
-        let results = applying.results;
-        if is_open && !dry_run {
-            let stored = format!("{} of {} resources are stored", results.len(), resources.len());
-            error.failure.causes.push(stored);
-            error = error.hint("run the same command again to continue");
-        }
-        if !results.is_empty() || is_open && format == OutputFormat::Json {
-            // The resources before the error are applied: report them.
-            print(&context.out, results, *dry_run)?;
-        }
-        return Err(error);
     }
-    print(&context.out, applying.results, *dry_run)?;
+    applying.print(&work, *dry_run)?;
     Ok(CommandExit::Done)
 }
 
@@ -148,9 +148,48 @@ struct ApplyProgress<'a> {
     /// The revision before the first request, if it is known.
     before: Option<u64>,
     results: Vec<AppliedResource>,
+    /// The further fields of the results that are jobs, by position.
+    job_details: BTreeMap<usize, Value>,
 }
 
 impl ApplyProgress<'_> {
+    /// Sends everything in order, until a request fails.
+    async fn send_all(&mut self, work: &AppliedWork, arguments: &ApplyArguments) -> Result<(), CliError> {
+        for step in &work.steps {
+            let resources = match step {
+                ApplyStep::Resources(resources) => resources,
+                ApplyStep::Job(job) => {
+                    Box::pin(self.submit(job, arguments)).await?;
+                    continue;
+                }
+            };
+            for chunk in chunks(resources) {
+                let namespace = arguments.namespace.as_deref();
+                let request = ApplyDocuments {
+                    documents: chunk.iter().map(|resource| document(resource, namespace)).collect(),
+                    if_revision: arguments.if_revision,
+                    dry_run: arguments.dry_run,
+                };
+                self.send(&request).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn submit(&mut self, job: &PreparedJob, arguments: &ApplyArguments) -> Result<(), CliError> {
+        let submitted = tokio::select! {
+            biased;
+            () = self.interruption.received() => {
+                self.is_interrupted = true;
+                return Err(CliError::new(ErrorKind::OutcomeUnknown, "interrupted before the answer came"));
+            }
+            submitted = submit::submit(self.context, job, arguments.if_revision, arguments.dry_run) => submitted?,
+        };
+        self.job_details.insert(self.results.len(), submitted.details);
+        self.results.push(submitted.result);
+        Ok(())
+    }
+
     /// Sends one request and adds its results, also those of a request that fails or gets no answer.
     async fn send(&mut self, request: &ApplyDocuments) -> Result<(), CliError> {
         let interrupted = || CliError::new(ErrorKind::Unavailable, "interrupted");
@@ -268,32 +307,36 @@ fn chunks(resources: &[Resource]) -> Vec<&[Resource]> {
     chunks
 }
 
-fn print(out: &FormattedOutput, results: Vec<AppliedResource>, dry_run: bool) -> Result<(), CliError> {
-    let applied = AppliedDocuments { results };
-    if out.format(OutputFormat::Table) == OutputFormat::Name {
-        let names = applied
-            .results
-            .iter()
-            .map(|one| target::short_name(&one.group, &one.kind, &one.name) + "\n");
-        return out.text(&names.collect::<String>());
+impl ApplyProgress<'_> {
+    fn print(&self, work: &AppliedWork, dry_run: bool) -> Result<(), CliError> {
+        let out = &self.context.out;
+        let name = |one: &AppliedResource| printable(&target::short_name(&one.group, &one.kind, &one.name));
+        if out.format(OutputFormat::Table) == OutputFormat::Name {
+            return out.text(&self.results.iter().map(|one| name(one) + "\n").collect::<String>());
+        }
+        let (mut results, mut lines) = (Vec::new(), String::new());
+        for (position, one) in self.results.iter().enumerate() {
+            let (mut result, mut line) = (json!(one), name(one));
+            if !one.namespace.is_empty() {
+                line += &format!(" in {}", one.namespace);
+            }
+            line += &match dry_run {
+                true => format!(" {} (dry run)", one.action.name()),
+                false => format!(" {} at revision {}", one.action.name(), one.revision),
+            };
+            match self.job_details.get(&position) {
+                Some(details) => api::fields(details).for_each(|(key, value)| result[key] = value.clone()),
+                None if work.is_idle(one) => {
+                    result["runs"] = false.into();
+                    line += ": stored, nothing here runs it";
+                }
+                None => {}
+            }
+            results.push(result);
+            lines += &(line + "\n");
+        }
+        out.value(&json!({"results": results}), || lines)
     }
-    out.value(&applied, || {
-        let lines = applied.results.iter().map(|one| {
-            let name = target::short_name(&one.group, &one.kind, &one.name);
-            let place = match one.namespace.as_str() {
-                "" => String::new(),
-                namespace => format!(" in {namespace}"),
-            };
-            let what = if dry_run { " (dry run)" } else { "" };
-            let at = if dry_run {
-                String::new()
-            } else {
-                format!(" at revision {}", one.revision)
-            };
-            format!("{name}{place} {}{at}{what}\n", one.action.name())
-        });
-        lines.collect()
-    })
 }
 
 #[cfg(test)]

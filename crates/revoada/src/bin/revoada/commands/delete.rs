@@ -7,6 +7,10 @@ use revoada::client::message::{DeleteResource, GetResource, Target};
 use revoada_core::resource::ResourceFormat;
 use serde::Serialize;
 
+use super::job::api::{KIND, NamedJob};
+use super::job::input::{ComposeArguments, is_job_file, name_of_job_file};
+use super::job::runners::WorkRunners;
+use super::job::{documents, submit};
 use super::kinds::KindArgument;
 use super::{files, target};
 use crate::connect::CommandContext;
@@ -19,7 +23,9 @@ use crate::output::{FormattedOutput, OutputFormat};
 Examples:
   revoada delete ConfigMap hello
   revoada delete ConfigMap hello -n prod --if-revision 42
-  revoada delete -f web.yaml")]
+  revoada delete -f web.yaml
+  revoada delete job web             stops and deletes it; its volumes stay
+  revoada delete -f compose.yaml")]
 pub struct DeleteArguments {
     /// Kind of the resource: KIND or KIND.GROUP, also in the spelling of kubectl
     #[arg(required_unless_present = "files", conflicts_with = "files")]
@@ -41,6 +47,27 @@ pub struct DeleteArguments {
     /// Does not ask if the cluster is that of the current context
     #[arg(long)]
     pub yes: bool,
+    #[command(flatten)]
+    pub compose: ComposeArguments,
+}
+
+/// A resource or a job to delete.
+struct DeletionTarget {
+    /// The resource; for a job, the one that may be stored under its name instead.
+    target: Target,
+    job: Option<NamedJob>,
+}
+
+impl DeletionTarget {
+    fn of_job(job: NamedJob, namespace: Option<&str>) -> Self {
+        let target = Target {
+            group: Some(String::new()),
+            kind: KIND.to_owned(),
+            namespace: namespace.unwrap_or_default().to_owned(),
+            name: job.name.clone(),
+        };
+        Self { target, job: Some(job) }
+    }
 }
 
 #[derive(Serialize)]
@@ -78,7 +105,7 @@ pub async fn run(context: &CommandContext, arguments: &DeleteArguments) -> Comma
     let mut results = Vec::new();
     let mut failed: Option<CliError> = None;
     for target in targets {
-        match delete(context, arguments, target).await {
+        match delete_any(context, arguments, target).await {
             Ok(deleted) => results.push(deleted),
             // A missing resource does not stop the others; any other error does.
             Err(error) if error.code() == 1 => failed = failed.or(Some(error)),
@@ -100,8 +127,8 @@ pub async fn run(context: &CommandContext, arguments: &DeleteArguments) -> Comma
     Ok(CommandExit::Done)
 }
 
-fn question(targets: &[Target]) -> String {
-    match targets {
+fn question(targets: &[DeletionTarget]) -> String {
+    match &targets.iter().map(|one| &one.target).collect::<Vec<_>>()[..] {
         [one] if one.namespace.is_empty() => format!("{} {:?} will be deleted", one.kind, one.name),
         [one] => format!(
             "{} {:?} in the namespace {:?} will be deleted",
@@ -111,24 +138,77 @@ fn question(targets: &[Target]) -> String {
     }
 }
 
-async fn targets(context: &CommandContext, arguments: &DeleteArguments) -> Result<Vec<Target>, CliError> {
+async fn targets(context: &CommandContext, arguments: &DeleteArguments) -> Result<Vec<DeletionTarget>, CliError> {
     let namespace = arguments.namespace.as_deref();
     match &arguments.kind {
         Some(kind) => {
             let name = kind.needs_name(arguments.name.as_ref())?;
             target::check(&kind.typed, namespace, Some(&name))?;
+            let job = documents::is_meant(context, &kind.typed)
+                .await?
+                .then(|| NamedJob::new(&name, namespace));
             let kind = kind.resolve(context, None, false).await?;
             let one = target::one(&kind.kind, namespace, &name)?;
-            Ok(vec![Target {
+            let target = Target {
                 group: kind.group_to_change(),
                 ..one
-            }])
+            };
+            Ok(vec![DeletionTarget { target, job }])
         }
-        None => {
-            let mut resources = files::manifests(&arguments.files, namespace)?;
-            files::keep_drop_in_names(context, &mut resources).await;
-            Ok(resources.into_iter().map(|one| one.reference.into()).collect())
+        None => targets_in_files(context, arguments).await,
+    }
+}
+
+async fn targets_in_files(
+    context: &CommandContext,
+    arguments: &DeleteArguments,
+) -> Result<Vec<DeletionTarget>, CliError> {
+    let namespace = arguments.namespace.as_deref();
+    let files::InputDocuments { mut resources, compose } = files::manifests(&arguments.files, namespace)?;
+    files::keep_drop_in_names(context, &mut resources).await;
+    let has_jobs =
+        (!compose.is_empty() || resources.iter().any(is_job_file)) && WorkRunners::of(context).await?.has_jobs();
+    let mut targets = Vec::new();
+    for resource in resources {
+        let job = (has_jobs && is_job_file(&resource))
+            .then(|| name_of_job_file(&resource))
+            .transpose()?;
+        let target = resource.reference.into();
+        targets.push(DeletionTarget { target, job });
+    }
+    for (position, document) in compose.iter().rev() {
+        if !has_jobs {
+            return Err(document.unserved());
         }
+        let job = document.named(&arguments.compose, namespace)?;
+        targets.insert(*position, DeletionTarget::of_job(job, namespace));
+    }
+    Ok(targets)
+}
+
+async fn delete_any(
+    context: &CommandContext,
+    arguments: &DeleteArguments,
+    DeletionTarget { target, job }: DeletionTarget,
+) -> Result<DeletionResult, CliError> {
+    let Some(job) = job else {
+        return delete(context, arguments, target).await;
+    };
+    match Box::pin(submit::purge(context, &job, arguments.if_revision, arguments.dry_run)).await? {
+        Some(revision) => Ok(DeletionResult {
+            kind: KIND.to_owned(),
+            namespace: job.namespace,
+            name: job.name,
+            action: "deleted",
+            revision,
+            group: String::new(),
+        }),
+        None => delete(context, arguments, target)
+            .await
+            .map_err(|error| match error.kind() {
+                revoada_core::error::ErrorKind::NotFound => job.missing(),
+                _ => error,
+            }),
     }
 }
 

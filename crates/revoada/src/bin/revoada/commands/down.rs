@@ -11,7 +11,7 @@ use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::LocalClusterFolder;
 use crate::local::lock::UpLock;
 use crate::local::process::LocalNodeProcess;
-use crate::local::{make, start};
+use crate::local::{jobs, make, start};
 use crate::output::note;
 
 /// Stops all nodes of the cluster in DIR
@@ -19,7 +19,9 @@ use crate::output::note;
 #[command(after_help = "\
 Examples:
   revoada down              stops the nodes; `revoada up` resumes the cluster
-  revoada down --purge      also deletes the cluster and all of its data")]
+  revoada down --purge      also deletes the cluster and all of its data
+
+The tasks of jobs are stopped too, and start again with `revoada up`.")]
 pub struct DownArguments {
     /// Deletes the cluster and all of its data
     #[arg(long)]
@@ -45,6 +47,7 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
     for name in &killed {
         note(format!("{name} did not stop in time and was killed"));
     }
+    jobs::stop_tasks(&folder, &names).await?;
     if arguments.purge {
         purge(&folder)?;
     }

@@ -11,8 +11,10 @@ use revoada_bridges::nomad::document::from_job_file;
 use revoada_bridges::systemd::document;
 use revoada_core::declaration::is_declaration;
 use revoada_core::resource::{ManifestError, Resource, ResourceFormat, decode_text, parse_documents};
+use revoada_jobspec::compose::is_compose_file;
 use serde_json::Value;
 
+use super::job::input::ComposeDocument;
 use super::recognize::{InputFile, foreign_yaml, is_in_folder, recognize};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
@@ -57,13 +59,25 @@ pub fn name(path: &Path) -> String {
     }
 }
 
+/// The content of the files of a command.
+#[derive(Debug, Default)]
+pub struct InputDocuments {
+    /// The resources, in order.
+    pub resources: Vec<Resource>,
+    /// The Compose files, each with the number of resources before it.
+    pub compose: Vec<(usize, ComposeDocument)>,
+}
+
 /// Parses all documents of all files, in order, and those of the files in a folder by their names; none is returned
 /// unless all are good.
-pub fn manifests(paths: &[PathBuf], namespace: Option<&str>) -> Result<Vec<Resource>, CliError> {
+pub fn manifests(paths: &[PathBuf], namespace: Option<&str>) -> Result<InputDocuments, CliError> {
     if paths.iter().filter(|path| path.as_path() == Path::new("-")).count() > 1 {
         return Err(CliError::invalid("stdin can be read only once: pass `-f -` once"));
     }
-    let mut resources = Vec::new();
+    let InputDocuments {
+        mut resources,
+        mut compose,
+    } = InputDocuments::default();
     for path in paths {
         let files = if path.is_dir() {
             in_folder(path)?
@@ -72,14 +86,28 @@ pub fn manifests(paths: &[PathBuf], namespace: Option<&str>) -> Result<Vec<Resou
         };
         for file in &files {
             // Whatever is wrong with a manifest, a limit of its size included, is wrong usage: nothing was sent.
-            for (resource, is_unit) in manifest(file)? {
+            let parsed = match manifest(file) {
+                Ok(parsed) => parsed,
+                Err(error) => {
+                    compose.push((resources.len(), compose_document(file).ok_or(error)?));
+                    continue;
+                }
+            };
+            for (resource, is_unit) in parsed {
                 let given = namespace.filter(|_| !is_unit).unwrap_or_default();
                 let resource = resource.with_default_namespace(given);
                 resources.push(resource.map_err(|error| CliError::invalid(error.to_string()))?);
             }
         }
     }
-    Ok(resources)
+    Ok(InputDocuments { resources, compose })
+}
+
+/// Reads a file that holds no resources, if it is a Compose file.
+fn compose_document(path: &Path) -> Option<ComposeDocument> {
+    let text = String::from_utf8(decode_text(&read(path).ok()?).to_vec()).ok()?;
+    let path = path.to_owned();
+    is_compose_file(&text).then_some(ComposeDocument { path, text })
 }
 
 /// Returns the files of a folder that may hold resources, sorted; of its subfolders only drop-ins.
@@ -202,6 +230,23 @@ fn unit(path: &str, bytes: &[u8]) -> Result<Resource, CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn manifests(paths: &[PathBuf], namespace: Option<&str>) -> Result<Vec<Resource>, CliError> {
+        super::manifests(paths, namespace).map(|documents| documents.resources)
+    }
+
+    #[test]
+    fn a_compose_file_keeps_its_place_among_resources() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(
+            dir.path().join("a.yaml"),
+            "kind: A\nmetadata: {name: a}\nservices: {}\n",
+        )
+        .unwrap();
+        fs::write(dir.path().join("b.yaml"), "services:\n  web: {image: nginx}\n").unwrap();
+        let documents = super::manifests(&[dir.path().to_owned()], None).unwrap();
+        assert_eq!((documents.resources.len(), documents.compose[0].0), (1, 1));
+    }
 
     #[test]
     fn nothing_is_returned_where_the_second_document_is_bad_and_the_place_is_named() {

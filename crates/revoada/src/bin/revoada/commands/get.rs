@@ -12,6 +12,8 @@ use serde_json::Value;
 
 use super::declare;
 use super::history::changed_by;
+use super::job::api::NamedJob;
+use super::job::documents;
 use super::kinds::KindArgument;
 use super::list::{row, table};
 use super::target::{self, NamespaceArguments};
@@ -69,6 +71,13 @@ pub async fn run(context: &CommandContext, arguments: GetArguments) -> CommandOu
     }
     let format = context.out.format(OutputFormat::Yaml);
     let name = kind.needs_name(name.as_ref())?;
+    let named = NamedJob::new(&name, namespace.namespace.as_deref());
+    // Jobs have no older revisions and no stale reads. A resource of that kind may be stored besides.
+    let is_job = revision.is_none() && !stale && documents::is_meant(context, &kind.typed).await?;
+    if is_job && let Some(job) = named.find(context).await? {
+        documents::print(context, &named, &job).await?;
+        return Ok(CommandExit::Done);
+    }
     target::check(&kind.typed, namespace.namespace.as_deref(), Some(&name))?;
     let kind = kind.resolve(context, revision, stale).await?;
     let request = GetResource {
@@ -79,6 +88,7 @@ pub async fn run(context: &CommandContext, arguments: GetArguments) -> CommandOu
     };
     let got = context.call(async |client| client.get(&request).await).await;
     let got = got.map_err(|error| match (error.kind(), kind.others()) {
+        (ErrorKind::NotFound, _) if is_job => named.missing(),
         (ErrorKind::NotFound, Some(others)) => error.hint(others),
         (ErrorKind::NotFound, None) if namespace.namespace.is_none() => error.hint("-n NS selects a namespace"),
         _ => error,

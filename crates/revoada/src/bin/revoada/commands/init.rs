@@ -4,9 +4,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::Args;
-use revoada::node::config::{HttpConfig, NodeConfig, SeedNodes};
+use revoada::node::config::{HttpConfig, JobsConfig, NodeConfig, SeedNodes};
 use revoada_core::FeatureLevel;
-use revoada_core::declaration::{ClusterDeclaration, DeclarationFormat, prescribed_for};
+use revoada_core::declaration::{ClusterDeclaration, DeclarationFormat, FaceKind, prescribed_for};
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_mesh::identity::load_or_create;
@@ -14,7 +14,8 @@ use revoada_net::durable_file::FileReaders;
 use serde_json::json;
 
 use super::cluster_file::token_digest;
-use super::{check, declaration_file, declare};
+use super::job::environment::{self, NomadEnvironment, WithNomadEnvironment};
+use super::{check, declaration_file, declare, up};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::MachineFolders;
@@ -105,6 +106,7 @@ impl MachineArguments {
 Examples:
   revoada init lab                              as root, on the first machine
   revoada --dir ./one init lab --listen 127.0.0.1:7100        to try it
+  revoada init lab --api nomad                  a cluster that runs jobs
   revoada init lab --print > cluster.yaml       a declaration to change
   revoada init --declaration cluster.yaml       with the changed one
 
@@ -120,6 +122,9 @@ pub struct InitArguments {
     /// Your own declaration, in YAML, JSON or HCL
     #[arg(long, value_name = "FILE", conflicts_with = "name")]
     pub declaration: Option<PathBuf>,
+    /// API to serve besides revoada's own, as with `revoada up`; nomad runs jobs
+    #[arg(long, alias = "face", value_name = "KIND", conflicts_with = "declaration")]
+    pub api: Option<String>,
     /// Prints the declaration, in YAML with explanations, and changes nothing
     #[arg(long)]
     pub print: bool,
@@ -144,7 +149,17 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
             .hint("`revoada status` shows its cluster; `revoada leave` removes the machine from it"));
     }
     let declaration = declaration(arguments)?;
-    let config = arguments.machine.config(&folders, FIRST_NODE);
+    let mut config = arguments.machine.config(&folders, FIRST_NODE);
+    if declaration.face().kind() == FaceKind::Nomad && !ports::is_free(JobsConfig::USUAL_ADDRESS) {
+        // Another program has the usual port, such as a Nomad agent, and must not receive this cluster's token.
+        let taken = [Some(config.listen), config.http.as_ref().map(|http| http.listen)]
+            .into_iter()
+            .flatten();
+        let taken: Vec<_> = taken
+            .map(|address| SocketAddr::from((Ipv4Addr::LOCALHOST, address.port())))
+            .collect();
+        config.jobs.get_or_insert_default().listen = ports::choose(folders.data(), 1, &taken)?.pop();
+    }
     for address in [Some(config.listen), config.http.as_ref().map(|http| http.listen)] {
         address.map_or(Ok(()), |address| ports::check_free("this machine", address))?;
     }
@@ -164,9 +179,27 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     let cluster = genesis.declaration().name();
     tell_about_reboots(&folders, boots);
     let value = json!({"cluster": cluster, "digest": genesis.digest(), "node": FIRST_NODE, "listen": config.listen});
+    let mut nomad = None;
+    if genesis.declaration().face().kind() == FaceKind::Nomad {
+        let endpoint = Some(folders.control().into());
+        environment::wait_for_agents(
+            &CommandContext {
+                endpoint,
+                ..context.clone()
+            },
+            vec![FIRST_NODE],
+        )
+        .await;
+        nomad = Some(NomadEnvironment::of_machine(&folders, &config)?);
+    }
+    let exports = nomad.as_ref().map(NomadEnvironment::exports).unwrap_or_default();
+    let value = WithNomadEnvironment {
+        result: &value,
+        environment: nomad.as_ref(),
+    };
     context.out.value(&value, || {
         format!(
-            "{cluster}: this machine is {FIRST_NODE}\nto add a machine, run `revoada join-token create` here and `revoada join` there\n"
+            "{cluster}: this machine is {FIRST_NODE}\n{exports}to add a machine, run `revoada join-token create` here and `revoada join` there\n"
         )
     })?;
     Ok(CommandExit::Done)
@@ -190,5 +223,8 @@ fn declaration(arguments: &InitArguments) -> Result<ClusterDeclaration, CliError
     let mut draft = prescribed_for(TOPOLOGY, usize::from(u8::MAX))
         .map_err(|error| CliError::because(error.kind(), "the cluster cannot be created", &error))?;
     draft.name.clone_from(&arguments.name);
+    if let Some(api) = &arguments.api {
+        up::set_api(&mut draft, api)?;
+    }
     declaration_file::validate(draft)
 }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::confirm::confirm;
 use crate::connect::{self, CommandContext};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::local::jobs;
 use crate::local::machine::MachineFolders;
 
 /// Time limit for another node to replace this one.
@@ -68,6 +69,7 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
     }
     let was_removed = folders.was_removed();
     folders.stop().await?;
+    jobs::end_tasks(folders.data(), true).await?;
     folders.delete()?;
     context.out.value(&json!({"left": name}), || match was_removed {
         true => format!("{name} has left the cluster\n"),

@@ -8,6 +8,7 @@ use revoada_core::resource::{LabelSelector, ResourceFormat, render_contents};
 use serde_json::Value;
 
 use super::history::{UNKNOWN_AUTHOR, whole_seconds};
+use super::job::{api, documents};
 use super::kinds::{ALL, KindArgument};
 use super::target::{self, NamespaceFilterArguments};
 use crate::connect::CommandContext;
@@ -69,6 +70,9 @@ pub async fn run(context: &CommandContext, arguments: ListArguments) -> CommandO
         return Err(CliError::invalid(message).hint("`revoada get KIND/NAME` reads one"));
     }
     target::check(&kind.typed, namespaces.namespace.as_deref(), None)?;
+    // Jobs have no labels, no older revisions and no stale reads.
+    let has_jobs =
+        selector.is_none() && revision.is_none() && !stale && documents::is_meant(context, &kind.typed).await?;
     let kind = kind.resolve(context, revision, stale).await?;
     let is_all = !kind.is_there && kind.kind.to_string().eq_ignore_ascii_case(ALL);
     let request = ListResources {
@@ -91,9 +95,10 @@ pub async fn run(context: &CommandContext, arguments: ListArguments) -> CommandO
         }
         client.list_all(&request).await
     });
-    let listed = listed.await?;
+    let mut listed = listed.await?;
+    let jobs_shown = has_jobs && add_jobs(context, &namespaces, &mut listed).await?;
     print(context, &listed)?;
-    if listed.items.is_empty() && context.out.format(OutputFormat::Table) == OutputFormat::Table {
+    if listed.items.is_empty() && !jobs_shown && context.out.format(OutputFormat::Table) == OutputFormat::Table {
         let elsewhere = if let Some(others) = kind.others().filter(|_| !is_all) {
             format!("; {others}")
         } else if is_all {
@@ -107,6 +112,30 @@ pub async fn run(context: &CommandContext, arguments: ListArguments) -> CommandO
         note(format!("no {what} found{elsewhere}"));
     }
     Ok(CommandExit::Done)
+}
+
+/// Adds the jobs that the nodes run to the stored resources of their kind, or prints them first if they have a form of their
+/// own. Returns true if there are any.
+async fn add_jobs(
+    context: &CommandContext,
+    namespaces: &NamespaceFilterArguments,
+    listed: &mut ListedResources,
+) -> Result<bool, CliError> {
+    let stubs = documents::stubs(context, namespaces).await?.body;
+    if api::items(&stubs).is_empty() {
+        return Ok(false);
+    }
+    match context.out.format(OutputFormat::Table) {
+        OutputFormat::Table => {
+            let gap = if listed.items.is_empty() { "" } else { "\n" };
+            context
+                .out
+                .text(&(documents::table(&stubs).render(context.out.colour()) + gap))?;
+        }
+        OutputFormat::Name => context.out.text(&documents::names(&stubs))?,
+        _ => listed.items.extend(documents::documents(context, &stubs).await?),
+    }
+    Ok(true)
 }
 
 fn print(context: &CommandContext, listed: &ListedResources) -> Result<(), CliError> {

@@ -28,6 +28,7 @@ pub mod history;
 pub mod init;
 pub mod install;
 mod interruption;
+pub mod job;
 pub mod join;
 pub mod join_token;
 pub mod key;
@@ -96,6 +97,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Watch(arguments) => Box::pin(watch::run(context, arguments)),
         CliCommand::Logs(arguments) => Box::pin(async move { pods::logs(context, &arguments).await }),
         CliCommand::Exec(arguments) => Box::pin(async move { pods::exec(context, &arguments).await }),
+        CliCommand::Job(arguments) => Box::pin(job::run(context, arguments)),
         CliCommand::Status => Box::pin(status::run(context)),
         CliCommand::Health => Box::pin(health::run(context)),
         CliCommand::History(arguments) => Box::pin(history::run(context, arguments)),

@@ -1,5 +1,5 @@
 //! `logs` and `exec`: the output of a Pod's containers, and a command in one of them, for clusters whose backend runs
-//! containers.
+//! containers. Where the nodes run jobs, [`super::job`] does both.
 
 use std::io::{self, Read as _, Write as _};
 
@@ -10,39 +10,48 @@ use revoada::pods::wire::{CHUNK_BYTES, Message};
 use revoada_core::error::ErrorKind;
 use tokio::sync::mpsc;
 
+use super::job::tasks::ChosenTasks;
 use super::kinds::pod_name;
-use super::{node_logs, program_logs};
+use super::{job, node_logs, program_logs};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 
-/// A container of a Pod.
+/// A container of a Pod, or tasks of a job.
 #[derive(Debug, Args)]
 pub struct OfPod {
-    /// Name of the Pod, or pod/NAME
+    /// Name of a Pod; or pod/NAME, job/NAME, deployment/NAME or statefulset/NAME
     pub pod: String,
-    /// Container, if the Pod has several
-    #[arg(short = 'c', long, value_name = "NAME")]
+    /// Container, task or Compose service, if there are several
+    #[arg(short = 'c', long, visible_alias = "task", value_name = "NAME")]
     pub container: Option<String>,
-    /// Namespace of the Pod [default: default]
+    /// Group of the job
+    #[arg(long, value_name = "NAME")]
+    pub group: Option<String>,
+    /// Allocation of the job, by the first digits of its id
+    #[arg(long, value_name = "ID")]
+    pub alloc: Option<String>,
+    /// Namespace of the Pod or the job [default: default]
     #[arg(short = 'n', long, value_name = "NS")]
     pub namespace: Option<String>,
 }
 
-/// Prints the log of a Pod, of a node, or of a Kubernetes component
+/// Prints the log of a job, Pod, node or Kubernetes component
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  revoada logs web
+  revoada logs job/web -f                    all its tasks, also future ones
+  revoada logs job/shop -c db --tail 20      one task, or one Compose service
+  revoada logs web                           the Pod web
   revoada logs web -c proxy -f --tail 20
   revoada logs node/node-1 -f -n 20          the node itself, from 20 lines ago
   revoada logs node-1 kube-apiserver -f      a Kubernetes component on node-1
 
-The log of a node that runs as a service is in the journal of its machine. Only the node on its machine has the log of a Pod: name that node by --endpoint.")]
+The log of a node that runs as a service is in the journal of its machine. Without the API nomad, only the node on its machine has the log of a Pod: name that node by --endpoint.")]
 pub struct LogsArguments {
     #[command(flatten)]
     pub of: OfPod,
     /// Kubernetes component; the name before it is then the node's
-    #[arg(value_name = "PROGRAM", conflicts_with_all = ["container", "namespace", "timestamps"])]
+    #[arg(value_name = "PROGRAM", conflicts_with_all = ["container", "group", "alloc", "namespace", "timestamps"])]
     pub program: Option<String>,
     /// Waits for new lines, and prints them
     #[arg(short = 'f', long)]
@@ -55,10 +64,11 @@ pub struct LogsArguments {
     pub timestamps: bool,
 }
 
-/// Runs a command in a container of a Pod
+/// Runs a command in a task of a job, or a container of a Pod
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  revoada exec job/shop -c db -- pg_isready
   revoada exec web -- nginx -t
   revoada exec web -i -- sh -c 'cat > /tmp/x' < x
 
@@ -79,6 +89,7 @@ pub async fn logs(context: &CommandContext, arguments: &LogsArguments) -> Comman
         pod,
         container,
         namespace,
+        ..
     } = &arguments.of;
     let wanted = LogOptions {
         follow: arguments.follow,
@@ -90,6 +101,9 @@ pub async fn logs(context: &CommandContext, arguments: &LogsArguments) -> Comman
     }
     if let Some(program) = &arguments.program {
         return program_logs::run(context, pod, program, wanted).await;
+    }
+    if let Some(chosen) = ChosenTasks::find(context, &arguments.of).await? {
+        return Box::pin(job::logs::run(context, &chosen, arguments)).await;
     }
     let pod = pod_name(pod)?;
     let namespace = namespace.as_deref().unwrap_or_default();
@@ -108,7 +122,15 @@ pub async fn logs(context: &CommandContext, arguments: &LogsArguments) -> Comman
 
 /// Returns the options for the log of a node. As in `journalctl`, `-n` is then the number of lines.
 fn of_node(arguments: &LogsArguments, wanted: LogOptions) -> Result<LogOptions, CliError> {
-    if arguments.program.is_some() || arguments.of.container.is_some() {
+    if arguments.program.is_some()
+        || arguments
+            .of
+            .container
+            .as_ref()
+            .or(arguments.of.group.as_ref())
+            .or(arguments.of.alloc.as_ref())
+            .is_some()
+    {
         return Err(CliError::invalid(
             "node/NAME is the log of the node itself, which has no parts",
         ));
@@ -129,7 +151,11 @@ pub async fn exec(context: &CommandContext, arguments: &ExecArguments) -> Comman
         pod,
         container,
         namespace,
+        ..
     } = &arguments.of;
+    if let Some(chosen) = ChosenTasks::find(context, &arguments.of).await? {
+        return Box::pin(job::exec::run(context, &chosen, arguments)).await;
+    }
     let pod = pod_name(pod)?;
     let namespace = namespace.as_deref().unwrap_or_default();
     let asked = async |client: &Client| {
@@ -175,7 +201,7 @@ pub async fn exec(context: &CommandContext, arguments: &ExecArguments) -> Comman
 }
 
 /// Reads stdin until its end, on a thread that does not keep the process from exiting.
-fn stdin() -> mpsc::Receiver<Vec<u8>> {
+pub fn stdin() -> mpsc::Receiver<Vec<u8>> {
     let (given, taken) = mpsc::channel(1);
     std::thread::spawn(move || {
         let mut buffer = vec![0; CHUNK_BYTES];
@@ -192,7 +218,7 @@ fn stdin() -> mpsc::Receiver<Vec<u8>> {
 fn no_containers(error: CliError) -> CliError {
     if error.kind() == ErrorKind::NotFound && error.failure.message.contains("/v1/pods/") {
         return CliError::new(ErrorKind::Unsupported, "this cluster runs no containers")
-            .hint("`revoada up --api bare-metal-supervisor` starts one that does, in another folder");
+            .hint("`revoada up --api nomad` or `--api bare-metal-supervisor` starts one that does, in another folder");
     }
     error
 }

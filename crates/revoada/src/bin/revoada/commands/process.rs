@@ -3,17 +3,22 @@
 use std::time::Duration;
 
 use clap::Args;
+use revoada::client::nomad::NomadRequest;
 use revoada::client::{Client, Endpoint};
+use revoada::node::config::JobsConfig;
 use revoada_core::error::ErrorKind;
+use revoada_plan::WorkId;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::job;
 use crate::connect::{CommandContext, options};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
-use crate::local::{record::LocalClusterRecord, start};
+use crate::local::record::{LocalClusterRecord, NodeEntry};
+use crate::local::{jobs, start};
 use crate::output::note;
 
 /// Time limit for a started node to answer on its control socket.
@@ -22,6 +27,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 const EXCUSE_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for a node to leave new connections to others before it is paused.
 const ASIDE_LIMIT: Duration = Duration::from_millis(500);
+/// Time limit for the cluster to record that a node's tasks are dead, which may need an election.
+const REPORT_LIMIT: Duration = Duration::from_secs(5);
 /// Pause before the next request.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -41,7 +48,9 @@ Example:
 
 Works only with nodes that `up` started on this machine. A failure that
 `start`, `resume` or `up` ends does not count against the node; after four
-others within ten minutes, the node is quarantined as flapping."
+others within ten minutes, the node is quarantined as flapping.
+
+`kill` stands for a power loss: it also kills the tasks of the node's jobs."
     )
 }
 
@@ -62,7 +71,44 @@ pub async fn kill(context: &CommandContext, one: &LocalNodeArguments) -> Command
     let (folder, record) = context.local()?;
     let process = running(&folder, &record, &one.node)?;
     start::kill(&one.node, &process).await?;
+    let (node, at) = (record.node(&one.node)?, folder.node(&one.node));
+    if node.jobs.is_some() || at.join(JobsConfig::FOLDER).exists() {
+        jobs::end_tasks(&at, false).await?;
+        let is_alone = record
+            .nodes
+            .iter()
+            .all(|other| LocalNodeProcess::find(&folder, &other.name).is_none());
+        if !is_alone {
+            report_dead(context, node).await;
+        }
+    }
     tell(context, "killed", &one.node, process.pid())
+}
+
+/// Tells the scheduler that the tasks of a node are dead, so that it does not wait for them. It outlasts an election.
+async fn report_dead(context: &CommandContext, node: &NodeEntry) {
+    let id = WorkId::of_bytes(node.id.as_bytes()).to_string();
+    let request = NomadRequest::put(&["node", &id, "dead"], &json!({})).repeatable();
+    let reported = async {
+        loop {
+            match job::api::call(context, &request).await {
+                Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown) => {}
+                answer => return answer,
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    let why = match tokio::time::timeout(REPORT_LIMIT, reported).await {
+        Ok(Ok(_)) => return,
+        // The scheduler never knew the node, or the cluster runs no jobs any more.
+        Ok(Err(error)) if error.kind() == ErrorKind::NotFound => return,
+        Ok(Err(error)) => error.failure.message,
+        Err(_) => "the cluster has no majority".to_owned(),
+    };
+    note(format!(
+        "the tasks of {} are dead, but cannot start elsewhere yet: {why}",
+        node.name
+    ));
 }
 
 pub async fn pause(context: &CommandContext, one: &LocalNodeArguments) -> CommandOutcome {

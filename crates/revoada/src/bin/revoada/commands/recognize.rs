@@ -64,8 +64,6 @@ pub fn foreign_yaml(text: &str, error: &ManifestError) -> Option<&'static str> {
         Some("a Helm template (apply what `helm template` prints)")
     } else if has("kind: Kustomization") || has("resources:") && !has("kind:") {
         Some("a Kustomize file (apply what `kustomize build` prints)")
-    } else if has("services:") && !has("kind:") {
-        Some("a Docker Compose file")
     } else {
         None
     }

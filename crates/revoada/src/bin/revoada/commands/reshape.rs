@@ -28,7 +28,7 @@ use crate::local::folder::{LocalClusterFolder, write_atomically};
 use crate::local::make::random_bytes;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::{LocalClusterRecord, NodeEntry};
-use crate::local::{members, start};
+use crate::local::{jobs, members, start};
 use crate::output::note;
 
 /// Time limit for the cluster to follow one step: a node whose role has just changed may have to wait for a minute.
@@ -220,6 +220,7 @@ impl ReshapedCluster<'_> {
                 start::stop(self.folder, &[name]).await?;
             }
         }
+        jobs::stop_tasks(self.folder, &names.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         self.children.retain(|(name, _)| !names.contains(name));
         members::retire(self.folder, self.record, names)?;
         note(format!("removed {}", names.join(", ")));

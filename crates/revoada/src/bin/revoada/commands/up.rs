@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use revoada::node::config::JobsConfig;
 use revoada_core::Role;
 use revoada_core::declaration::{
-    BackendConfig, BackendSpec, ContainerRuntime, DeclarationValidation, FabricFace, FaceKind, FaceSpec, prescribed_for,
+    BackendConfig, BackendSpec, ContainerRuntime, DeclarationValidation, DraftDeclaration, FabricFace, FaceKind,
+    FaceSpec, prescribed_for,
 };
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
@@ -19,6 +21,7 @@ use revoada_store::admin::{ClusterStatus, NodeStatus};
 use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::job::environment::{self, NomadEnvironment, WithNomadEnvironment};
 use super::reshape::ReshapedCluster;
 use super::status::for_etcdctl;
 use super::top::LiveStatus;
@@ -28,8 +31,8 @@ use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::LocalClusterFolder;
 use crate::local::lock::UpLock;
 use crate::local::process::LocalNodeProcess;
-use crate::local::record::LocalClusterRecord;
-use crate::local::{config, make, members, ports, start};
+use crate::local::record::{LocalClusterRecord, NodeEntry};
+use crate::local::{config, jobs, make, members, ports, start};
 use crate::output::{OutputFormat, note};
 
 const NODES_DEFAULT: usize = 5;
@@ -38,7 +41,7 @@ const TOPOLOGY_DEFAULT: &str = "cluster-3m-nw";
 pub const SHAPES: &str = "--topology solo (from 1 node on), pair (2), quorum-3m (3), cluster-3m-nw (4), mesh-all-peers (3), \
                       phalanx (5); --nodes N";
 /// The hint for an unknown API.
-const FACES: &str = "use --api pure-raft, etcd, kubernetes, systemd or bare-metal-supervisor";
+const FACES: &str = "use --api pure-raft, etcd, kubernetes, nomad, systemd or bare-metal-supervisor";
 /// Time limit for the cluster to accept the first write.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 /// Interval at which a foreground `up` refreshes the status.
@@ -53,6 +56,7 @@ Examples:
   revoada up --topology quorum-3m --nodes 3
   revoada up --declaration cluster.yaml --dir /tmp/lab
   revoada up --api kubernetes           Kubernetes, whose programs are in PATH
+  revoada up --api nomad                runs jobs, Compose files and Pods
 
 Another `up` in the same folder resumes the cluster with all of its data, and
 starts the nodes that do not run. With another --nodes, --topology or
@@ -69,7 +73,7 @@ pub struct UpArguments {
     /// Topology: solo, pair, quorum-3m, cluster-3m-nw, mesh-all-peers or phalanx [default: cluster-3m-nw]
     #[arg(long, value_name = "NAME", conflicts_with = "declaration")]
     pub topology: Option<String>,
-    /// API to serve besides revoada's own: etcd or kubernetes; systemd and bare-metal-supervisor manage the units or
+    /// API to serve besides revoada's own: etcd, kubernetes or nomad; systemd and bare-metal-supervisor manage the units or
     /// Pods of this machine instead [default: pure-raft, no other API]
     #[arg(long, alias = "face", value_name = "KIND", conflicts_with = "declaration")]
     pub api: Option<String>,
@@ -117,8 +121,9 @@ pub async fn run(context: &CommandContext, arguments: UpArguments) -> CommandOut
     let mut children = start_all(&folder, &record).await?;
     if arguments.detach {
         let status = formed(context, &folder, &mut record, &mut children, &arguments).await?;
+        let nomad = environment::when_ready(context, &folder, &mut record).await?;
         drop(lock);
-        announce(context, &folder, &record, &status)?;
+        announce(context, &folder, &record, &status, nomad.as_ref())?;
         return Ok(CommandExit::Done);
     }
     let outcome = foreground(context, &folder, record, &mut children, &arguments).await;
@@ -126,6 +131,7 @@ pub async fn run(context: &CommandContext, arguments: UpArguments) -> CommandOut
         // Nodes that ran before are none of its business.
         let started: Vec<&str> = children.iter().map(|(name, _)| name.as_str()).collect();
         start::stop(&folder, &started).await?;
+        jobs::stop_tasks(&folder, &started).await?;
         return outcome;
     }
     // The cluster may have other nodes than at the start.
@@ -189,13 +195,7 @@ fn plan(
                 CliError::because(error.kind(), "the cluster cannot be created", &error).hint(SHAPES)
             })?;
             if let Some(face) = &arguments.api {
-                draft.face = face_named(face)?;
-                draft.backend = backend_of(draft.face.kind());
-            }
-            if let FaceSpec::Kubernetes { .. } = draft.face.spec
-                && let Some(version) = revoada::node::kubernetes_version_found()
-            {
-                draft.face = FabricFace::new(FaceSpec::kubernetes(version));
+                set_api(&mut draft, face)?;
             }
             let folder = check_programs(&draft.face)?;
             if let FaceSpec::Kubernetes { programs, .. } = &mut draft.face.spec {
@@ -237,6 +237,18 @@ fn check_programs(face: &FabricFace) -> Result<Option<PathBuf>, CliError> {
     Err(error.hint(hint))
 }
 
+/// Declares the API called `name`, with its defaults and its backend.
+pub fn set_api(draft: &mut DraftDeclaration, name: &str) -> Result<(), CliError> {
+    draft.face = face_named(name)?;
+    draft.backend = backend_of(draft.face.kind());
+    if let FaceSpec::Kubernetes { .. } = draft.face.spec
+        && let Some(version) = revoada::node::kubernetes_version_found()
+    {
+        draft.face = FabricFace::new(FaceSpec::kubernetes(version));
+    }
+    Ok(())
+}
+
 /// Returns the API called `name`, with its defaults.
 fn face_named(name: &str) -> Result<FabricFace, CliError> {
     let face = match FaceKind::ALL.iter().find(|kind| kind.name() == name) {
@@ -247,11 +259,9 @@ fn face_named(name: &str) -> Result<FabricFace, CliError> {
             runtime: ContainerRuntime::default(),
         }),
         Some(FaceKind::Kubernetes) => FabricFace::kubernetes(),
-        Some(kind @ FaceKind::Nomad) => {
-            let message = format!("this version does not serve the API {}", kind.name());
-            return Err(CliError::new(ErrorKind::Unsupported, message)
-                .hint("use --api etcd, or your own declaration with --declaration FILE"));
-        }
+        Some(FaceKind::Nomad) => FabricFace::new(FaceSpec::Nomad {
+            region: "global".to_owned(),
+        }),
         None => return Err(CliError::invalid(format!("there is no API {name:?}")).hint(FACES)),
     };
     Ok(face)
@@ -282,10 +292,13 @@ fn resume(
     arguments: &UpArguments,
 ) -> Result<LocalClusterRecord, CliError> {
     members::retire_removed(folder, &mut record)?;
+    let has_jobs = |node: &NodeEntry| node.jobs.is_some() || folder.node(&node.name).join(JobsConfig::FOLDER).exists();
     if let Some(face) = &arguments.api {
         let asked = face_named(face)?.kind();
         let has = declared_face(folder)?;
-        if asked != has {
+        // The cluster file does not know of a later switch to jobs.
+        let has_switched = asked == FaceKind::Nomad && record.nodes.iter().any(has_jobs);
+        if asked != has && !has_switched {
             let message = format!(
                 "{} contains a cluster that serves the API {has}",
                 folder.root().display()
@@ -293,6 +306,9 @@ fn resume(
             return Err(CliError::new(ErrorKind::Conflict, message)
                 .hint("`revoada up` without --api resumes it; --dir DIR selects another folder"));
         }
+    }
+    if record.nodes.iter().any(has_jobs) && jobs::give_addresses(folder, &mut record)? {
+        record.write(&folder.record())?;
     }
     if !arguments.node_args.is_empty() && arguments.node_args != record.node_args {
         record.node_args = arguments.node_args.clone();
@@ -366,7 +382,7 @@ async fn stop_all(folder: &LocalClusterFolder, record: &LocalClusterRecord) -> R
     for name in start::stop(folder, &names).await? {
         note(format!("{name} did not stop in time and was killed"));
     }
-    Ok(())
+    jobs::stop_tasks(folder, &names).await
 }
 
 fn announce(
@@ -374,6 +390,7 @@ fn announce(
     folder: &LocalClusterFolder,
     record: &LocalClusterRecord,
     status: &ClusterStatus,
+    nomad: Option<&NomadEnvironment>,
 ) -> Result<(), CliError> {
     if context.out.format(OutputFormat::Table) == OutputFormat::Table {
         let text = format!(
@@ -385,7 +402,7 @@ fn announce(
                 nodes => format!("{nodes} nodes"),
             },
             folder.root().display(),
-            for_etcdctl(status)
+            for_clients(status, nomad)
         );
         context.out.text(&text)?;
         if let Some(settles) = settles(status) {
@@ -400,7 +417,18 @@ fn announce(
         note(next_steps(context, record, status, true).trim_end());
         return Ok(());
     }
-    context.out.value(status, String::new)
+    context.out.value(
+        &WithNomadEnvironment {
+            result: status,
+            environment: nomad,
+        },
+        String::new,
+    )
+}
+
+/// Returns the variables that the tools of the declared API need.
+fn for_clients(status: &ClusterStatus, nomad: Option<&NomadEnvironment>) -> String {
+    for_etcdctl(status) + &nomad.map(NomadEnvironment::exports).unwrap_or_default()
 }
 
 /// Reports that some voters are still missing, if that is so: the cluster accepts writes some moments earlier.
@@ -443,10 +471,14 @@ fn next_steps(context: &CommandContext, record: &LocalClusterRecord, status: &Cl
         ),
         false => String::new(),
     };
+    let applies = match record.nodes.iter().any(|node| node.jobs.is_some()) {
+        true => "runs a job file, a Compose file or a Deployment",
+        false => "stores resources",
+    };
     let elsewhere = if detached { "" } else { ", in another terminal" };
     format!(
         "Next{elsewhere}:\n  revoada{dir} status            shows the nodes\n  \
-         revoada{dir} apply -f FILE     stores resources\n{kubernetes}{kill}{stop}"
+         revoada{dir} apply -f FILE     {applies}\n{kubernetes}{kill}{stop}"
     )
 }
 
@@ -466,9 +498,12 @@ async fn foreground(
     let mut live = LiveStatus::new(context);
     let shown = async {
         let status = formed(context, folder, &mut record, children, arguments).await?;
+        let nomad = environment::when_ready(context, folder, &mut record).await?;
         if context.out.format(OutputFormat::Table) == OutputFormat::Table {
             // Above the table, whose lines end with the terminal's.
-            context.out.text(&for_etcdctl(&status))?;
+            context.out.text(&for_clients(&status, nomad.as_ref()))?;
+        } else if nomad.is_some() {
+            announce(context, folder, &record, &status, nomad.as_ref())?;
         }
         live.footer = format!("\n{}", next_steps(context, &record, &status, false));
         if !live.is_terminal() {

@@ -105,6 +105,11 @@ pub fn config(
             .map(|(name, address)| (name.to_owned(), text(address.to_string())));
         fields.insert("kubernetes".to_owned(), NodeConfigValue::Fields(addresses.collect()));
     }
+    if let Some(jobs) = &node.jobs {
+        let addresses = [("listen", jobs.listen), ("shared_listen", jobs.shared_listen)].into_iter();
+        let addresses = addresses.filter_map(|(name, address)| Some((name.to_owned(), text(address?.to_string()))));
+        fields.insert("jobs".to_owned(), NodeConfigValue::Fields(addresses.collect()));
+    }
     if !folder.control_is_at_home(&node.name) {
         let control = folder.control(&node.name);
         fields.insert("control".to_owned(), text(control.to_string_lossy()));
@@ -139,6 +144,7 @@ pub fn check_arguments(folder: &LocalClusterFolder, node_args: &[String]) -> Res
             // Both sections exist here, so that fields in them can be checked.
             etcd: Some(nowhere),
             kubernetes: Some(KubernetesConfig::default()),
+            jobs: None,
         }],
     };
     check(folder, &record)
@@ -184,6 +190,7 @@ mod tests {
             http: format!("127.0.0.1:720{number}").parse().unwrap(),
             etcd: Some(format!("127.0.0.1:730{number}").parse().unwrap()),
             kubernetes: Some(KubernetesConfig::default()),
+            jobs: None,
         };
         LocalClusterRecord {
             version: LocalClusterRecord::version(),

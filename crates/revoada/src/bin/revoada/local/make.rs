@@ -20,7 +20,7 @@ use revoada_net::durable_file::{self, FileReaders, sync_folder};
 
 use super::folder::LocalClusterFolder;
 use super::record::{LocalClusterRecord, NodeEntry};
-use super::{config, ports};
+use super::{config, jobs, ports};
 use crate::failure::CliError;
 
 /// The parts of a cluster besides its record, in the order in which they move.
@@ -131,7 +131,7 @@ pub fn make(folder: &LocalClusterFolder, plan: &LocalClusterPlan) -> Result<Loca
             ..KubernetesConfig::default()
         })
     };
-    let record = LocalClusterRecord {
+    let mut record = LocalClusterRecord {
         version: LocalClusterRecord::version(),
         name: plan.declaration.name().to_owned(),
         topology: plan.declaration.topology().name().to_owned(),
@@ -149,10 +149,14 @@ pub fn make(folder: &LocalClusterFolder, plan: &LocalClusterPlan) -> Result<Loca
                     http: of(1, node)?,
                     etcd: (face == FaceKind::Etcd).then(|| of(2, node)).transpose()?,
                     kubernetes: (face == FaceKind::Kubernetes).then(|| kubernetes(node)).transpose()?,
+                    jobs: None,
                 })
             })
             .collect::<Result<_, CliError>>()?,
     };
+    if face == FaceKind::Nomad {
+        jobs::give_addresses(folder, &mut record)?;
+    }
     sync_folder(&forming.join("nodes")).map_err(|error| failed(&error))?;
     config::check(folder, &record)?;
     record.write(&forming.join("cluster.json"))?;

@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use revoada::node::config::KubernetesConfig;
+use revoada::node::config::{JobsConfig, KubernetesConfig};
 use revoada::node::joining::{JoinedNode, StoredDirectory};
 use revoada::node::{JOINED_AT, REMOVED_FILE};
 use revoada_core::error::ErrorKind;
@@ -22,7 +22,7 @@ use super::record::{LocalClusterRecord, NodeEntry};
 use crate::failure::CliError;
 
 /// Number of listeners that a node has at most.
-const LISTENERS_MAX: usize = 5;
+const LISTENERS_MAX: usize = 6;
 
 fn joining(folder: &LocalClusterFolder, name: &str) -> PathBuf {
     folder.node(name).join("joining")
@@ -62,6 +62,10 @@ pub fn add(folder: &LocalClusterFolder, record: &mut LocalClusterRecord, name: S
         })
     };
     let kubernetes = shared.map(kubernetes).transpose()?;
+    let mut jobs: Option<JobsConfig> = other.and_then(|other| other.jobs.clone());
+    if let Some(jobs) = &mut jobs {
+        jobs.listen = Some(next()?);
+    }
     let entry = NodeEntry {
         name,
         id,
@@ -69,6 +73,7 @@ pub fn add(folder: &LocalClusterFolder, record: &mut LocalClusterRecord, name: S
         http,
         etcd,
         kubernetes,
+        jobs,
     };
     record.nodes.push(entry.clone());
     record.write(&folder.record())?;

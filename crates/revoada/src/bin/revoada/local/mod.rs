@@ -15,6 +15,7 @@
 pub mod config;
 pub mod folder;
 pub mod installation;
+pub mod jobs;
 pub mod lock;
 pub mod machine;
 pub mod make;

@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use revoada_core::error::ErrorKind;
@@ -84,30 +84,38 @@ pub fn check_free(node: &str, address: SocketAddr) -> Result<(), CliError> {
     }
 }
 
+/// Returns true if a process could listen on an address now.
+pub fn is_free(address: SocketAddr) -> bool {
+    TcpListener::bind(address).is_ok()
+}
+
+/// Returns true if one of these processes listens on a TCP port.
+pub fn is_held_by(pids: &[u32], port: u16) -> bool {
+    let sockets = listening_sockets(port);
+    pids.iter().any(|pid| has_socket(*pid, &sockets))
+}
+
+/// Returns the sockets that listen on a TCP port, as the links of `/proc/PID/fd` name them.
+fn listening_sockets(port: u16) -> Vec<PathBuf> {
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| fs::read_to_string(table).unwrap_or_default());
+    let inodes = tables.iter().flat_map(|table| listening_inodes(table, port));
+    inodes.map(|inode| format!("socket:[{inode}]").into()).collect()
+}
+
+fn has_socket(pid: u32, sockets: &[PathBuf]) -> bool {
+    let mut descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    descriptors.any(|descriptor| fs::read_link(descriptor.path()).is_ok_and(|target| sockets.contains(&target)))
+}
+
 /// The process that listens on a TCP port of this machine, as far as this user may know.
 fn holder(port: u16) -> Option<String> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
-    let inodes: Vec<String> = tables
-        .iter()
-        .filter_map(|table| fs::read_to_string(table).ok())
-        .flat_map(|table| listening_inodes(&table, port))
-        .collect();
+    let sockets = listening_sockets(port);
     for process in fs::read_dir("/proc").ok()?.flatten() {
         let name = process.file_name();
         let Some(pid) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else {
             continue;
         };
-        let Ok(descriptors) = fs::read_dir(process.path().join("fd")) else {
-            continue;
-        };
-        let holds = |link: &Path| {
-            let target = fs::read_link(link).unwrap_or_default();
-            let target = target.as_os_str().as_bytes();
-            inodes
-                .iter()
-                .any(|inode| target == format!("socket:[{inode}]").as_bytes())
-        };
-        if descriptors.flatten().any(|descriptor| holds(&descriptor.path())) {
+        if has_socket(pid, &sockets) {
             let command = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
             return Some(format!("process {pid} ({})", command.trim()));
         }
@@ -146,6 +154,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let error = check_free("node-1", listener.local_addr().unwrap()).unwrap_err();
         assert_eq!(error.code(), 3);
+        let port = listener.local_addr().unwrap().port();
+        assert!(is_held_by(&[std::process::id()], port) && !is_held_by(&[], port));
         assert!(error.failure.message.contains("node-1"), "{error:?}");
         assert!(
             error.failure.message.contains(&std::process::id().to_string()),

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::net::SocketAddr;
 
-use revoada::node::config::KubernetesConfig;
+use revoada::node::config::{JobsConfig, KubernetesConfig};
 use revoada_core::error::ErrorKind;
 use revoada_core::{Digest, NodeId};
 use revoada_net::durable_file::{self, FileReaders};
@@ -53,19 +53,26 @@ pub struct NodeEntry {
     /// The listeners of its Kubernetes; none in a cluster that does not run one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<KubernetesConfig>,
+    /// Its addresses for Nomad's API; none in a cluster that does not serve it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jobs: Option<JobsConfig>,
 }
 
 impl NodeEntry {
     /// Returns all of its addresses.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         let kubernetes = self.kubernetes.iter().flat_map(KubernetesConfig::addresses);
-        self.listeners().chain(kubernetes.map(|(_, address)| address))
+        let shared = self.jobs.as_ref().and_then(|jobs| jobs.shared_listen);
+        self.listeners()
+            .chain(kubernetes.map(|(_, address)| address))
+            .chain(shared)
     }
 
     /// Returns the addresses that only this node's own process listens on, so that nobody has them while it does not
     /// run. Those of its Kubernetes are shared, or belong to processes that may outlive it.
     pub fn listeners(&self) -> impl Iterator<Item = SocketAddr> {
-        let all = [self.mesh, self.http].into_iter().chain(self.etcd);
+        let jobs = self.jobs.as_ref().and_then(|jobs| jobs.listen);
+        let all = [self.mesh, self.http].into_iter().chain(self.etcd).chain(jobs);
         all.filter(|address| address.port() != 0)
     }
 }
@@ -200,6 +207,7 @@ mod tests {
                 http: "127.0.0.1:7201".parse().unwrap(),
                 etcd: Some("127.0.0.1:2379".parse().unwrap()),
                 kubernetes: Some(KubernetesConfig::default()),
+                jobs: None,
             }],
         };
         let listeners: Vec<u16> = record.nodes[0].listeners().map(|address| address.port()).collect();

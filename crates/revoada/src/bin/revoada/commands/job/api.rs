@@ -1,0 +1,187 @@
+//! Calls of Nomad's API, and the fields of its answers.
+
+use clap::Args;
+use revoada::client::nomad::{NomadAnswer, NomadRequest};
+use revoada_core::error::ErrorKind;
+use revoada_plan::DEFAULT_NAMESPACE;
+use serde_json::Value;
+
+use super::environment::shell_word;
+use super::runners::WorkRunners;
+use crate::connect::CommandContext;
+use crate::failure::CliError;
+
+/// The kind under which jobs appear among resources.
+pub const KIND: &str = "Job";
+
+/// A job.
+#[derive(Debug, Clone, Args)]
+pub struct NamedJob {
+    /// Name of the job
+    #[arg(value_name = "JOB")]
+    pub name: String,
+    /// Namespace of the job
+    #[arg(short = 'n', long, value_name = "NS", default_value = DEFAULT_NAMESPACE)]
+    pub namespace: String,
+}
+
+impl NamedJob {
+    /// Names a job. An absent or empty namespace is the default one.
+    pub fn new(name: &str, namespace: Option<&str>) -> Self {
+        let namespace = namespace.filter(|namespace| !namespace.is_empty());
+        Self {
+            name: name.to_owned(),
+            namespace: namespace.unwrap_or(DEFAULT_NAMESPACE).to_owned(),
+        }
+    }
+
+    /// Adds its namespace to a request.
+    pub fn scoped(&self, request: NomadRequest) -> NomadRequest {
+        request.with("namespace", &self.namespace)
+    }
+
+    /// Sends a request in its namespace, and returns the body of the answer.
+    pub async fn call(&self, context: &CommandContext, request: NomadRequest) -> Result<Value, CliError> {
+        Ok(call(context, &self.scoped(request)).await?.body)
+    }
+
+    /// Reads the job; none if it does not exist.
+    pub async fn find(&self, context: &CommandContext) -> Result<Option<Value>, CliError> {
+        if_found(self.call(context, NomadRequest::get(&["job", &self.name])).await)
+    }
+
+    /// Reads the job.
+    pub async fn read(&self, context: &CommandContext) -> Result<Value, CliError> {
+        self.find(context).await?.ok_or_else(|| self.missing())
+    }
+
+    /// Reads a route below the job, such as `summary`.
+    pub async fn part(&self, context: &CommandContext, part: &str) -> Result<Value, CliError> {
+        self.call(context, NomadRequest::get(&["job", &self.name, part])).await
+    }
+
+    /// Returns the error if it does not exist.
+    pub fn missing(&self) -> CliError {
+        let message = format!("there is no job {:?} in the namespace {:?}", self.name, self.namespace);
+        CliError::new(ErrorKind::NotFound, message).hint("`revoada job list -A` shows all jobs")
+    }
+
+    /// Returns its arguments, for a command that a message suggests.
+    pub fn as_arguments(&self) -> String {
+        match &*self.namespace {
+            DEFAULT_NAMESPACE => shell_word(&self.name),
+            namespace => format!("{} -n {}", shell_word(&self.name), shell_word(namespace)),
+        }
+    }
+}
+
+/// Sends a request to some node.
+pub async fn call(context: &CommandContext, request: &NomadRequest) -> Result<NomadAnswer, CliError> {
+    Box::pin(context.call(async |client| client.nomad(request).await)).await
+}
+
+/// Turns "not found" into none.
+pub fn if_found(answer: Result<Value, CliError>) -> Result<Option<Value>, CliError> {
+    match answer {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+/// The remedy for a cluster that runs no jobs.
+pub const SWITCH_ON: &str = "`revoada up --api nomad` starts a cluster that runs jobs; to switch this one, set `face: { kind: \
+                             nomad }` in what `revoada get Cluster` prints, and apply that";
+
+/// Refuses a cluster that does not serve Nomad's API.
+pub async fn require(context: &CommandContext) -> Result<(), CliError> {
+    if WorkRunners::of(context).await?.has_jobs() {
+        return Ok(());
+    }
+    let message = "this cluster runs no jobs, because it does not serve the API nomad";
+    Err(CliError::new(ErrorKind::Unsupported, message).hint(SWITCH_ON))
+}
+
+/// Returns a string; empty for anything else.
+pub fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Returns a count; 0 for anything else.
+pub fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap_or_default()
+}
+
+/// Returns the items of a list; none for null.
+pub fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Returns the fields of an object; none for null.
+pub fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
+
+/// Returns the first digits of an id.
+pub fn short_id(id: &Value) -> &str {
+    text(id).get(..8).unwrap_or_default()
+}
+
+/// Returns `GROUP[INDEX]` of an allocation.
+pub fn instance(allocation: &Value) -> String {
+    let index = text(&allocation["Name"])
+        .rsplit_once('[')
+        .map_or("0]", |(_, index)| index);
+    format!("{}[{index}", text(&allocation["TaskGroup"]))
+}
+
+/// Returns true if an allocation never runs again.
+pub fn has_ended(allocation: &Value) -> bool {
+    !matches!(text(&allocation["ClientStatus"]), "pending" | "running")
+}
+
+/// Returns the allocations that stand for a job now, sorted: those that should run, and the last one of each instance that has
+/// no such allocation, if it failed or if nothing should run.
+pub fn current(allocations: &Value) -> Vec<&Value> {
+    let mut all: Vec<&Value> = items(allocations).iter().collect();
+    all.sort_by_key(|one| std::cmp::Reverse(number(&one["CreateIndex"])));
+    let is_wanted = |one: &Value| one["DesiredStatus"] == "run" && text(&one["NextAllocation"]).is_empty();
+    let mut chosen: Vec<&Value> = all.iter().copied().filter(|one| is_wanted(one)).collect();
+    let is_stopped = chosen.is_empty();
+    let mut names: std::collections::BTreeSet<&str> = chosen.iter().map(|one| text(&one["Name"])).collect();
+    for one in all {
+        if names.insert(text(&one["Name"])) && (is_stopped || one["ClientStatus"] == "failed") {
+            chosen.push(one);
+        }
+    }
+    chosen.sort_by_key(|one| (text(&one["TaskGroup"]), text(&one["Name"]).len(), text(&one["Name"])));
+    chosen
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_job_is_its_wanted_allocations_or_else_its_last_ones() {
+        let one = |id: u64, index: u32, desired: &str| json!({"CreateIndex": id, "Name": format!("a.b[{index}]"), "DesiredStatus": desired, "ClientStatus": "complete"});
+        let ids = |all: Value| {
+            current(&all)
+                .iter()
+                .map(|one| number(&one["CreateIndex"]))
+                .collect::<Vec<_>>()
+        };
+        let running = [
+            one(1, 2, "stop"),
+            one(2, 10, "run"),
+            one(3, 2, "run"),
+            one(4, 11, "stop"),
+        ];
+        assert_eq!(ids(json!(running)), [3, 2]);
+        assert_eq!(
+            ids(json!([one(1, 0, "stop"), one(3, 0, "stop"), one(2, 1, "stop")])),
+            [3, 2]
+        );
+    }
+}

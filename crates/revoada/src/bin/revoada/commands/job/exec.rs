@@ -1,0 +1,117 @@
+//! `exec` in a task of a job, over the WebSocket of Nomad's API.
+
+use std::io::{self, Write as _};
+
+use futures::{SinkExt as _, StreamExt as _};
+use revoada::client::nomad::{NomadRequest, frame_bytes, frame_field};
+use revoada_core::error::ErrorKind;
+use serde_json::{Value, json};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::Role;
+
+use super::api::text;
+use super::tasks::ChosenTasks;
+use crate::commands::pods::{self, ExecArguments};
+use crate::connect::CommandContext;
+use crate::failure::{CliError, CommandExit, CommandOutcome};
+
+pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: &ExecArguments) -> CommandOutcome {
+    let all = chosen.named.part(context, "allocations").await?;
+    let (allocation, task) = running_task(chosen, &all)?;
+    let request = NomadRequest::get(&["client", "allocation", text(&allocation["ID"]), "exec"])
+        .with("task", task)
+        .with("tty", "false")
+        .with("command", &json!(arguments.command).to_string());
+    let (request, mut nonce) = (chosen.named.scoped(request), [0; 16]);
+    revoada::system::entropy(&mut nonce).map_err(|error| CliError::file("cannot draw random bytes", &error))?;
+    let stream = context
+        .call(async |client| client.nomad_socket(&request, nonce).await)
+        .await?;
+    let (mut sink, mut messages) = WebSocketStream::from_raw_socket(stream, Role::Client, None)
+        .await
+        .split();
+    // Input and output flow independently: a command may write much before it reads.
+    let sending = async {
+        let mut stdin = arguments.stdin.then(pods::stdin);
+        let mut send = async |frame: Value| sink.send(Message::text(frame.to_string())).await.is_ok();
+        while let Some(stdin) = &mut stdin
+            && let Some(bytes) = stdin.recv().await
+            && send(json!({"stdin": {"data": frame_field(&bytes)}})).await
+        {}
+        // The receiving side reports a broken connection.
+        send(json!({"stdin": {"close": true}})).await;
+        std::future::pending().await
+    };
+    let receiving = async {
+        while let Some(Ok(message)) = messages.next().await {
+            if let Some(exit) = handle(context, message)? {
+                return Ok(exit);
+            }
+        }
+        Err(CliError::new(
+            ErrorKind::OutcomeUnknown,
+            "the connection ended before the command did",
+        ))
+    };
+    tokio::select! {
+        outcome = receiving => outcome,
+        never = sending => never,
+    }
+}
+
+/// Prints the output in a message, and returns the exit of the command once that has ended.
+fn handle(context: &CommandContext, message: Message) -> Result<Option<CommandExit>, CliError> {
+    let frame: Value = match message {
+        Message::Close(Some(close)) if !close.reason.is_empty() => {
+            let message = format!("the command cannot run: {}", close.reason);
+            return Err(CliError::new(ErrorKind::Unavailable, message));
+        }
+        message => serde_json::from_slice(&message.into_data()).unwrap_or_default(),
+    };
+    context.out.bytes(&frame_bytes(&frame["stdout"]["data"]))?;
+    // Whoever closed stderr does not want to know.
+    drop(io::stderr().lock().write_all(&frame_bytes(&frame["stderr"]["data"])));
+    let code = u8::try_from(frame["result"]["exit_code"].as_i64().unwrap_or_default()).unwrap_or(1);
+    Ok((frame["exited"] == true).then_some(CommandExit::Code(code)))
+}
+
+/// Returns the only chosen task that runs, in the first allocation that runs it.
+fn running_task<'v>(chosen: &ChosenTasks<'_>, all: &'v Value) -> Result<(&'v Value, &'v str), CliError> {
+    let mut running: Vec<(&Value, &str)> = Vec::new();
+    for allocation in chosen
+        .allocations(all)
+        .into_iter()
+        .filter(|one| one["ClientStatus"] == "running")
+    {
+        for (task, _) in chosen
+            .tasks_in(allocation)
+            .into_iter()
+            .filter(|(_, state)| state["State"] == "running")
+        {
+            if !running
+                .iter()
+                .any(|(other, name)| other["TaskGroup"] == allocation["TaskGroup"] && name == task)
+            {
+                running.push((allocation, task));
+            }
+        }
+    }
+    match running[..] {
+        [one] => Ok(one),
+        [] => Err(CliError::new(
+            ErrorKind::NotFound,
+            format!("no such task of the job {:?} runs", chosen.named.name),
+        )
+        .hint(format!(
+            "`revoada job status {}` shows why",
+            chosen.named.as_arguments()
+        ))),
+        _ => {
+            let mut error = CliError::invalid("the job runs several tasks; these choose one:");
+            let choice = |(one, task): &(&Value, &str)| format!("--group {} -c {task}", text(&one["TaskGroup"]));
+            error.failure.causes = running.iter().map(choice).collect();
+            Err(error)
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Makes jobs of the files that `apply` and `delete` read.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use revoada_core::resource::{Resource, hcl_blocks};
+use revoada_jobspec::compose::{ComposeFolder, ComposeInput, compose_job_name, translate_compose};
+use revoada_jobspec::{InvalidJob, JobFileVariables, JobTarget, admit_job, parse_job_file};
+use revoada_plan::StringMap;
+use serde_json::{Value, json};
+
+use super::api::{self, KIND, NamedJob, text};
+use crate::commands::files;
+use crate::failure::CliError;
+
+/// The options for Compose files.
+#[derive(Debug, Args)]
+pub struct ComposeArguments {
+    /// Name of the job of a Compose file [default: its `name`, or its folder]
+    #[arg(short = 'p', long, value_name = "NAME")]
+    pub project_name: Option<String>,
+    /// Enables the services of a Compose profile; repeatable
+    #[arg(long = "profile", value_name = "NAME")]
+    pub profiles: Vec<String>,
+    /// Variables for a Compose file [default: .env beside it]
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Option<PathBuf>,
+}
+
+/// A Compose file that was read.
+#[derive(Debug)]
+pub struct ComposeDocument {
+    /// Its path; `-` for stdin.
+    pub path: PathBuf,
+    /// Its text.
+    pub text: String,
+}
+
+/// A valid job that is about to be sent.
+pub struct PreparedJob {
+    /// Its name.
+    pub named: NamedJob,
+    /// The job in Nomad's JSON.
+    pub job: Value,
+    /// Nomad's `Submission`; null for none.
+    pub submission: Value,
+    /// The items of the variables with its secrets, by path.
+    pub secrets: BTreeMap<String, StringMap>,
+    /// Parts of its file that have no effect.
+    pub warnings: Vec<String>,
+}
+
+impl PreparedJob {
+    /// Validates a job, so that no document is sent before a bad one. `namespace` counts if the job names none.
+    fn new(mut job: Value, namespace: Option<&str>, what: &str) -> Result<Self, CliError> {
+        let own = |field: &str| Some(text(&job[field]).to_owned()).filter(|own| !own.is_empty());
+        let (name, region, own_namespace) = (own("ID").or_else(|| own("Name")), own("Region"), own("Namespace"));
+        let named = NamedJob::new(&name.unwrap_or_default(), own_namespace.as_deref().or(namespace));
+        job["Namespace"] = named.namespace.as_str().into();
+        let target = JobTarget {
+            // Only the cluster knows its region.
+            region: region.as_deref().unwrap_or("global"),
+            namespace: Some(&named.namespace),
+        };
+        admit_job(job.clone(), target).map_err(|invalid| cannot_run(what, invalid))?;
+        Ok(Self {
+            named,
+            job,
+            submission: Value::Null,
+            secrets: BTreeMap::new(),
+            warnings: Vec::new(),
+        })
+    }
+}
+
+fn cannot_run(what: &str, invalid: InvalidJob) -> CliError {
+    let mut error = CliError::invalid(format!("{what} cannot run"));
+    error.failure.causes = invalid.problems;
+    error
+}
+
+fn environment() -> StringMap {
+    let variables = std::env::vars_os();
+    variables
+        .filter_map(|(key, value)| key.into_string().ok().zip(value.into_string().ok()))
+        .collect()
+}
+
+impl ComposeDocument {
+    fn described(&self) -> String {
+        format!("the Docker Compose file {}", files::name(&self.path))
+    }
+
+    /// Returns the error for a cluster that runs no jobs.
+    pub fn unserved(&self) -> CliError {
+        let name = files::name(&self.path);
+        let message = format!("{name} is a Docker Compose file, and only a cluster with the API nomad runs those");
+        CliError::invalid(message).hint(api::SWITCH_ON)
+    }
+
+    fn folder(&self) -> Result<PathBuf, CliError> {
+        // Stdin and pipes are in the working folder.
+        let parent = self.path.parent().filter(|_| self.path.is_file());
+        let folder = Path::new(".").join(parent.unwrap_or(Path::new("")));
+        folder
+            .canonicalize()
+            .map_err(|error| CliError::unreadable(&folder, &error))
+    }
+
+    fn read<T>(
+        &self,
+        arguments: &ComposeArguments,
+        read: fn(ComposeInput<'_>) -> Result<T, InvalidJob>,
+    ) -> Result<T, CliError> {
+        let folder = self.folder()?;
+        let absolute = |path: &PathBuf| std::path::absolute(path).map_err(|error| CliError::unreadable(path, &error));
+        let env_file = arguments.env_file.as_ref().map(absolute).transpose()?;
+        let env_file = env_file.as_deref().map(Path::to_string_lossy);
+        let input = ComposeInput {
+            text: &self.text,
+            environment: &environment(),
+            files: &ComposeFolder(folder.clone()),
+            folder_name: &folder.file_name().unwrap_or_default().to_string_lossy(),
+            project_name: arguments.project_name.as_deref(),
+            profiles: &arguments.profiles,
+            env_file: env_file.as_deref(),
+        };
+        read(input).map_err(|invalid| cannot_run(&self.described(), invalid))
+    }
+
+    /// Returns the name of its job.
+    pub fn named(&self, arguments: &ComposeArguments, namespace: Option<&str>) -> Result<NamedJob, CliError> {
+        Ok(NamedJob::new(&self.read(arguments, compose_job_name)?, namespace))
+    }
+
+    /// Translates it.
+    pub fn prepare(&self, arguments: &ComposeArguments, namespace: Option<&str>) -> Result<PreparedJob, CliError> {
+        let mut translated = self.read(arguments, translate_compose)?;
+        let extension = self.path.extension().unwrap_or_default().to_string_lossy();
+        let other = self.path.with_extension(format!("override.{extension}"));
+        if other.exists() {
+            translated
+                .warnings
+                .push(format!("{} is not read: {MERGE}", other.display()));
+        }
+        Ok(PreparedJob {
+            secrets: translated.secrets,
+            warnings: translated.warnings,
+            ..PreparedJob::new(translated.job, namespace, &self.described())?
+        })
+    }
+}
+
+/// The remedy for a project in several files.
+pub const MERGE: &str = "`docker compose config` merges Compose files into one";
+
+/// Returns true for the resource of a Nomad job file, whose `spec` is its text or its JSON.
+pub fn is_job_file(resource: &Resource) -> bool {
+    let spec = &resource.content["spec"];
+    let is_job = spec.is_string() || spec["TaskGroups"].is_array() || spec["Job"].is_object();
+    resource.reference.group.is_empty() && resource.reference.kind == KIND && is_job
+}
+
+/// Reads the job of such a resource, and its `Submission`.
+fn job_of(resource: &Resource) -> Result<(Value, Value), CliError> {
+    let spec = &resource.content["spec"];
+    let Some(source) = spec.as_str() else {
+        let mut job = spec.get("Job").filter(|job| job.is_object()).unwrap_or(spec).clone();
+        if text(&job["ID"]).is_empty() {
+            job["ID"] = resource.reference.name.as_str().into();
+        }
+        return Ok((job, Value::Null));
+    };
+    // As with the `nomad` command, NOMAD_VAR_NAME sets the variable NAME.
+    let blocks = hcl_blocks(source).unwrap_or_default();
+    let declared = blocks.iter().filter(|block| block.name == "variable");
+    let names = declared.filter_map(|block| block.labels.as_ref()?.first());
+    let given = names.filter_map(|name| Some(((*name).to_owned(), std::env::var(format!("NOMAD_VAR_{name}")).ok()?)));
+    let variables = JobFileVariables {
+        flags: given.collect(),
+        ..JobFileVariables::default()
+    };
+    let job = parse_job_file(source, &variables).map_err(|invalid| cannot_run(&described(resource), invalid))?;
+    Ok((job, json!({"Source": source, "Format": "hcl2"})))
+}
+
+fn described(resource: &Resource) -> String {
+    format!("the job {:?}", resource.reference.name)
+}
+
+/// Validates the job of a job file.
+pub fn prepare_job_file(resource: &Resource) -> Result<PreparedJob, CliError> {
+    let (job, submission) = job_of(resource)?;
+    let prepared = PreparedJob::new(job, Some(&resource.reference.namespace), &described(resource))?;
+    Ok(PreparedJob { submission, ..prepared })
+}
+
+/// Returns the name of the job of a job file.
+pub fn name_of_job_file(resource: &Resource) -> Result<NamedJob, CliError> {
+    let (job, _) = job_of(resource)?;
+    let own = |field: &str| job[field].as_str().filter(|own| !own.is_empty());
+    let namespace = own("Namespace").or(Some(&resource.reference.namespace));
+    Ok(NamedJob::new(own("ID").unwrap_or(&resource.reference.name), namespace))
+}

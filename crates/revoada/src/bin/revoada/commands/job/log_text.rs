@@ -1,0 +1,151 @@
+//! Turns the frames of a task's log into lines.
+
+use revoada::client::nomad::frame_bytes;
+use serde_json::Value;
+
+use super::api::{items, number, text};
+use crate::output::printable;
+
+/// The longest line that is kept until its end; a longer one is broken.
+const LINE_BYTES_MAX: usize = 1 << 20;
+
+/// The end of the part of a log that was read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogPosition {
+    /// The number of the file.
+    pub file: u64,
+    /// The offset in it.
+    pub offset: u64,
+}
+
+impl LogPosition {
+    /// Moves behind a frame, whose `Offset` is that of its end, and returns its bytes that were not read before.
+    pub fn advance(&mut self, frame: &Value) -> Vec<u8> {
+        let mut bytes = frame_bytes(&frame["Data"]);
+        let file = text(&frame["File"])
+            .rsplit('.')
+            .next()
+            .and_then(|file| file.parse().ok());
+        let end = Self {
+            file: file.unwrap_or_default(),
+            offset: number(&frame["Offset"]),
+        };
+        if bytes.is_empty() || end <= *self {
+            return Vec::new();
+        }
+        if end.file == self.file {
+            let unread = usize::try_from(end.offset - self.offset).unwrap_or(usize::MAX);
+            bytes.drain(..bytes.len().saturating_sub(unread));
+        }
+        *self = end;
+        bytes
+    }
+
+    /// Returns its offset from the start of the oldest of the listed files whose names have `prefix`; 0 if its own is gone.
+    pub fn offset_among(self, files: &Value, prefix: &str) -> u64 {
+        let mut offset = 0;
+        for file in items(files) {
+            match text(&file["Name"])
+                .strip_prefix(prefix)
+                .and_then(|number| number.parse::<u64>().ok())
+            {
+                Some(older) if older < self.file => offset += number(&file["Size"]),
+                Some(own) if own == self.file => offset += self.offset,
+                _ => {}
+            }
+        }
+        offset
+    }
+}
+
+/// Splits bytes into lines.
+#[derive(Default)]
+pub struct LogLines {
+    /// The start of a line.
+    rest: Vec<u8>,
+}
+
+impl LogLines {
+    /// Adds bytes, and returns the lines that they complete, without their line breaks.
+    pub fn push(&mut self, bytes: &[u8]) -> Vec<Vec<u8>> {
+        let mut lines = Vec::new();
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let whole = part.strip_suffix(b"\n");
+            self.rest.extend_from_slice(whole.unwrap_or(part));
+            if whole.is_some() || self.rest.len() >= LINE_BYTES_MAX {
+                lines.push(std::mem::take(&mut self.rest));
+            }
+        }
+        lines
+    }
+
+    /// Returns true if a line has begun.
+    pub const fn has_rest(&self) -> bool {
+        !self.rest.is_empty()
+    }
+
+    /// Returns the line that has begun.
+    pub fn take_rest(&mut self) -> Option<Vec<u8>> {
+        Some(std::mem::take(&mut self.rest)).filter(|rest| !rest.is_empty())
+    }
+}
+
+/// Returns a line with its tabs and colours, and with everything else escaped that a terminal would obey.
+pub fn for_terminal(line: &[u8]) -> String {
+    let line = String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(line));
+    let escaped = |text: &str| text.split('\t').map(printable).collect::<Vec<_>>().join("\t");
+    let mut parts = line.split('\x1b');
+    let mut shown = escaped(parts.next().unwrap_or_default());
+    let mut reset = "";
+    for part in parts {
+        let codes = part.strip_prefix('[').and_then(|codes| codes.split_once('m'));
+        if codes.is_some_and(|(codes, _)| codes.bytes().all(|byte| byte.is_ascii_digit() || byte == b';')) {
+            shown.push('\x1b');
+            reset = "\x1b[0m";
+        } else {
+            shown.push_str(&printable("\x1b"));
+        }
+        shown.push_str(&escaped(part));
+    }
+    shown + reset
+}
+
+#[cfg(test)]
+mod tests {
+    use revoada::client::nomad::frame_field;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_stream_that_is_read_again_repeats_no_byte() {
+        let (mut position, mut lines) = (LogPosition::default(), LogLines::default());
+        let mut read = Vec::new();
+        for (data, file, offset) in [
+            ("a\nb", 0, 3),
+            ("a\n", 0, 2),
+            ("bc\n", 0, 5),
+            ("", 0, 0),
+            ("d\ne", 1, 3),
+            ("c\n", 0, 5),
+        ] {
+            let file = format!("alloc/logs/web.stdout.{file}");
+            let frame = json!({"Data": frame_field(data.as_bytes()), "File": file, "Offset": offset});
+            read.extend(lines.push(&position.advance(&frame)));
+        }
+        read.extend(lines.take_rest());
+        assert_eq!(read.join(&b' '), b"a bc d e");
+        let files =
+            json!([{"Name": "web.stdout.0", "Size": 5}, {"Name": "web.stderr.0", "Size": 9}, {"Name": "web.stdout.1"}]);
+        assert_eq!(position.offset_among(&files, "web.stdout."), 8);
+        assert_eq!(
+            position.offset_among(&json!([{"Name": "web.stdout.2", "Size": 7}]), "web.stdout."),
+            0
+        );
+    }
+
+    #[test]
+    fn a_line_keeps_its_colours_and_cannot_move_the_cursor() {
+        assert_eq!(for_terminal(b"\x1b[32mok\t\x1b[2J\r"), "\x1b[32mok\t\\u{1b}[2J\x1b[0m");
+    }
+}

@@ -1,0 +1,342 @@
+//! `job`, and the jobs in other commands: `apply`, `get`, `list`, `delete`, `logs` and `exec`.
+//!
+//! All of it calls Nomad's API on the usual connection, so contexts, permissions and the choice of a node work as for
+//! resources. Rejected: jobs as resources of the native API, a second way to the scheduler with its own rules.
+
+pub mod api;
+pub mod documents;
+pub mod environment;
+pub mod exec;
+pub mod input;
+mod log_text;
+pub mod logs;
+mod placement;
+pub mod runners;
+mod status;
+pub mod submit;
+pub mod tasks;
+pub mod work;
+
+use clap::{Args, Subcommand};
+use revoada::client::nomad::NomadRequest;
+use revoada_core::error::ErrorKind;
+use serde_json::{Value, json};
+
+use super::target::NamespaceFilterArguments;
+use crate::connect::CommandContext;
+use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::{OutputFormat, counted, note, printable};
+use api::{NamedJob, items, number, text};
+
+/// Lists, shows, stops and scales the jobs that the nodes run
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  revoada job list -A
+  revoada job status web                also shows why something does not run
+  revoada job stop web
+  revoada job scale web 3
+  revoada job scale shop api 3          the group api of the job shop
+  revoada job restart web
+  revoada job release-data db --node node-2
+  revoada job env                       for eval, before `nomad job run`
+
+Jobs need a cluster with the API nomad: `revoada up --api nomad`. `revoada
+apply` starts them, and `revoada logs job/web` prints their output.")]
+pub struct JobArguments {
+    #[command(subcommand)]
+    pub what: JobSubcommand,
+}
+
+/// The subcommands of `job`.
+#[derive(Debug, Subcommand)]
+pub enum JobSubcommand {
+    /// Lists the jobs
+    List {
+        /// Namespace of the jobs [default: default]
+        #[arg(short = 'n', long, value_name = "NS", conflicts_with = "all_namespaces")]
+        namespace: Option<String>,
+        /// All namespaces
+        #[arg(short = 'A', long)]
+        all_namespaces: bool,
+    },
+    /// Shows the groups, allocations and problems of a job
+    Status(NamedJob),
+    /// Stops a job; its data stays
+    Stop {
+        #[command(flatten)]
+        job: NamedJob,
+        /// Also deletes the job and its versions
+        #[arg(long)]
+        purge: bool,
+        /// Does not ask if the cluster is that of the current context
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Changes the number of a group's allocations
+    Scale {
+        #[command(flatten)]
+        job: NamedJob,
+        /// The new number; before it the group, if the job has several
+        #[arg(value_name = "[GROUP] COUNT", required = true)]
+        words: Vec<String>,
+    },
+    /// Restarts the running tasks of a job on their nodes
+    Restart {
+        #[command(flatten)]
+        job: NamedJob,
+        /// Only those of this group
+        #[arg(long, value_name = "NAME")]
+        group: Option<String>,
+    },
+    /// Gives up a job's data on a node, so that it can start elsewhere
+    ReleaseData(ReleaseArguments),
+    /// Prints NOMAD_ADDR and NOMAD_TOKEN for Nomad's tools
+    Env,
+}
+
+/// The data to give up.
+#[derive(Debug, Args)]
+pub struct ReleaseArguments {
+    #[command(flatten)]
+    job: NamedJob,
+    /// Only the data of this group
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+    /// Only the data on this node, by its name or id
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// Confirms it
+    #[arg(long)]
+    yes: bool,
+}
+
+pub async fn run(context: &CommandContext, arguments: JobArguments) -> CommandOutcome {
+    let (format, is_list) = (
+        context.out.format(OutputFormat::Table),
+        matches!(arguments.what, JobSubcommand::List { .. }),
+    );
+    if !matches!(
+        (format, is_list),
+        (OutputFormat::Table | OutputFormat::Json | OutputFormat::Yaml, _) | (OutputFormat::Name, true)
+    ) {
+        return Err(context.out.unsupported(format));
+    }
+    api::require(context).await?;
+    match arguments.what {
+        JobSubcommand::List {
+            namespace,
+            all_namespaces,
+        } => {
+            list(
+                context,
+                &NamespaceFilterArguments {
+                    namespace,
+                    all_namespaces,
+                },
+            )
+            .await
+        }
+        JobSubcommand::Status(job) => status::run(context, &job).await,
+        JobSubcommand::Stop { job, purge, yes } => stop(context, &job, purge, yes).await,
+        JobSubcommand::Scale { job, words } => scale(context, &job, &words).await,
+        JobSubcommand::Restart { job, group } => restart(context, &job, group.as_deref()).await,
+        JobSubcommand::ReleaseData(arguments) => release_data(context, &arguments).await,
+        JobSubcommand::Env => environment::run(context),
+    }
+}
+
+async fn list(context: &CommandContext, namespaces: &NamespaceFilterArguments) -> CommandOutcome {
+    let stubs = documents::stubs(context, namespaces).await?;
+    let all = items(&stubs.body);
+    let item = |stub: &Value| {
+        let sum = |field: &str| documents::total(stub, field);
+        json!({
+            "name": stub["ID"], "namespace": stub["Namespace"], "type": stub["Type"], "status": stub["Status"],
+            "stopped": stub["Stop"], "running": sum("Running"), "starting": sum("Starting"), "queued": sum("Queued"),
+        })
+    };
+    match context.out.format(OutputFormat::Table) {
+        OutputFormat::Name => context.out.text(&documents::names(&stubs.body))?,
+        OutputFormat::Table if all.is_empty() => note("no job found (-n NS searches a namespace, -A all of them)"),
+        _ => {
+            let listed = json!({"revision": stubs.index, "items": all.iter().map(item).collect::<Vec<_>>()});
+            context
+                .out
+                .value(&listed, || documents::table(&stubs.body).render(context.out.colour()))?;
+        }
+    }
+    Ok(CommandExit::Done)
+}
+
+/// Prints the result of a change: `fields` beside the job's name, or a sentence.
+fn tell(context: &CommandContext, job: &NamedJob, mut fields: Value, sentence: &str) -> CommandOutcome {
+    (fields["name"], fields["namespace"]) = (job.name.as_str().into(), job.namespace.as_str().into());
+    context
+        .out
+        .value(&fields, || printable(&format!("{}: {sentence}", job.name)) + "\n")?;
+    Ok(CommandExit::Done)
+}
+
+async fn stop(context: &CommandContext, job: &NamedJob, purge: bool, yes: bool) -> CommandOutcome {
+    job.read(context).await?;
+    let action = if purge { "deleted" } else { "stopped" };
+    context
+        .confirm_target(&format!("the job {:?} will be {action}", job.name), yes)
+        .await?;
+    let revision = match purge {
+        true => submit::purge(context, job, None, false)
+            .await?
+            .ok_or_else(|| job.missing())?,
+        false => number(&job.call(context, NomadRequest::delete(&["job", &job.name])).await?["JobModifyIndex"]),
+    };
+    tell(context, job, json!({"action": action, "revision": revision}), action)
+}
+
+/// Returns the name of a group of a job: the given one, or its only one.
+fn group_of<'a>(job: &'a Value, given: Option<&str>) -> Result<&'a str, CliError> {
+    let names: Vec<&str> = items(&job["TaskGroups"])
+        .iter()
+        .map(|group| text(&group["Name"]))
+        .collect();
+    let message = match (given, &names[..]) {
+        (None, [only]) => return Ok(only),
+        (None, _) => "the job has several groups: name one before the count".to_owned(),
+        (Some(given), _) => match names.iter().find(|name| **name == given) {
+            Some(name) => return Ok(name),
+            None => format!("the job has no group {given:?}"),
+        },
+    };
+    Err(CliError::invalid(message).hint(printable(&format!("its groups are {}", names.join(", ")))))
+}
+
+async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> CommandOutcome {
+    let (group, count) = match words {
+        [count] => (None, count),
+        [group, count] => (Some(group.as_str()), count),
+        _ => return Err(CliError::invalid("`job scale` takes JOB [GROUP] COUNT")),
+    };
+    let count: u32 = count
+        .parse()
+        .map_err(|_| CliError::invalid(format!("{count:?} is not a number of allocations")))?;
+    let whole = job.read(context).await?;
+    let group = group_of(&whole, group)?;
+    context.name_target()?;
+    let body = json!({"Count": count, "Target": {"Group": group}, "Message": "submitted by `revoada job scale`"});
+    let answer = job
+        .call(context, NomadRequest::put(&["job", &job.name, "scale"], &body))
+        .await?;
+    let failed = submit::unplaced(context, job, &answer).await;
+    submit::warn_of_unplaced(job, &failed);
+    let fields = json!({
+        "action": "scaled", "group": group, "count": count, "revision": answer["JobModifyIndex"],
+        "unplaced": placement::reasons_by_group(&failed),
+    });
+    tell(context, job, fields, &format!("the group {group} is scaled to {count}"))
+}
+
+async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>) -> CommandOutcome {
+    let whole = job.read(context).await?;
+    let group = group.map(|given| group_of(&whole, Some(given))).transpose()?;
+    let all = job.part(context, "allocations").await?;
+    let mut running = api::current(&all);
+    running.retain(|one| one["ClientStatus"] == "running" && group.is_none_or(|group| one["TaskGroup"] == group));
+    if running.is_empty() {
+        return Err(CliError::new(
+            ErrorKind::NotFound,
+            format!("no such allocation of {:?} runs", job.name),
+        )
+        .hint(format!("`revoada job status {}` shows why", job.as_arguments())));
+    }
+    context.name_target()?;
+    let mut restarted = Vec::new();
+    for one in &running {
+        let request = NomadRequest::put(&["client", "allocation", text(&one["ID"]), "restart"], &json!({}));
+        if let Err(mut error) = job.call(context, request).await {
+            error.failure.causes.push(format!(
+                "{} of {} allocations were restarted",
+                restarted.len(),
+                running.len()
+            ));
+            return Err(error);
+        }
+        restarted.push(&one["ID"]);
+    }
+    let sentence = format!(
+        "restarted {}",
+        counted(restarted.len() as u64, "allocation", "allocations")
+    );
+    tell(
+        context,
+        job,
+        json!({"action": "restarted", "allocations": restarted}),
+        &sentence,
+    )
+}
+
+/// Returns the id of a node. One that is no longer listed can be named by its whole id.
+async fn node_id(context: &CommandContext, node: &str) -> Result<String, CliError> {
+    if node.parse::<revoada_plan::WorkId>().is_ok() {
+        return Ok(node.to_owned());
+    }
+    let nodes = api::call(context, &NomadRequest::get(&["nodes"])).await?.body;
+    let mut found: Vec<&Value> = items(&nodes).iter().filter(|one| one["Name"] == node).collect();
+    if found.is_empty() {
+        found.extend(items(&nodes).iter().filter(|one| api::short_id(&one["ID"]) == node));
+    }
+    match found[..] {
+        [one] => Ok(text(&one["ID"]).to_owned()),
+        [] => Err(
+            CliError::new(ErrorKind::NotFound, format!("the cluster has no node {node:?}"))
+                .hint("without --node, the command gives up the data on all nodes"),
+        ),
+        _ => {
+            let mut error = CliError::invalid(format!("several nodes were called {node:?}: pass the id of one"));
+            let described = |one: &&Value| format!("{} is {}", text(&one["ID"]), text(&one["Status"]));
+            error.failure.causes = found.iter().map(described).collect();
+            Err(error)
+        }
+    }
+}
+
+async fn release_data(context: &CommandContext, arguments: &ReleaseArguments) -> CommandOutcome {
+    let ReleaseArguments { job, group, node, yes } = arguments;
+    let (id, place) = match node {
+        Some(node) => (node_id(context, node).await?, format!("{node:?}")),
+        None => (String::new(), "every node".to_owned()),
+    };
+    let part = group
+        .as_ref()
+        .map_or_else(String::new, |group| format!("the group {group:?} of "));
+    let question = format!(
+        "{part}the job {:?} gives up its data on {place}, and may start elsewhere without it",
+        job.name
+    );
+    context.confirm(&question, *yes).await?;
+    let body = json!({"Group": group.as_deref().unwrap_or_default(), "NodeID": id});
+    let answer = job
+        .call(context, NomadRequest::put(&["job", &job.name, "release-data"], &body))
+        .await?;
+    let (mut released, mut places) = (Vec::new(), Vec::new());
+    for one in items(&answer["Released"]) {
+        places.push(format!(
+            "{}[{}] on {}",
+            text(&one["Group"]),
+            one["Index"],
+            text(&one["NodeName"])
+        ));
+        released.push(
+            json!({"group": one["Group"], "index": one["Index"], "node": one["NodeName"], "volumes": one["Volumes"]}),
+        );
+    }
+    let sentence = match places.is_empty() {
+        true => "there is no such data to give up".to_owned(),
+        false => format!("gave up the data of {}; its files stay there", places.join(", ")),
+    };
+    tell(
+        context,
+        job,
+        json!({"action": "released", "released": released}),
+        &sentence,
+    )
+}

@@ -1,0 +1,67 @@
+//! Explains why groups have no node, from the `FailedTGAllocs` of an evaluation or a plan.
+
+use serde_json::Value;
+
+use super::api::{fields, number};
+use crate::output::{counted, printable};
+
+fn reasons(metrics: &Value) -> Vec<String> {
+    let nodes = |count: &Value| counted(number(count), "node", "nodes");
+    let mut reasons = Vec::new();
+    if number(&metrics["NodesEvaluated"]) == 0 {
+        reasons.push("no node of its pool and datacenters is ready and eligible".to_owned());
+    }
+    let filtered = fields(&metrics["ConstraintFiltered"]);
+    reasons
+        .extend(filtered.map(|(constraint, count)| format!("constraint \"{constraint}\" excludes {}", nodes(count))));
+    let exhausted = fields(&metrics["DimensionExhausted"]);
+    reasons.extend(
+        exhausted.map(|(dimension, count)| format!("dimension \"{dimension}\" is exhausted on {}", nodes(count))),
+    );
+    reasons
+}
+
+/// Returns the reasons of each group, for JSON.
+pub fn reasons_by_group(failed: &Value) -> Value {
+    Value::Object(
+        fields(failed)
+            .map(|(group, metrics)| (group.clone(), reasons(metrics).into()))
+            .collect(),
+    )
+}
+
+/// Returns a line for each group, and an indented one for each reason.
+pub fn explain(failed: &Value) -> String {
+    let mut text = String::new();
+    for (group, metrics) in fields(failed) {
+        let count = counted(number(&metrics["CoalescedFailures"]) + 1, "allocation", "allocations");
+        text.push_str(&format!("cannot place {count} of the group {group:?}:\n"));
+        text.extend(
+            reasons(metrics)
+                .iter()
+                .map(|reason| format!("  {}\n", printable(reason))),
+        );
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_constraint_and_dimension_has_a_line() {
+        let failed = json!({"web": {
+            "NodesEvaluated": 3, "CoalescedFailures": 1,
+            "ConstraintFiltered": {"${meta.rack} = a": 2}, "DimensionExhausted": {"memory": 1},
+        }});
+        let expected = "\
+cannot place 2 allocations of the group \"web\":
+  constraint \"${meta.rack} = a\" excludes 2 nodes
+  dimension \"memory\" is exhausted on 1 node
+";
+        assert_eq!(explain(&failed), expected);
+    }
+}

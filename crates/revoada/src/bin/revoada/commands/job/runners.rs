@@ -1,0 +1,119 @@
+//! Decides whether anything in a cluster runs a resource.
+//!
+//! The declaration says so: its API, and its backend. Kubernetes on the nodes reads its own keys and not the resources of the
+//! native API, so it runs none of them. Rejected: waiting for signs of life, which a slow image does not give either.
+
+use revoada_bridges::systemd::document as systemd;
+use revoada_core::declaration::{BackendKind, FaceKind};
+use revoada_core::error::ErrorKind;
+use revoada_core::resource::Resource;
+
+use crate::commands::declare;
+use crate::connect::CommandContext;
+use crate::failure::CliError;
+
+/// The parts of a declaration that run work.
+#[derive(Debug, Clone, Copy)]
+pub struct WorkRunners {
+    is_nomad: bool,
+    /// Another system stores the resources, and runs them.
+    is_bridge: bool,
+    is_kubernetes_bridge: bool,
+}
+
+impl WorkRunners {
+    /// Asks the cluster.
+    pub async fn of(context: &CommandContext) -> Result<Self, CliError> {
+        match Box::pin(declare::in_force(context)).await {
+            Ok(declaration) => Ok(Self::declared(declaration.face().kind(), declaration.backend().kind())),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::Denied | ErrorKind::NotFound | ErrorKind::Unsupported
+                ) =>
+            {
+                // The caller may not read the declaration, or one of the two programs is older. Names usually tell as much.
+                let status = context.find().await?.status;
+                let name = status.backend.as_ref().map(|backend| backend.name.as_str());
+                let backend = BackendKind::ALL.into_iter().find(|kind| Some(kind.name()) == name);
+                let is_nomad = status.cluster.id.starts_with(&format!("{}/", FaceKind::Nomad.name()));
+                let face = if is_nomad { FaceKind::Nomad } else { FaceKind::PureRaft };
+                Ok(Self::declared(face, backend.unwrap_or(BackendKind::Openraft)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn declared(face: FaceKind, backend: BackendKind) -> Self {
+        use BackendKind as B;
+        Self {
+            is_nomad: face == FaceKind::Nomad,
+            is_bridge: match backend {
+                B::KubeApiserver | B::NomadHttp | B::SystemdDbus | B::SupervisedSystemd => true,
+                B::Openraft | B::Memory | B::Folder | B::Etcd => false,
+            },
+            is_kubernetes_bridge: backend == B::KubeApiserver,
+        }
+    }
+
+    /// Returns true if the nodes run jobs.
+    pub const fn has_jobs(self) -> bool {
+        self.is_nomad
+    }
+
+    /// Returns true if a stored resource is work that nothing runs.
+    pub fn leave_idle(self, resource: &Resource) -> bool {
+        let reference = &resource.reference;
+        let is_run = if self.is_nomad {
+            let api_version = resource.content["apiVersion"].as_str().unwrap_or_default();
+            revoada_jobspec::runs_kind(api_version, &reference.kind)
+        } else if self.is_kubernetes_bridge {
+            reference.group != systemd::GROUP
+        } else {
+            // These refuse what they do not run.
+            self.is_bridge
+        };
+        is_work(resource) && !is_run
+    }
+}
+
+/// Returns true for the kinds that describe programs to run. People leave out `apiVersion`, so the core group counts for all.
+pub fn is_work(resource: &Resource) -> bool {
+    let reference = &resource.reference;
+    match (&*reference.group, &*reference.kind) {
+        (systemd::GROUP, kind) => kind != systemd::DROP_IN,
+        ("", "Pod" | "ReplicationController")
+        | ("" | "apps", "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet")
+        | ("" | "batch", "Job" | "CronJob") => true,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use revoada_core::resource::ResourceFormat;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn work_is_idle_unless_the_api_or_the_backend_runs_its_kind() {
+        use {BackendKind as B, FaceKind as F};
+        for (face, backend, api_version, kind, is_idle) in [
+            (F::PureRaft, B::Openraft, "apps/v1", "Deployment", true),
+            (F::PureRaft, B::Openraft, "v1", "ConfigMap", false),
+            (F::PureRaft, B::Openraft, "example.org/v1", "Job", false),
+            (F::PureRaft, B::Etcd, systemd::API_VERSION, "Service", true),
+            (F::Kubernetes, B::Openraft, "v1", "Pod", true),
+            (F::PureRaft, B::KubeApiserver, "batch/v1", "CronJob", false),
+            (F::BareMetalSupervisor, B::SupervisedSystemd, "v1", "Pod", false),
+            (F::Nomad, B::Openraft, "apps/v1", "Deployment", false),
+            (F::Nomad, B::Openraft, "apps/v1", "DaemonSet", true),
+        ] {
+            let content = json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "a"}});
+            let resource = Resource::from_content(content, ResourceFormat::Json).unwrap();
+            let idle = WorkRunners::declared(face, backend).leave_idle(&resource);
+            assert_eq!(idle, is_idle, "{face} {kind}");
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! Submits and purges jobs, for `apply` and `delete`.
+
+use std::time::Duration;
+
+use revoada::client::message::AppliedResource;
+use revoada::client::nomad::NomadRequest;
+use revoada_core::error::ErrorKind;
+use revoada_jobspec::compose::secrets_path;
+use revoada_plan::META_GROUP_NAMES;
+use revoada_store::ApplyAction;
+use serde_json::{Value, json};
+
+use super::api::{KIND, NamedJob, fields, if_found, items, number, text};
+use super::input::PreparedJob;
+use super::placement;
+use crate::connect::CommandContext;
+use crate::failure::CliError;
+use crate::output::{note, printable};
+
+/// Time limit for the scheduler's verdict on a job that is stored.
+const EVALUATION_LIMIT: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_millis(20);
+/// The counts of a plan, each with its words.
+const PLANNED: [(&str, &str); 6] = [
+    ("Place", "to create"),
+    ("Stop", "to stop"),
+    ("Migrate", "to move"),
+    ("Canary", "as canaries"),
+    ("InPlaceUpdate", "to update in place"),
+    ("DestructiveUpdate", "to replace"),
+];
+
+/// The result of a submission or a plan.
+pub struct SubmittedJob {
+    /// The fields that resources have too. The revision is the job's `JobModifyIndex`.
+    pub result: AppliedResource,
+    /// Further fields of its result in JSON: `warnings`, `unplaced` and `plan`.
+    pub details: Value,
+}
+
+/// Submits a job, or only plans it; and prints its warnings, and the reasons why parts of it have no node.
+pub async fn submit(
+    context: &CommandContext,
+    prepared: &PreparedJob,
+    if_revision: Option<u64>,
+    dry_run: bool,
+) -> Result<SubmittedJob, CliError> {
+    let named = &prepared.named;
+    let (answer, action) = match dry_run {
+        true => plan(context, prepared, if_revision).await?,
+        false => register(context, prepared, if_revision).await?,
+    };
+    let failed = match dry_run {
+        true => answer["FailedTGAllocs"].clone(),
+        false => unplaced(context, named, &answer).await,
+    };
+    let listed = text(&answer["Warnings"])
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("* "));
+    let warnings: Vec<&str> = prepared.warnings.iter().map(String::as_str).chain(listed).collect();
+    for warning in &warnings {
+        note(printable(&format!("warning: {}: {warning}", named.name)));
+    }
+    let planned = &answer["Annotations"]["DesiredTGUpdates"];
+    for (group, counts) in fields(planned) {
+        let counts = PLANNED.iter().map(|(field, words)| (number(&counts[field]), words));
+        let counts: Vec<String> = counts
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, words)| format!("{count} {words}"))
+            .collect();
+        if !counts.is_empty() {
+            note(printable(&format!(
+                "{}, group {group}: {}",
+                named.name,
+                counts.join(", ")
+            )));
+        }
+    }
+    warn_of_unplaced(named, &failed);
+    let mut details = json!({"warnings": warnings, "unplaced": placement::reasons_by_group(&failed)});
+    if dry_run {
+        details["plan"] = planned.clone();
+    }
+    let result = AppliedResource {
+        group: String::new(),
+        kind: KIND.to_owned(),
+        namespace: named.namespace.clone(),
+        name: named.name.clone(),
+        action,
+        revision: number(&answer["JobModifyIndex"]),
+    };
+    Ok(SubmittedJob { result, details })
+}
+
+/// Prints the reasons why groups have no node.
+pub fn warn_of_unplaced(named: &NamedJob, failed: &Value) {
+    if fields(failed).next().is_some() {
+        note(format!(
+            "warning: {}: {}",
+            printable(&named.name),
+            placement::explain(failed).trim_end()
+        ));
+        note(printable(&format!(
+            "hint: it starts when a node fits; `revoada job status {}` shows its state",
+            named.as_arguments()
+        )));
+    }
+}
+
+async fn plan(
+    context: &CommandContext,
+    prepared: &PreparedJob,
+    if_revision: Option<u64>,
+) -> Result<(Value, ApplyAction), CliError> {
+    let named = &prepared.named;
+    let body = json!({"Job": prepared.job, "Diff": true, "CreateNamespace": true});
+    let request = NomadRequest::put(&["job", &named.name, "plan"], &body).repeatable();
+    let answer = named.call(context, request).await?;
+    expect_revision(if_revision, number(&answer["JobModifyIndex"]))?;
+    let action = match text(&answer["Diff"]["Type"]) {
+        "Added" => ApplyAction::Created,
+        "None" if changed_secrets(context, prepared).await?.is_empty() => ApplyAction::Unchanged,
+        _ => ApplyAction::Updated,
+    };
+    Ok((answer, action))
+}
+
+fn expect_revision(expected: Option<u64>, found: u64) -> Result<(), CliError> {
+    match expected.filter(|expected| *expected != found) {
+        None => Ok(()),
+        Some(expected) => {
+            let message = format!("the job was expected at revision {expected}, and is at revision {found}");
+            Err(CliError::new(ErrorKind::Conflict, message))
+        }
+    }
+}
+
+async fn register(
+    context: &CommandContext,
+    prepared: &PreparedJob,
+    if_revision: Option<u64>,
+) -> Result<(Value, ApplyAction), CliError> {
+    let named = &prepared.named;
+    let former = match is_compose(&prepared.job) {
+        true => named.find(context).await?,
+        false => None,
+    };
+    let changed = changed_secrets(context, prepared).await?;
+    // A new version must find its new secrets, and one that is refused must change none. A new job waits for its variables,
+    // whose namespace may not exist before it.
+    if former.is_some() && !changed.is_empty() {
+        plan(context, prepared, if_revision).await?;
+        write_secrets(context, prepared, &changed).await?;
+    }
+    let body = json!({
+        "Job": prepared.job, "Submission": prepared.submission, "CreateNamespace": true,
+        "EnforceIndex": if_revision.is_some(), "JobModifyIndex": if_revision.unwrap_or_default(),
+    });
+    let answer = named.call(context, NomadRequest::put(&["jobs"], &body)).await?;
+    match &former {
+        Some(former) => {
+            let mut unused = secret_paths(former);
+            unused.retain(|path| !prepared.secrets.contains_key(path));
+            delete_variables(context, named, &unused).await?;
+        }
+        None => write_secrets(context, prepared, &changed)
+            .await
+            .map_err(|error| error.hint("the job is stored, and waits for its secrets: run the same command again"))?,
+    }
+    let action = match text(&answer["Changed"]) {
+        "created" => ApplyAction::Created,
+        "unchanged" if changed.is_empty() => ApplyAction::Unchanged,
+        _ => ApplyAction::Updated,
+    };
+    Ok((answer, action))
+}
+
+fn is_compose(job: &Value) -> bool {
+    job["Meta"][META_GROUP_NAMES] == "true"
+}
+
+fn variable_segments(path: &str) -> Vec<&str> {
+    std::iter::once("var").chain(path.split('/')).collect()
+}
+
+/// Returns the paths of the variables that differ from a job's secrets.
+async fn changed_secrets<'a>(context: &CommandContext, prepared: &'a PreparedJob) -> Result<Vec<&'a str>, CliError> {
+    let mut changed = Vec::new();
+    for (path, values) in &prepared.secrets {
+        let stored = prepared
+            .named
+            .call(context, NomadRequest::get(&variable_segments(path)))
+            .await;
+        if if_found(stored)?.is_none_or(|stored| stored["Items"] != json!(values)) {
+            changed.push(path.as_str());
+        }
+    }
+    Ok(changed)
+}
+
+async fn write_secrets(context: &CommandContext, prepared: &PreparedJob, paths: &[&str]) -> Result<(), CliError> {
+    for path in paths {
+        let body = json!({"Namespace": prepared.named.namespace, "Path": path, "Items": prepared.secrets[*path]});
+        let request = NomadRequest::put(&variable_segments(path), &body).repeatable();
+        prepared.named.call(context, request).await?;
+    }
+    Ok(())
+}
+
+/// Returns the paths of the variables in which `apply` has stored the secrets of a job.
+fn secret_paths(job: &Value) -> Vec<String> {
+    let has_secrets = |group: &&Value| {
+        let mut templates = items(&group["Tasks"]).iter().flat_map(|task| items(&task["Templates"]));
+        is_compose(job) && templates.any(|template| text(&template["DestPath"]).starts_with("secrets/secret-"))
+    };
+    let groups = items(&job["TaskGroups"]).iter().filter(has_secrets);
+    groups
+        .map(|group| secrets_path(text(&job["ID"]), text(&group["Name"])))
+        .collect()
+}
+
+async fn delete_variables(context: &CommandContext, named: &NamedJob, paths: &[String]) -> Result<(), CliError> {
+    for path in paths {
+        named
+            .call(context, NomadRequest::delete(&variable_segments(path)).repeatable())
+            .await?;
+    }
+    Ok(())
+}
+
+/// Waits for the evaluation of a write, and returns its `FailedTGAllocs`. The write stands whatever happens here, so any
+/// failure only loses the explanation.
+pub async fn unplaced(context: &CommandContext, named: &NamedJob, answer: &Value) -> Value {
+    let id = text(&answer["EvalID"]);
+    let verdict = async {
+        while !id.is_empty()
+            && let Ok(mut evaluation) = named.call(context, NomadRequest::get(&["evaluation", id])).await
+        {
+            if evaluation["Status"] != "pending" {
+                return evaluation
+                    .get_mut("FailedTGAllocs")
+                    .map(Value::take)
+                    .unwrap_or_default();
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Value::Null
+    };
+    tokio::time::timeout(EVALUATION_LIMIT, verdict)
+        .await
+        .unwrap_or_default()
+}
+
+/// Stops a job, and deletes it with the secrets of its Compose file. Returns the revision; none if it does not exist.
+pub async fn purge(
+    context: &CommandContext,
+    named: &NamedJob,
+    if_revision: Option<u64>,
+    dry_run: bool,
+) -> Result<Option<u64>, CliError> {
+    let Some(job) = named.find(context).await? else {
+        return Ok(None);
+    };
+    let revision = number(&job["JobModifyIndex"]);
+    expect_revision(if_revision, revision)?;
+    if dry_run {
+        return Ok(Some(revision));
+    }
+    if if_revision.is_some() {
+        return Err(
+            CliError::invalid("Nomad's API cannot delete a job only at one revision").hint("leave out --if-revision"),
+        );
+    }
+    let request = NomadRequest::delete(&["job", &named.name]).with("purge", "true");
+    let answer = named.call(context, request).await?;
+    delete_variables(context, named, &secret_paths(&job)).await?;
+    Ok(Some(number(&answer["JobModifyIndex"])))
+}

@@ -1,0 +1,139 @@
+//! The tasks that `logs` and `exec` name, as in `job/web` or `deployment/web -c proxy`.
+
+use revoada_core::resource::KindSelector;
+use serde_json::Value;
+
+use super::api::{self, NamedJob, items, text};
+use super::runners::WorkRunners;
+use crate::commands::kinds::fits;
+use crate::commands::pods::OfPod;
+use crate::connect::CommandContext;
+use crate::failure::CliError;
+
+/// The kinds whose resources run as jobs, each with its group and the prefix of its jobs' names.
+const KINDS: [(&str, &str, &str); 4] = [
+    (api::KIND, "", ""),
+    ("Pod", "", "pod-"),
+    ("Deployment", "apps", "deployment-"),
+    ("StatefulSet", "apps", "statefulset-"),
+];
+
+/// Some tasks of a job.
+pub struct ChosenTasks<'a> {
+    /// The name of the job.
+    pub named: NamedJob,
+    /// The job.
+    pub job: Value,
+    of: &'a OfPod,
+}
+
+impl<'a> ChosenTasks<'a> {
+    /// Finds the job that the arguments name; none if they name a Pod in a cluster without jobs.
+    pub async fn find(context: &CommandContext, of: &'a OfPod) -> Result<Option<Self>, CliError> {
+        let names = job_names(&of.pod)?;
+        let is_pod = !of.pod.contains('/') || crate::commands::kinds::pod_name(&of.pod).is_ok();
+        if !is_pod || of.group.is_some() || of.alloc.is_some() {
+            api::require(context).await?;
+        } else if !WorkRunners::of(context).await?.has_jobs() {
+            return Ok(None);
+        }
+        let mut missing = None;
+        for name in names {
+            let named = NamedJob::new(&name, of.namespace.as_deref());
+            match named.find(context).await? {
+                Some(job) => return Self { named, job, of }.checked().map(Some),
+                None => missing = Some(named.missing()),
+            }
+        }
+        missing.map_or(Ok(None), Err)
+    }
+
+    fn checked(self) -> Result<Self, CliError> {
+        if self.declared().next().is_some() {
+            return Ok(self);
+        }
+        let all = tasks_of(&self.job).map(|(group, task)| format!("--group {} -c {task}", text(&group["Name"])));
+        let mut error = CliError::invalid(format!("{} has no such group or task; these choose one:", self.of.pod));
+        error.failure.causes = all.collect();
+        Err(error)
+    }
+
+    /// Returns the chosen tasks of the job, each with its group.
+    pub fn declared(&self) -> impl Iterator<Item = (&Value, &str)> {
+        tasks_of(&self.job).filter(|(group, task)| self.has(text(&group["Name"]), task))
+    }
+
+    fn has(&self, group: &str, task: &str) -> bool {
+        let is = |wanted: &Option<String>, name: &str| wanted.as_ref().is_none_or(|wanted| wanted == name);
+        is(&self.of.group, group) && is(&self.of.container, task)
+    }
+
+    /// Returns true if one allocation is chosen.
+    pub const fn is_one_allocation(&self) -> bool {
+        self.of.alloc.is_some()
+    }
+
+    /// Returns the chosen allocations: the current ones, or those whose id has the prefix.
+    pub fn allocations<'v>(&self, all: &'v Value) -> Vec<&'v Value> {
+        match &self.of.alloc {
+            Some(prefix) => items(all)
+                .iter()
+                .filter(|one| text(&one["ID"]).starts_with(prefix))
+                .collect(),
+            None => api::current(all),
+        }
+    }
+
+    /// Returns the chosen tasks of an allocation, each with its state.
+    pub fn tasks_in<'v>(&self, allocation: &'v Value) -> Vec<(&'v String, &'v Value)> {
+        let group = text(&allocation["TaskGroup"]);
+        api::fields(&allocation["TaskStates"])
+            .filter(|(task, _)| self.has(group, task))
+            .collect()
+    }
+}
+
+fn tasks_of(job: &Value) -> impl Iterator<Item = (&Value, &str)> {
+    let groups = items(&job["TaskGroups"]).iter();
+    groups.flat_map(|group| {
+        items(&group["Tasks"])
+            .iter()
+            .map(move |task| (group, text(&task["Name"])))
+    })
+}
+
+/// Returns the names of the jobs that an argument may stand for. A bare name is a Pod, or else a job.
+fn job_names(argument: &str) -> Result<Vec<String>, CliError> {
+    let Some((typed, name)) = argument.split_once('/') else {
+        return Ok(vec![format!("pod-{argument}"), argument.to_owned()]);
+    };
+    let is_typed = |(kind, group, _): &&(&str, &str, &str)| {
+        let (kind, group) = ((*kind).to_owned(), (*group).to_owned());
+        typed
+            .parse()
+            .is_ok_and(|typed| fits(&typed, &KindSelector { kind, group }))
+    };
+    match KINDS.iter().find(is_typed) {
+        Some((_, _, prefix)) if !name.is_empty() => Ok(vec![format!("{prefix}{name}")]),
+        _ => Err(CliError::invalid(format!(
+            "{argument} is not a Pod, a job, a Deployment or a StatefulSet"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_in_any_spelling_becomes_the_prefix_of_its_job() {
+        for (argument, job) in [
+            ("job/a/periodic-1", "a/periodic-1"),
+            ("deploy/a", "deployment-a"),
+            ("a", "pod-a"),
+        ] {
+            assert_eq!(job_names(argument).unwrap()[0], job);
+        }
+        assert_eq!(job_names("cm/a").unwrap_err().code(), 2);
+    }
+}

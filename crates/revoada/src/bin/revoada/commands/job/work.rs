@@ -1,0 +1,128 @@
+//! Sorts the input of `apply` into resources and jobs, and finds the work that nothing runs.
+
+use std::collections::BTreeSet;
+
+use revoada::client::message::AppliedResource;
+use revoada_core::resource::Resource;
+use revoada_jobspec::{PodJob, job_of_resource};
+
+use super::input::{ComposeDocument, MERGE, PreparedJob, is_job_file, prepare_job_file};
+use super::runners::{WorkRunners, is_work};
+use crate::commands::apply::ApplyArguments;
+use crate::commands::files::InputDocuments;
+use crate::connect::CommandContext;
+use crate::failure::CliError;
+use crate::output::{note, printable};
+
+/// A part of the input.
+pub enum ApplyStep {
+    /// Resources that follow each other.
+    Resources(Vec<Resource>),
+    /// A job.
+    Job(Box<PreparedJob>),
+}
+
+/// The validated input of `apply`.
+#[derive(Default)]
+pub struct AppliedWork {
+    /// Its parts, in order.
+    pub steps: Vec<ApplyStep>,
+    /// The nodes run some of its resources as jobs.
+    pub has_pods: bool,
+    /// The groups and kinds of the resources that nothing runs.
+    idle: BTreeSet<(String, String)>,
+}
+
+impl AppliedWork {
+    /// Translates and validates all jobs. It asks the cluster only if there is work among the documents.
+    pub async fn prepare(
+        context: &CommandContext,
+        documents: InputDocuments,
+        arguments: &ApplyArguments,
+    ) -> Result<Self, CliError> {
+        let InputDocuments { resources, compose } = documents;
+        let mut work = Self::default();
+        if compose.is_empty() && !resources.iter().any(is_work) {
+            work.steps.push(ApplyStep::Resources(resources));
+            return Ok(work);
+        }
+        let runners = WorkRunners::of(context).await?;
+        if let Some((_, document)) = compose.first().filter(|_| !runners.has_jobs()) {
+            return Err(document.unserved());
+        }
+        refuse_shared_projects(&compose, arguments)?;
+        for pod in resources
+            .iter()
+            .filter(|one| runners.has_jobs() && is_work(one) && !runners.leave_idle(one))
+        {
+            warn_of_unused_fields(pod, &resources);
+            work.has_pods = true;
+        }
+        let mut projects = compose.iter().peekable();
+        // The end is a position too.
+        for (position, resource) in resources.into_iter().map(Some).chain([None]).enumerate() {
+            while let Some((_, document)) = projects.next_if(|(at, _)| *at == position) {
+                let job = document.prepare(&arguments.compose, arguments.namespace.as_deref())?;
+                work.steps.push(ApplyStep::Job(Box::new(job)));
+            }
+            if let Some(resource) = resource {
+                work.add(resource, runners)?;
+            }
+        }
+        Ok(work)
+    }
+
+    fn add(&mut self, resource: Resource, runners: WorkRunners) -> Result<(), CliError> {
+        if runners.has_jobs() && is_job_file(&resource) {
+            self.steps.push(ApplyStep::Job(Box::new(prepare_job_file(&resource)?)));
+            return Ok(());
+        }
+        if runners.leave_idle(&resource) {
+            self.idle
+                .insert((resource.reference.group.clone(), resource.reference.kind.clone()));
+        }
+        match self.steps.last_mut() {
+            Some(ApplyStep::Resources(resources)) => resources.push(resource),
+            _ => self.steps.push(ApplyStep::Resources(vec![resource])),
+        }
+        Ok(())
+    }
+
+    /// Returns true if nothing runs a stored resource, although it is work.
+    pub fn is_idle(&self, result: &AppliedResource) -> bool {
+        self.idle.contains(&(result.group.clone(), result.kind.clone()))
+    }
+}
+
+/// Refuses two Compose files of one project: the second would replace the job of the first.
+fn refuse_shared_projects(compose: &[(usize, ComposeDocument)], arguments: &ApplyArguments) -> Result<(), CliError> {
+    let mut names = BTreeSet::new();
+    for (_, document) in compose {
+        let name = document.named(&arguments.compose, None)?.name;
+        if !names.insert(name.clone()) {
+            let message = format!("several Compose files have the project name {name}, and they are not merged");
+            return Err(CliError::invalid(message).hint(format!("{MERGE}; or give each a `name:` of its own")));
+        }
+    }
+    Ok(())
+}
+
+/// Prints the fields of a resource that have no effect in its job. The node reports the errors, since only it has every
+/// ConfigMap and Secret.
+fn warn_of_unused_fields(resource: &Resource, beside: &[Resource]) {
+    let find = |(kind, name): (String, String)| {
+        let is_it = |other: &&Resource| other.reference.kind == kind && other.reference.name == name;
+        let content = beside.iter().rfind(is_it)?.content.clone();
+        Some(((kind, name), content))
+    };
+    let referenced = PodJob::references(&resource.content)
+        .into_iter()
+        .filter_map(find)
+        .collect();
+    for warning in job_of_resource(&resource.content, &referenced)
+        .iter()
+        .flat_map(|job| &job.warnings)
+    {
+        note(printable(&format!("warning: {}: {warning}", resource.reference)));
+    }
+}
