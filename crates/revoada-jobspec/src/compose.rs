@@ -108,7 +108,10 @@ fn one_problem(problem: String) -> InvalidJob {
     }
 }
 
-/// Escapes a text, so that the agent does not replace `${…}` in it.
+/// The key in the job's metadata whose value is a dollar sign.
+const DOLLAR_KEY: &str = "dollar";
+
+/// Escapes a text, so that it is the same after the agent has replaced `${…}` in it, which it does once.
 fn literal(text: &str) -> String {
-    text.replace("${", "$${")
+    text.replace("${", &format!("${{NOMAD_META_{DOLLAR_KEY}}}{{"))
 }

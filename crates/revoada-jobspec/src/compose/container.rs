@@ -20,7 +20,7 @@ const STRING_OPTIONS: [(&str, &str); 7] = [
     ("runtime", "runtime"),
 ];
 /// Keys with a list of strings.
-const LIST_OPTIONS: [(&str, &str); 7] = [
+const LIST_OPTIONS: [(&str, &str); 8] = [
     ("cap_add", "cap_add"),
     ("cap_drop", "cap_drop"),
     ("dns", "dns_servers"),
@@ -28,6 +28,7 @@ const LIST_OPTIONS: [(&str, &str); 7] = [
     ("dns_opt", "dns_options"),
     ("group_add", "group_add"),
     ("security_opt", "security_opt"),
+    ("tmpfs", "tmpfs"),
 ];
 /// Keys with a boolean.
 const FLAG_OPTIONS: [(&str, &str); 5] = [
@@ -103,7 +104,7 @@ fn literals(texts: &[impl AsRef<str>]) -> Value {
 
 /// Returns a mapping or a list of `KEY=VALUE` as a block of the driver.
 fn block(field: &ComposeField<'_>) -> Value {
-    let pair = |(key, value): (&str, Option<&str>)| (key.to_owned(), literal(value.unwrap_or_default()).into());
+    let pair = |(key, value): (&str, Option<&str>)| (literal(key), literal(value.unwrap_or_default()).into());
     json!([field.pairs().into_iter().map(pair).collect::<Map<_, _>>()])
 }
 

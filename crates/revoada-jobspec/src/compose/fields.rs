@@ -276,7 +276,7 @@ fn duration_ns(text: &str) -> Option<u64> {
 }
 
 /// Parses a size, whose units are powers of 1024.
-pub fn size_bytes(text: &str) -> Option<u64> {
+fn size_bytes(text: &str) -> Option<u64> {
     let (number, unit) = leading_number(text)?;
     let unit = unit.trim_start().to_ascii_lowercase();
     let unit = unit.strip_suffix("ib").or(unit.strip_suffix('b')).unwrap_or(&unit);

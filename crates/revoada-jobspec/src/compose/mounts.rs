@@ -6,19 +6,19 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use revoada_plan::StringMap;
 use revoada_plan::limits::VARIABLE_BYTES_MAX;
 use serde_json::{Value, json};
 
-use super::fields::{ComposeField, ComposeSection, size_bytes};
+use super::fields::{ComposeField, ComposeSection};
 use super::files::{ComposeEntry, read_file};
 use super::limits::{DEPTH_MAX, SHIPPED_BYTES_MAX, SHIPPED_FILES_MAX};
 use super::{ComposeInput, literal};
 
 /// Files that only keep an empty folder in a repository.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".gitignore", ".keep"];
+
+const NOT_TEXT: &str = "a job carries only text in UTF-8";
 
 /// The definitions that the services of a project share.
 pub struct ProjectStorage<'a> {
@@ -74,7 +74,7 @@ impl<'a> ProjectStorage<'a> {
     }
 
     /// Returns the content of a config or a secret.
-    fn content(&self, definition: &ComposeField<'_>) -> Result<Vec<u8>, String> {
+    fn content(&self, definition: &ComposeField<'_>) -> Result<String, String> {
         if !definition.is_set() {
             return Err(format!("{} is not defined", definition.path));
         }
@@ -89,9 +89,12 @@ impl<'a> ProjectStorage<'a> {
                 "{} is not supported: use `file` or `environment`",
                 external.path
             )),
-            [Some(path), None, None] => read_file(self.input.files, path)?.ok_or(format!("{path} does not exist")),
+            [Some(path), None, None] => {
+                let bytes = read_file(self.input.files, path)?.ok_or_else(|| format!("{path} does not exist"))?;
+                String::from_utf8(bytes).map_err(|_| format!("cannot use {path}: {NOT_TEXT}"))
+            }
             [None, Some(name), None] => match self.variables.get(name) {
-                Some(value) => Ok(value.clone().into_bytes()),
+                Some(value) => Ok(value.clone()),
                 None => Err(format!("the variable {name} is not set")),
             },
             [None, None, Some(content)] => Ok(content.into()),
@@ -204,28 +207,6 @@ impl<'a> MountEntry<'a> {
         };
         kind.and(target).map(|_| entry)
     }
-
-    /// Reads `TARGET[:OPTIONS]`, an entry of `tmpfs`.
-    fn tmpfs(item: &ComposeField<'a>) -> Option<Self> {
-        let text = item.required()?;
-        let (target, options) = text.split_once(':').unwrap_or((text, ""));
-        let mut entry = Self {
-            kind: "tmpfs",
-            target,
-            ..Self::default()
-        };
-        for option in options.split(',') {
-            let (key, value) = option.split_once('=').unwrap_or((option, ""));
-            match (key, size_bytes(value), u32::from_str_radix(value, 8)) {
-                ("size", Some(bytes), _) => entry.tmpfs_bytes = Some(bytes),
-                ("mode", _, Ok(mode)) => entry.tmpfs_mode = Some(mode),
-                ("ro", ..) => entry.read_only = true,
-                ("" | "rw" | "nosuid" | "nodev", ..) => {}
-                _ => item.warn(format!("the option {option:?} has no effect")),
-            }
-        }
-        Some(entry)
-    }
 }
 
 fn mode(field: &ComposeField<'_>) -> Option<u32> {
@@ -256,23 +237,15 @@ impl ServiceMounts {
         secrets_path: &str,
     ) -> Self {
         let mut all = Self::default();
-        let mut add = |item: &ComposeField<'_>, entry: Option<MountEntry<'_>>| {
-            if let Some(Err(why)) = entry.map(|entry| all.add_mount(storage, name, item, &entry)) {
+        for item in service.get("volumes").items() {
+            let entry = if item.value.is_object() {
+                MountEntry::long(&item)
+            } else {
+                MountEntry::short(&item)
+            };
+            if let Some(Err(why)) = entry.map(|entry| all.add_mount(storage, name, &item, &entry)) {
                 item.refuse(why);
             }
-        };
-        for item in service.get("volumes").items() {
-            add(
-                &item,
-                if item.value.is_object() {
-                    MountEntry::long(&item)
-                } else {
-                    MountEntry::short(&item)
-                },
-            );
-        }
-        for item in service.get("tmpfs").items() {
-            add(&item, MountEntry::tmpfs(&item));
         }
         for (key, variable) in [("configs", None), ("secrets", Some(secrets_path))] {
             for item in service.get(key).items() {
@@ -321,14 +294,21 @@ impl ServiceMounts {
             "tmpfs" => self.mounts.push(tmpfs_mount(entry)),
             "volume" => {
                 let name = match source {
-                    "" => Some(storage.volume_of_path(service, target)),
-                    _ => storage.volumes.get(source).cloned(),
+                    // Each replica has its own, and keeps it over updates.
+                    "" => storage.volume_of_path(service, target) + "_${NOMAD_ALLOC_INDEX}",
+                    _ => literal(
+                        storage
+                            .volumes
+                            .get(source)
+                            .ok_or_else(|| format!("volumes.{source} is not defined"))?,
+                    ),
                 };
-                let name = name.ok_or_else(|| format!("volumes.{source} is not defined"))?;
+                let mut mount =
+                    json!({"type": "volume", "source": name, "target": literal(target), "readonly": read_only});
                 if entry.no_copy {
-                    item.warn("nocopy has no effect");
+                    mount["volume_options"] = json!([{"no_copy": true}]);
                 }
-                self.mount("volume", &name, target, read_only);
+                self.mounts.push(mount);
             }
             "bind" if source.is_empty() => return Err("a bind mount needs a source".to_owned()),
             "bind" if source.starts_with(['/', '~']) => self.binds.push(node_bind(storage, entry)?),
@@ -374,7 +354,9 @@ impl ServiceMounts {
         let (copy, before) = (format!("local/mount-{}", self.mounts.len()), self.templates.len());
         self.ship(storage, item, source, &copy, found)?;
         if self.templates.len() == before {
-            return Err(format!("{source} has only empty folders: use a named volume"));
+            return Err(format!(
+                "{source} has no file that can be copied: use a named volume, or an absolute path on the nodes"
+            ));
         }
         self.mount("bind", &copy, target, read_only);
         Ok(())
@@ -392,7 +374,11 @@ impl ServiceMounts {
         match found {
             ComposeEntry::Missing => {}
             ComposeEntry::File { bytes, executable } => {
-                let template = literal_template(&bytes, copy, if executable { 0o755 } else { 0o644 });
+                let Ok(text) = String::from_utf8(bytes) else {
+                    item.warn(format!("{source} is not copied: {NOT_TEXT}"));
+                    return Ok(());
+                };
+                let template = literal_template(&text, copy, if executable { 0o755 } else { 0o644 });
                 storage.spend(template.to_string().len())?;
                 self.templates.push(template);
             }
@@ -452,17 +438,13 @@ impl ServiceMounts {
     }
 
     /// Keeps the value of a secret for the variable at `path`, and returns the template that reads it.
-    fn keep_secret(&mut self, path: &str, name: &str, bytes: Vec<u8>) -> Result<String, String> {
+    fn keep_secret(&mut self, path: &str, name: &str, value: String) -> Result<String, String> {
         if !name
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'))
         {
             return Err("the name of a secret has letters, digits, ., - and _".to_owned());
         }
-        let (value, decoding) = match String::from_utf8(bytes) {
-            Ok(text) => (text, ""),
-            Err(error) => (BASE64.encode(error.as_bytes()), " | base64Decode"),
-        };
         self.secrets.insert(name.to_owned(), value);
         if self
             .secrets
@@ -476,7 +458,7 @@ impl ServiceMounts {
             ));
         }
         Ok(format!(
-            "{{{{ with nomadVar \"{path}\" }}}}{{{{ index . \"{name}\"{decoding} }}}}{{{{ end }}}}"
+            "{{{{ with nomadVar \"{path}\" }}}}{{{{ index . \"{name}\" }}}}{{{{ end }}}}"
         ))
     }
 }
@@ -518,22 +500,13 @@ fn template(text: &str, destination: &str, mode: u32) -> Value {
     json!({"EmbeddedTmpl": text, "DestPath": literal(destination), "Perms": format!("{mode:04o}"), "Splay": 0})
 }
 
-/// Returns a template that renders to exactly these bytes.
-fn literal_template(bytes: &[u8], destination: &str, mode: u32) -> Value {
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) if !text.is_empty() && !text.contains('\0') => text,
-        _ => {
-            return template(
-                &format!("{{{{ base64Decode \"{}\" }}}}", BASE64.encode(bytes)),
-                destination,
-                mode,
-            );
-        }
-    };
-    let mut template = template(text, destination, mode);
+/// Returns a template that renders to exactly this text.
+fn literal_template(text: &str, destination: &str, mode: u32) -> Value {
+    // A template cannot be empty.
+    let mut template = template(if text.is_empty() { "{{ \"\" }}" } else { text }, destination, mode);
     if text.contains("{{") {
         // A text does not contain its own digest.
-        template["LeftDelim"] = format!("<{}", &blake3::hash(bytes).to_hex()[..32]).into();
+        template["LeftDelim"] = format!("<{}", &blake3::hash(text.as_bytes()).to_hex()[..32]).into();
         template["RightDelim"] = ">".into();
     }
     template

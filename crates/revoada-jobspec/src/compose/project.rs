@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::fields::{ComposeField, ComposeSection};
 use super::limits::SERVICES_MAX;
 use super::mounts::{ProjectStorage, ServiceMounts};
-use super::{ComposeInput, ComposeJob, container, ports, scheduling, secrets_path, variables};
+use super::{ComposeInput, ComposeJob, DOLLAR_KEY, container, ports, scheduling, secrets_path, variables};
 
 /// The variable with the name of the project.
 pub const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
@@ -84,7 +84,8 @@ pub fn translate(input: ComposeInput<'_>, name: &str, variables: &StringMap, fil
         services.refuse("`deploy.mode: global` has to be on all services or on none: move them to a file of their own");
     }
     let job = json!({
-        "ID": name, "Name": name, "Type": modes.first(), "Meta": {META_GROUP_NAMES: "true"}, "TaskGroups": groups,
+        "ID": name, "Name": name, "Type": modes.first(), "Meta": {META_GROUP_NAMES: "true", DOLLAR_KEY: "$"},
+        "TaskGroups": groups,
     });
     let warnings = Vec::new();
     ComposeJob { job, secrets, warnings }

@@ -1,1 +1,336 @@
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 
+use revoada_plan::{JobDocument, JobType, META_ALIASES, META_DEPENDS_ON, META_RESTART, TaskSpec};
+use serde_json::json;
+
+use super::*;
+use crate::{JobTarget, admit_job, host_options};
+
+/// The folder `My Shop`, with an environment.
+struct ComposeProject {
+    folder: tempfile::TempDir,
+    environment: StringMap,
+}
+
+/// A translated and admitted file.
+struct AdmittedCompose {
+    job: JobDocument,
+    translated: ComposeJob,
+}
+
+impl AdmittedCompose {
+    fn task(&self, service: &str) -> &TaskSpec {
+        &self.job.group(service).unwrap().tasks[0]
+    }
+
+    fn warns(&self, start: &str) -> bool {
+        self.translated
+            .warnings
+            .iter()
+            .any(|warning| warning.starts_with(start))
+    }
+}
+
+impl ComposeProject {
+    fn new(files: &[(&str, &str)], environment: &[(&str, &str)]) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text) in files {
+            let path = folder.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        let environment = environment
+            .iter()
+            .map(|(key, value)| ((*key).into(), (*value).into()))
+            .collect();
+        Self { folder, environment }
+    }
+
+    fn translate(&self, text: &str) -> Result<ComposeJob, InvalidJob> {
+        translate_compose(ComposeInput {
+            text,
+            environment: &self.environment,
+            files: &ComposeFolder(self.folder.path().to_owned()),
+            folder_name: "My Shop",
+            project_name: None,
+            profiles: &[],
+            env_file: None,
+        })
+    }
+
+    fn admit(&self, text: &str) -> AdmittedCompose {
+        let translated = self.translate(text).unwrap();
+        let target = JobTarget {
+            region: "global",
+            namespace: None,
+        };
+        let admitted = admit_job(translated.job.clone(), target).unwrap();
+        assert_eq!(admitted.warnings, [""; 0]);
+        AdmittedCompose {
+            job: admitted.job,
+            translated,
+        }
+    }
+
+    fn problems(&self, text: &str) -> String {
+        self.translate(text).unwrap_err().problems.join("\n")
+    }
+}
+
+fn empty() -> ComposeProject {
+    ComposeProject::new(&[], &[])
+}
+
+/// Returns a file whose service `a` has these keys.
+fn service(keys: &str) -> String {
+    format!("services:\n  a: {{image: i, {keys}}}\n")
+}
+
+#[test]
+fn a_web_server_with_a_database_needs_no_host_access() {
+    let shop = empty().admit(
+        r#"
+x-common: &common {restart: unless-stopped, image: other}
+services:
+  web.front:
+    <<: *common
+    image: nginx
+    command: sh -c 'echo "a  b" $${HOME}' ""
+    ports: ["8080:80"]
+    links: ["db:database"]
+    depends_on: {db: {condition: service_healthy}, setup: {condition: service_completed_successfully}}
+  db:
+    image: postgres:17
+    container_name: shop_db
+    environment: {VERSION: 1.10, DEBUG: no, UNSET: }
+    networks: {default: {aliases: [sql]}}
+    volumes: ["data:/var/lib/data", /cache]
+    healthcheck: {test: pg_isready, interval: 1m30s, retries: 3}
+  setup: {<<: [*common], restart: "on-failure:3", entrypoint: []}
+  debug: {profiles: [debug], build: .}
+volumes: {data: }
+"#,
+    );
+    assert_eq!((&*shop.job.id, shop.job.task_groups.len()), ("myshop", 3));
+    assert_eq!((host_options(&shop.job), &shop.translated.warnings), (vec![], &vec![]));
+    let meta = |group: &str, key: &str| shop.job.group(group).unwrap().meta[key].as_str();
+    assert_eq!(meta("web-front", META_DEPENDS_ON), "db:healthy,setup:completed");
+    assert_eq!(
+        (meta("web-front", META_ALIASES), meta("db", META_ALIASES)),
+        ("web.front", "database,shop_db,sql")
+    );
+    assert_eq!(
+        ["web-front", "db", "setup"].map(|group| meta(group, META_RESTART)),
+        ["always", "never", "on-failure"]
+    );
+    assert_eq!(
+        shop.task("web-front").config["args"],
+        json!(["sh", "-c", "echo \"a  b\" ${NOMAD_META_dollar}{HOME}", ""])
+    );
+    assert_eq!(shop.job.meta["dollar"], "$");
+    let db = shop.task("db");
+    assert_eq!(json!(db.env), json!({"DEBUG": "no", "VERSION": "1.10"}));
+    assert_eq!(
+        (db.config["mount"][0]["source"].as_str(), db.resources.memory_max_mb),
+        (Some("myshop_data"), -1)
+    );
+    let check = &db.services[0].checks[0];
+    assert_eq!((&*check.args[1], check.interval), ("pg_isready", 90_000_000_000));
+    assert_eq!(
+        (
+            shop.task("setup").restart_policy.attempts,
+            &shop.task("setup").config["entrypoint"]
+        ),
+        (3, &json!([""]))
+    );
+}
+
+#[test]
+fn variables_come_from_the_environment_and_then_from_files() {
+    let dotenv = "# note\nA=file\nexport B = two # note\nC=\"$B\\n\\$B\" # note\nD='$B\n#'\nEMPTY=\n";
+    let project = ComposeProject::new(&[(".env", dotenv), ("more", "E=${A}\nA=more\nB\n")], &[("A", "own")]);
+    let values = "V=${A} $B ${NONE:-${B}}/${EMPTY:-x}${EMPTY-y}${A:+z}${NONE+w} $$ $ $NONE.";
+    let keys = format!("env_file: [more, {{path: absent, required: false}}], environment: [C, D, A=own, '{values}']");
+    let admitted = project.admit(&format!("name: ${{B}}\n{}", service(&keys)));
+    let expected =
+        json!({"A": "own", "B": "two", "C": "two\n$B", "D": "$B\n#", "E": "own", "V": "own two two/xz $ $ ."});
+    assert_eq!((json!(admitted.task("a").env), &*admitted.job.id), (expected, "two"));
+    assert!(admitted.warns("services.a.environment[3]: the variable NONE is not set"));
+    let problems = project.problems(&service("user: '${EMPTY:?set it}'"));
+    assert_eq!(problems, "services.a.user: the variable EMPTY is required: set it");
+}
+
+#[test]
+fn ports_of_every_form_become_those_of_the_group() {
+    let ports =
+        "ports: [22:22, 53:53/udp, 53:53/tcp, 90, '127.0.0.1:81-82:91-92', '[::1]::93', {target: 94, published: 84}]";
+    let admitted = empty().admit(&service(ports));
+    let network = &admitted.job.task_groups[0].networks[0];
+    let all = network.reserved_ports.iter().chain(&network.dynamic_ports);
+    let all: Vec<String> = all
+        .map(|port| format!("{}>{} {}", port.value, port.to, port.host_network))
+        .collect();
+    let expected = "22>22 all,53>53 all,81>91 loopback,82>92 loopback,84>94 all,0>90 all,0>93 loopback";
+    assert_eq!(all.join(","), expected);
+}
+
+#[test]
+fn relative_files_travel_in_the_job_as_they_are() {
+    let project = ComposeProject::new(
+        &[("site/a/b.html", "{{ x }}"), ("site/run", ""), ("data/.gitkeep", "")],
+        &[],
+    );
+    fs::set_permissions(
+        project.folder.path().join("site/run"),
+        fs::Permissions::from_mode(0o700),
+    )
+    .unwrap();
+    let file = service("volumes: ['./site:/site:ro', './data:/data', './new:/new']");
+    let admitted = project.admit(&file);
+    let [page, script] = &admitted.task("a").templates[..] else {
+        panic!("two files")
+    };
+    assert_eq!(
+        (&*page.dest_path, &*page.embedded_tmpl),
+        ("local/mount-0/a/b.html", "{{ x }}")
+    );
+    assert!(page.left_delim.len() > 2 && script.perms == "0755");
+    let kinds = [0, 1, 2].map(|at| admitted.task("a").config["mount"][at]["type"].as_str().unwrap());
+    assert_eq!(
+        (kinds, host_options(&admitted.job)),
+        (["bind", "volume", "volume"], vec![])
+    );
+    assert!(admitted.warns("services.a.volumes[2]: ./new is missing or empty"));
+
+    symlink("../data/.gitkeep", project.folder.path().join("site/link")).unwrap();
+    assert!(
+        project
+            .problems(&file)
+            .contains("./site/link into the job: it is a link")
+    );
+    let large = ComposeProject::new(&[("site", &"x".repeat(600_000))], &[]);
+    assert!(large.problems(&file).contains("a job carries at most"));
+}
+
+#[test]
+fn the_values_of_secrets_are_only_in_variables() {
+    let project = ComposeProject::new(&[("password", "hunter2")], &[("KEY", "sesame")]);
+    let definitions = "secrets: {db: {file: password}, key: {environment: KEY}}\nconfigs: {c: {content: hello}}";
+    let admitted =
+        project.admit(&(service("secrets: [db, {source: key, target: /k, mode: 0400}], configs: [c]") + definitions));
+    assert_eq!(
+        json!(admitted.translated.secrets),
+        json!({"nomad/jobs/myshop/a": {"db": "hunter2", "key": "sesame"}})
+    );
+    assert!(!admitted.job.text().contains("hunter2") && !admitted.job.text().contains("sesame"));
+    let targets = [0, 1, 2].map(|at| admitted.task("a").config["mount"][at]["target"].as_str().unwrap());
+    assert_eq!(
+        (targets, host_options(&admitted.job)),
+        (["/c", "/run/secrets/db", "/k"], vec![])
+    );
+}
+
+#[test]
+fn every_key_that_reaches_the_host_needs_host_access() {
+    for keys in [
+        "privileged: true",
+        "volumes: ['/var/run/docker.sock:/s:ro']",
+        "volumes: ['~/a:/a']",
+        "devices: [/dev/dri]",
+        "cap_add: [NET_ADMIN]",
+        "security_opt: ['seccomp:unconfined']",
+        "network_mode: host",
+        "pid: host",
+        "ipc: host",
+        "userns_mode: host",
+        "sysctls: [a.b=1]",
+        "ulimits: {nofile: {soft: 1, hard: 2}}",
+    ] {
+        let admitted = ComposeProject::new(&[], &[("HOME", "/home/a")]).admit(&service(keys));
+        assert_eq!(host_options(&admitted.job).len(), 1, "{keys}");
+    }
+    let harmless = "user: '1:1', working_dir: /w, hostname: h, labels: [a=b], dns: 1.1.1.1, extra_hosts: [h=::1], init: true, \
+                    shm_size: 64m, tmpfs: ['/t:size=1m,mode=1777'], stop_signal: QUIT, stop_grace_period: 1m, cap_drop: [ALL], \
+                    privileged: false, read_only: true, pids_limit: 9, cpus: 0.5, mem_limit: 1.5G";
+    let admitted = empty().admit(&service(harmless));
+    assert_eq!(host_options(&admitted.job), [""; 0]);
+    assert_eq!(
+        (
+            admitted.task("a").resources.memory_max_mb,
+            &*admitted.task("a").kill_signal
+        ),
+        (1536, "SIGQUIT")
+    );
+}
+
+#[test]
+fn deploy_becomes_count_constraints_and_type() {
+    let deploy =
+        "deploy: {replicas: 3, placement: {constraints: ['node.labels.disk != hdd'], max_replicas_per_node: 1}}";
+    let admitted = empty().admit(&service(deploy));
+    let group = &admitted.job.task_groups[0];
+    assert_eq!((group.count, &*group.constraints[0].l_target), (3, "${meta.disk}"));
+    assert_eq!(
+        empty().admit(&service("deploy: {mode: global}")).job.kind,
+        JobType::System
+    );
+}
+
+#[test]
+fn everything_that_cannot_be_translated_is_named_with_its_path() {
+    for (text, expected) in [
+        (
+            "services: {a: {build: .}}".to_owned(),
+            "services.a.build: is not supported",
+        ),
+        ("include: [b.yaml]".to_owned(), "include: is not supported"),
+        (service("extends: b"), "services.a.extends: is not supported"),
+        (service("port: 1"), "services.a.port: is not a key"),
+        (
+            service("deploy: {resources: {limits: {disk: 1}}}"),
+            "services.a.deploy.resources.limits.disk: is not a key",
+        ),
+        (
+            service("ports: ['1-65535']"),
+            "services.a.ports[0]: a service can publish at most",
+        ),
+        (
+            service("ports: ['1:2', '1:3/udp']"),
+            "services.a.ports[1]: the port 1 leads to 2 already",
+        ),
+        (service("ports: ['70000']"), "is not a port"),
+        (service("volumes: ['v:/v']"), "volumes.v is not defined"),
+        (service("secrets: [s]"), "secrets.s is not defined"),
+        (service("depends_on: [b]"), "there is no service \"b\""),
+        (service("depends_on: [a]"), "form a cycle"),
+        (service("network_mode: 'service:b'"), "services.a.network_mode:"),
+        (service("command: \"'\""), "a quote is not closed"),
+        (service("user: '${é'"), "has no }"),
+        (service("user: '${Aé}'"), "is not a valid variable"),
+        (service("ports: !reset []"), "line 2: the tag !reset"),
+        (service("image: twice"), "is there twice"),
+        (format!("a: {}{}", "[".repeat(99), "]".repeat(99)), "levels deep"),
+    ] {
+        let problems = empty().problems(&text);
+        assert!(problems.contains(expected), "{text}: {problems}");
+    }
+}
+
+#[test]
+fn aliases_and_variables_that_expand_without_end_are_refused() {
+    let aliases = (1..30).map(|n| format!("x-{n}: &a{n} [*a{0}, *a{0}, *a{0}]\n", n - 1));
+    assert!(
+        empty()
+            .problems(&format!("x-0: &a0 a\n{}", aliases.collect::<String>()))
+            .contains("expands to more")
+    );
+    let project = ComposeProject::new(&[(".env", &format!("A=a\n{}", "A=$A$A\n".repeat(60)))], &[]);
+    assert!(project.problems(&service("")).contains("expand to more"));
+}
+
+#[test]
+fn a_compose_file_is_recognized_in_yaml_and_json() {
+    assert!(is_compose_file("services:\n  a: [") && is_compose_file(r#"{"services": {"a": {}}}"#));
+    assert!(!is_compose_file("kind: A\nservices: {}\n") && !is_compose_file("a: b"));
+}

@@ -120,7 +120,7 @@ fn a_declaration_with_errors_exits_1_with_all_findings() {
 #[test]
 fn check_and_up_refuse_the_same_api() {
     let folder = Folder::new();
-    let text = DECLARATION.replace("kind: pure-raft", "kind: nomad");
+    let text = DECLARATION.replace("kind: pure-raft", "kind: nomad") + "backend: {kind: nomad-http}\n";
     let file = folder.write("cluster.yaml", &text);
     let ran = folder.run(&["check", &file, "-o", "json"]);
     assert_eq!(ran.code, 1, "{}", ran.stderr);

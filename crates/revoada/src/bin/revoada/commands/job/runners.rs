@@ -24,24 +24,21 @@ pub struct WorkRunners {
 impl WorkRunners {
     /// Asks the cluster.
     pub async fn of(context: &CommandContext) -> Result<Self, CliError> {
-        match Box::pin(declare::in_force(context)).await {
-            Ok(declaration) => Ok(Self::declared(declaration.face().kind(), declaration.backend().kind())),
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    ErrorKind::Denied | ErrorKind::NotFound | ErrorKind::Unsupported
-                ) =>
-            {
-                // The caller may not read the declaration, or one of the two programs is older. Names usually tell as much.
-                let status = context.find().await?.status;
-                let name = status.backend.as_ref().map(|backend| backend.name.as_str());
-                let backend = BackendKind::ALL.into_iter().find(|kind| Some(kind.name()) == name);
-                let is_nomad = status.cluster.id.starts_with(&format!("{}/", FaceKind::Nomad.name()));
-                let face = if is_nomad { FaceKind::Nomad } else { FaceKind::PureRaft };
-                Ok(Self::declared(face, backend.unwrap_or(BackendKind::Openraft)))
-            }
-            Err(error) => Err(error),
+        let error = match Box::pin(declare::in_force(context)).await {
+            Ok(declaration) => return Ok(Self::declared(declaration.face().kind(), declaration.backend().kind())),
+            Err(error) => error,
+        };
+        // The caller may not read the declaration, or one of the two programs is older. Names usually tell as much.
+        let status = context.find().await?.status;
+        let name = status.backend.as_ref().map(|backend| backend.name.as_str());
+        // Without a quorum, only another system can answer the request that follows.
+        if error.kind() == ErrorKind::Unavailable && name.is_none() {
+            return Err(error);
         }
+        let backend = BackendKind::ALL.into_iter().find(|kind| Some(kind.name()) == name);
+        let is_nomad = status.cluster.id.starts_with(&format!("{}/", FaceKind::Nomad.name()));
+        let face = if is_nomad { FaceKind::Nomad } else { FaceKind::PureRaft };
+        Ok(Self::declared(face, backend.unwrap_or(BackendKind::Openraft)))
     }
 
     fn declared(face: FaceKind, backend: BackendKind) -> Self {

@@ -113,9 +113,22 @@ async fn plan(
     if_revision: Option<u64>,
 ) -> Result<(Value, ApplyAction), CliError> {
     let named = &prepared.named;
-    let body = json!({"Job": prepared.job, "Diff": true, "CreateNamespace": true});
+    let body = json!({"Job": prepared.job, "Diff": true});
     let request = NomadRequest::put(&["job", &named.name, "plan"], &body).repeatable();
-    let answer = named.call(context, request).await?;
+    let answer = match named.call(context, request).await {
+        // Nothing can be planned in a namespace that only the submission will create.
+        Err(error)
+            if matches!(error.kind(), ErrorKind::Invalid | ErrorKind::NotFound)
+                && lacks_namespace(context, named).await =>
+        {
+            note(printable(&format!(
+                "the namespace {} will be created; placement is not planned",
+                named.namespace
+            )));
+            json!({"Diff": {"Type": "Added"}})
+        }
+        answer => answer?,
+    };
     expect_revision(if_revision, number(&answer["JobModifyIndex"]))?;
     let action = match text(&answer["Diff"]["Type"]) {
         "Added" => ApplyAction::Created,
@@ -123,6 +136,13 @@ async fn plan(
         _ => ApplyAction::Updated,
     };
     Ok((answer, action))
+}
+
+async fn lacks_namespace(context: &CommandContext, named: &NamedJob) -> bool {
+    let read = named
+        .call(context, NomadRequest::get(&["namespace", &named.namespace]))
+        .await;
+    matches!(if_found(read), Ok(None))
 }
 
 fn expect_revision(expected: Option<u64>, found: u64) -> Result<(), CliError> {

@@ -1,11 +1,12 @@
 //! The tasks that `logs` and `exec` name, as in `job/web` or `deployment/web -c proxy`.
 
+use revoada_core::error::ErrorKind;
 use revoada_core::resource::KindSelector;
 use serde_json::Value;
 
 use super::api::{self, NamedJob, items, text};
 use super::runners::WorkRunners;
-use crate::commands::kinds::fits;
+use crate::commands::kinds::{fits, pod_name};
 use crate::commands::pods::OfPod;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
@@ -31,9 +32,15 @@ impl<'a> ChosenTasks<'a> {
     /// Finds the job that the arguments name; none if they name a Pod in a cluster without jobs.
     pub async fn find(context: &CommandContext, of: &'a OfPod) -> Result<Option<Self>, CliError> {
         let names = job_names(&of.pod)?;
-        let is_pod = !of.pod.contains('/') || crate::commands::kinds::pod_name(&of.pod).is_ok();
+        let is_pod = !of.pod.contains('/') || pod_name(&of.pod).is_ok();
         if !is_pod || of.group.is_some() || of.alloc.is_some() {
-            api::require(context).await?;
+            // In a cluster without jobs, such a name is wrong usage.
+            api::require(context).await.map_err(|mut error| {
+                if error.kind() == ErrorKind::Unsupported {
+                    error.failure.kind = ErrorKind::Invalid;
+                }
+                error
+            })?;
         } else if !WorkRunners::of(context).await?.has_jobs() {
             return Ok(None);
         }
