@@ -82,11 +82,13 @@ pub enum Bug {
     DeclaresEarly,
     /// The leader lets one node after the other try a declaration with which none can start.
     IgnoresRefusals,
+    /// An untrusted node may connect as if it were a member.
+    TrustsEveryNode,
 }
 
 impl Bug {
     /// All of them, by their names on the command line.
-    pub const ALL: [(&'static str, Self); 36] = [
+    pub const ALL: [(&'static str, Self); 37] = [
         ("acknowledges-before-sync", Self::AcknowledgesBeforeSync),
         ("forgets-the-vote", Self::ForgetsTheVote),
         ("votes-for-anybody", Self::VotesForAnybody),
@@ -123,6 +125,7 @@ impl Bug {
         ("renews-alone", Self::RenewsAlone),
         ("declares-early", Self::DeclaresEarly),
         ("ignores-refusals", Self::IgnoresRefusals),
+        ("trusts-every-node", Self::TrustsEveryNode),
     ];
 }
 

@@ -13,6 +13,7 @@ use revoada_store::admin::kubernetes::{
     CERTS_PATH, CertsStatus, CertsWanted, KUBECONFIG_CREDENTIAL_PATH, KUBECONFIG_PATH, KUBERNETES_ASIDE_PATH,
     KUBERNETES_NODES_PATH, KubeconfigWanted, PodsLeft, USER_KUBECONFIG_PATH, UserKubeconfigWanted,
 };
+use revoada_store::admin::untrusted::{LOCAL_STATUS_PATH, LocalUntrustedStatus, RevokedWithNodes, TrustedNode};
 use revoada_store::admin::{
     ApiTokenRenewal, ClusterEvents, ClusterStatus, ContactRequest, ContactedNode, GrantedRoleRequest, HealthReport,
     RoleRequest, TransitionHistory, UpgradeFinished,
@@ -354,6 +355,25 @@ impl Client {
         let path = PathBuilder::new("/v1/join-permits").segment(id);
         let Done {} = self.json(self.change(Method::DELETE, path.build())).await?;
         Ok(())
+    }
+
+    /// Revokes the permit whose id begins with `id`, and removes every node that joined with it.
+    pub async fn revoke_join_permit_and_nodes(&self, id: &str) -> Result<RevokedWithNodes, ClientError> {
+        let path = PathBuilder::new("/v1/join-permits").segment(id).segment("nodes");
+        let mut request = self.change(Method::DELETE, path.build());
+        request.timeout = self.options().long_answer_timeout;
+        self.json(request).await
+    }
+
+    /// Makes an untrusted node a member.
+    pub async fn trust_node(&self, node: &str) -> Result<TrustedNode, ClientError> {
+        let path = PathBuilder::new("/v1/nodes").segment(node).segment("trust");
+        self.json(self.change(Method::POST, path.build())).await
+    }
+
+    /// Returns the status of an untrusted node, which answers nothing else about its cluster.
+    pub async fn local_status(&self) -> Result<LocalUntrustedStatus, ClientError> {
+        self.json(self.read(LOCAL_STATUS_PATH)).await
     }
 
     /// Makes the node the only voter, without a quorum.

@@ -335,8 +335,11 @@ pub struct Done {}
 /// The nodes of a cluster, as in its status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
-    /// The nodes, sorted by name.
+    /// The trusted nodes, sorted by name.
     pub nodes: Vec<revoada_store::admin::NodeStatus>,
+    /// The untrusted nodes, sorted by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub untrusted: Vec<revoada_store::admin::untrusted::UntrustedNodeStatus>,
 }
 
 /// The chain's heads, by node.

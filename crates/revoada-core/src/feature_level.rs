@@ -234,10 +234,10 @@ mod tests {
     fn a_level_of_a_newer_program_is_refused_by_name() {
         let read = |text: &str| serde_json::from_str::<FeatureLevel>(text);
         assert_eq!(read("0").unwrap(), FeatureLevel::FIRST);
-        assert_eq!(read("4").unwrap(), FeatureLevel::NEWEST);
-        let refused = read("5").unwrap_err().to_string();
+        assert_eq!(read("5").unwrap(), FeatureLevel::NEWEST);
+        let refused = read("6").unwrap_err().to_string();
         assert!(
-            refused.contains("feature level 5, and this program supports up to 4"),
+            refused.contains("feature level 6, and this program supports up to 5"),
             "{refused}"
         );
     }

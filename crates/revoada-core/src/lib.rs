@@ -28,6 +28,7 @@ pub mod snapshot;
 #[cfg(test)]
 mod testing;
 pub mod topology;
+pub mod untrusted;
 pub mod versions;
 
 pub use feature_level::FeatureLevel;

@@ -215,6 +215,22 @@ pub const REMOVED_MS_MAX: u64 = 5_000;
 pub const NODES_MAX: usize = 1_024;
 /// Maximum number of permits to join at the same time, those of unused tokens included.
 pub const JOIN_PERMITS_MAX: usize = 1_024;
+/// Maximum number of records of machines that joined as untrusted nodes. Where a cluster has that many, a machine that joins
+/// takes the place of one that was removed.
+pub const UNTRUSTED_NODES_MAX: usize = 4_096;
+/// Maximum number of ranges of addresses from which the machines of one token may join.
+pub const JOIN_RANGES_MAX: usize = 16;
+/// Maximum number of connections that an untrusted node has open to one member.
+pub const UNTRUSTED_CONNECTIONS_MAX: usize = 8;
+/// The largest frame between an untrusted node and a member, in bytes.
+pub const UNTRUSTED_FRAME_BYTES_MAX: usize = 1 << 20;
+/// The longest time that a member delays its answer to an untrusted node for which nothing has changed. It is below
+/// [`JOIN_ANSWER_MS_MAX`].
+pub const STANDING_WAIT: Duration = Duration::from_secs(15);
+/// The shortest pause between two requests of an untrusted node for its standing.
+pub const STANDING_PAUSE: Duration = Duration::from_millis(100);
+/// The longest such pause, while no member answers.
+pub const STANDING_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Default validity of a join token.
 pub const JOIN_TOKEN_VALID: Duration = Duration::from_secs(3_600);
 /// The longest validity of a join token.

@@ -14,6 +14,7 @@ mod progress;
 mod refusal;
 mod role_request;
 mod status;
+mod untrusted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -36,6 +37,7 @@ use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, Tokio, changed, el
 use revoada_mesh::transport::NodeProtocol;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
+use revoada_store::admin::untrusted::{RevokedWithNodes, TrustedNode};
 use revoada_store::admin::{
     AdminError, ChainHead, ClusterEvents, ClusterStatus, ClusterSummary, ContactedNode, GrantedRoleRequest,
     HealthReport, HistoryItem, NodeStatus, QuorumState, Redundancy, RoleRequest, TransitionHistory, UpgradeFinished,
@@ -72,10 +74,12 @@ const EVENTS: u8 = EXTRA_VERBS + 10;
 const DECLARE: u8 = EXTRA_VERBS + 11;
 pub(crate) const RESTART: u8 = EXTRA_VERBS + 12;
 const AUDIT: u8 = EXTRA_VERBS + 16;
+pub(crate) const UNTRUSTED: u8 = EXTRA_VERBS + 17;
 
 pub use audit::AuditPages;
 pub(crate) use problems::lacks_quorum;
 pub(crate) use refusal::LeaderRefusal;
+pub(crate) use untrusted::remove_member;
 
 /// The status of a cluster and its nodes, as one node computes it.
 pub(crate) struct StatusReadings {
@@ -194,6 +198,9 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
             }
             if verb == PERMIT {
                 return joining::answer(&driver, &body).await;
+            }
+            if verb == UNTRUSTED {
+                return crate::untrusted::leader::answer_member(&driver, &body).await;
             }
             if verb == DECLARE {
                 return declaring::answer(&driver, &body).await;
@@ -737,6 +744,14 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     async fn revoke_join_permit(&self, id: &str) -> Result<(), AdminError> {
         let query = joining::PermitQuery::Revoke(id.to_owned());
         self.ask_for_permit(query).await.map(drop)
+    }
+
+    async fn revoke_join_permit_and_nodes(&self, user: &str, id: &str) -> Result<RevokedWithNodes, AdminError> {
+        self.ask_to_revoke_with_nodes(user, id).await
+    }
+
+    async fn trust_node(&self, user: &str, node: &str) -> Result<TrustedNode, AdminError> {
+        self.ask_to_trust(user, node).await
     }
 
     async fn contact(&self, address: SocketAddr) -> Result<ContactedNode, AdminError> {

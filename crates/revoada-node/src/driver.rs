@@ -100,6 +100,8 @@ pub(crate) struct Driver<R: Runtime = Tokio> {
     pub check_declaration: DeclarationCheck,
     /// The highest feature level that this program supports.
     pub supports: FeatureLevel,
+    /// The untrusted nodes, which the policy never sees.
+    pub untrusted: Arc<crate::untrusted::UntrustedPeers>,
 }
 
 /// Contacts with nodes that gossip has not reported yet.
@@ -147,6 +149,7 @@ impl<R: Runtime> Clone for Driver<R> {
             started: self.started,
             stop: self.stop.clone(),
             wake: self.wake.clone(),
+            untrusted: self.untrusted.clone(),
             acting: self.acting.clone(),
             why: self.why.clone(),
             spoke: self.spoke.clone(),

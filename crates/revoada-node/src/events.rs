@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_core::roles::Roles;
+use revoada_core::untrusted::UntrustedNodes;
 use revoada_mesh::files::{NodeFileSystem, read_whole, replace};
 use revoada_store::admin::{ClusterEvent, ClusterEventKind};
 
@@ -60,6 +61,8 @@ pub(crate) struct ObservedEvents {
     low_disks: BTreeSet<NodeId>,
     /// Nodes that are out of service, with their names and times; none before the first look.
     out_of_service: Option<BTreeMap<NodeId, (String, u64)>>,
+    /// The untrusted nodes whose heartbeats this node has received: true while they arrive.
+    untrusted: BTreeMap<NodeId, bool>,
     /// An event is new since the last save.
     is_new: bool,
 }
@@ -193,6 +196,25 @@ impl ObservedEvents {
         }
         for (node, seen) in before.iter().filter(|(node, _)| !out.contains_key(node)) {
             see(node, seen, ClusterEventKind::InService, now_ms);
+        }
+    }
+
+    /// Compares the liveness of the untrusted nodes with that before. Only the leader knows it.
+    pub fn see_untrusted(&mut self, now_ms: u64, nodes: &UntrustedNodes, is_alive: &dyn Fn(&NodeId) -> Option<bool>) {
+        let before = std::mem::take(&mut self.untrusted);
+        for record in nodes.nodes() {
+            let was_alive = before.get(&record.id).copied();
+            let Some(is_alive) = is_alive(&record.id).filter(|is_alive| *is_alive || was_alive.is_some()) else {
+                continue;
+            };
+            self.untrusted.insert(record.id, is_alive);
+            if was_alive == Some(!is_alive) {
+                let mut event = node_down(record.id, &record.name, now_ms);
+                if is_alive {
+                    event.event = ClusterEventKind::NodeBack;
+                }
+                self.push(event);
+            }
         }
     }
 

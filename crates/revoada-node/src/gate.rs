@@ -1,18 +1,19 @@
 //! Access control for connections from other nodes. Committed members of the cluster may connect, except for voters
-//! whose log went back.
+//! whose log went back. Untrusted nodes may connect for work alone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use revoada_attest::NodeId;
+use revoada_attest::{Digest, NodeId};
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::declaration::RaftPosition;
 use revoada_core::genesis::Genesis;
 use revoada_core::machine::ReplicatedState;
+use revoada_core::untrusted::TrustState;
 use revoada_mesh::addresses::{AddressBook, OwnAddress};
 use revoada_mesh::consensus::{Consensus, VoterSeat};
-use revoada_mesh::disk_id::DiskId;
+use revoada_mesh::disk_id::{DiskId, PresentedDisk};
 use revoada_mesh::runtime::{Runtime, Tokio, WatchedValue, newest, wait_until};
 use revoada_mesh::transport::{
     ConnectionGate, DurablePosition, Hello, KnownPositions, NodeRefusal, NodeRefusalKind, NodeTransport,
@@ -20,6 +21,7 @@ use revoada_mesh::transport::{
 
 use crate::joining::directory::{ListedStanding, StoredDirectory};
 use crate::positions::{DistrustReason, PeerPositions, went_back};
+use crate::untrusted::UntrustedPeers;
 
 pub(crate) struct NodeGate<R: Runtime = Tokio> {
     pub me: NodeId,
@@ -33,6 +35,7 @@ pub(crate) struct NodeGate<R: Runtime = Tokio> {
     pub acquaintances: BTreeSet<NodeId>,
     /// The members, for a node whose log is older than that.
     pub directory: Arc<StoredDirectory>,
+    pub untrusted: Arc<UntrustedPeers>,
     /// Term and index that were found on disk, for as long as consensus does not run.
     pub opened_at: RaftPosition,
     /// Set while consensus runs. Taken out when it stops, because consensus owns the transport that owns this gate.
@@ -42,8 +45,29 @@ pub(crate) struct NodeGate<R: Runtime = Tokio> {
 /// The version in hellos and status.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// Returns the hello between a member and an untrusted node, which says nothing about logs and disks.
+pub(crate) fn hello_for_work(cluster: Digest, name: &str, address: &OwnAddress) -> Hello {
+    let announced = address.announced();
+    Hello {
+        cluster,
+        name: name.to_owned(),
+        version: VERSION.to_owned(),
+        address: announced.address(),
+        formed: false,
+        term: 0,
+        last_index: 0,
+        shown: PresentedDisk::default(),
+        your_first_disk: None,
+        announced: Some(announced),
+        your_address: None,
+    }
+}
+
 impl<R: Runtime> ConnectionGate for NodeGate<R> {
     fn hello(&self, to: &NodeId) -> Hello {
+        if self.is_untrusted(to) {
+            return hello_for_work(self.genesis.digest(), &self.name, &self.address);
+        }
         let consensus = self.consensus.read().clone();
         let RaftPosition {
             term,
@@ -97,6 +121,24 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
         decided
     }
 
+    fn admit_for_work(&self, peer: &NodeId, hello: &Hello) -> Option<Result<(), NodeRefusal>> {
+        match self.trust_state(peer)? {
+            TrustState::Trusted => None,
+            TrustState::Untrusted => {
+                self.untrusted.met(*peer, hello);
+                Some(Ok(()))
+            }
+            TrustState::Removed(_) => Some(Err(NodeRefusal {
+                kind: NodeRefusalKind::Evicted,
+                reason: format!("{} was removed from this cluster for good", peer.short()),
+            })),
+        }
+    }
+
+    fn is_untrusted(&self, peer: &NodeId) -> bool {
+        self.trust_state(peer) == Some(TrustState::Untrusted) && !is_planted(Bug::TrustsEveryNode)
+    }
+
     fn keeps(&self, peer: &NodeId) -> Result<(), NodeRefusal> {
         let standing = self.standing(peer);
         let name = self.consensus.read().as_ref().map(|consensus| consensus.name_of(peer));
@@ -105,12 +147,13 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
 }
 
 /// Closes the connections of evicted nodes as soon as the eviction is committed. Runs until consensus stops.
-pub(crate) async fn watch<R: Runtime>(consensus: Consensus<R>, transport: Arc<NodeTransport<R>>) {
+pub(crate) async fn watch<R: Runtime>(consensus: Consensus<R>, transport: Arc<NodeTransport<R>>, untrusted: Arc<UntrustedPeers>) {
     let mut applied: WatchedValue<R, _> = consensus.applied();
     loop {
-        let blocks = newest::<R, _>(&mut applied).blocks;
+        let seen = newest::<R, _>(&mut applied);
         transport.review();
-        if wait_until::<R, _>(&mut applied, |applied| applied.blocks != blocks)
+        untrusted.follow(&consensus.read(|state| state.untrusted().clone()));
+        if wait_until::<R, _>(&mut applied, |applied| (applied.blocks, applied.untrusted) != (seen.blocks, seen.untrusted))
             .await
             .is_none()
         {
@@ -133,12 +176,25 @@ struct CommittedPeerState {
 }
 
 impl<R: Runtime> NodeGate<R> {
+    /// Returns the standing of a machine that joined as an untrusted node, unless the directory knows better.
+    fn trust_state(&self, peer: &NodeId) -> Option<TrustState> {
+        let (state, blocks) = self.consensus.read().as_ref()?.read(|state| {
+            let record = state.untrusted().record(peer)?;
+            Some((record.state.clone(), state.chain().len()))
+        })?;
+        match self.directory.standing(peer, blocks) {
+            Some(ListedStanding::Member | ListedStanding::Removed) => Some(TrustState::Trusted),
+            Some(ListedStanding::Unknown) | None => Some(state),
+        }
+    }
+
     /// Reads the committed state of a node; none before consensus runs.
     fn standing(&self, peer: &NodeId) -> Option<CommittedPeerState> {
         self.consensus.read().as_ref().map(|consensus| {
             let (member, known, blocks) = consensus.read(|state| {
                 let known = state.roles().get(peer).is_some();
-                (state.is_member(peer), known, state.chain().len())
+                let is_mistaken = is_planted(Bug::TrustsEveryNode) && state.untrusted().get(peer).is_some();
+                (state.is_member(peer) || is_mistaken, known, state.chain().len())
             });
             let (member, known) = match self.directory.standing(peer, blocks) {
                 Some(ListedStanding::Member) => (true, true),
@@ -267,10 +323,9 @@ fn unknown(me: &str, them: &str, peer: &NodeId) -> String {
 mod tests {
     use std::net::SocketAddr;
 
-    use revoada_attest::{Digest, NodeKey};
+    use revoada_attest::NodeKey;
     use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
     use revoada_core::genesis::InitialMember;
-    use revoada_mesh::disk_id::PresentedDisk;
     use revoada_mesh::files::SystemFiles;
 
     use super::*;
@@ -300,6 +355,7 @@ mod tests {
             directory: Arc::new(
                 StoredDirectory::open(Arc::new(SystemFiles::default()), folder.join("directory.json")).unwrap(),
             ),
+            untrusted: Arc::default(),
             opened_at: RaftPosition { term: 3, index: 9 },
             consensus: RwLock::new(None),
         }

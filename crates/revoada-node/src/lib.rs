@@ -33,6 +33,7 @@ pub mod roster;
 pub mod sealed;
 pub mod stored_value;
 pub mod tasks;
+pub mod untrusted;
 mod upgrade;
 mod witness;
 

@@ -44,6 +44,7 @@ use crate::joining::desk;
 use crate::joining::directory::{self, StoredDirectory};
 use crate::positions::PeerPositions;
 use crate::roster::RosterAccess;
+use crate::untrusted::UntrustedPeers;
 use crate::{formation, gate, metrics, positions, recovery, upgrade, witness};
 
 /// Identity and settings of a member.
@@ -126,6 +127,7 @@ impl<R: Runtime> OpenedMember<R> {
             acquaintances: options.acquaintances,
             directory: options.directory,
             opened_at: opened.position(),
+            untrusted: Arc::default(),
             consensus: RwLock::new(None),
         });
         Ok(Self {
@@ -300,6 +302,11 @@ impl<R: Runtime> ClusterMember<R> {
         self.peers.book()
     }
 
+    /// Addresses and liveness of the untrusted nodes.
+    pub fn untrusted(&self) -> &Arc<UntrustedPeers> {
+        &self.gate.untrusted
+    }
+
     /// Creates its admin port, its handlers, and its tasks.
     pub fn work(&self, surroundings: MemberSurroundings<R>) -> WorkingMember<R> {
         let declaration = self.genesis.declaration();
@@ -322,6 +329,7 @@ impl<R: Runtime> ClusterMember<R> {
             started: InstantOf::<R>::now(),
             stop: stop.clone(),
             wake: Arc::new(Notify::new()),
+            untrusted: self.gate.untrusted.clone(),
             acting: Arc::default(),
             why: Arc::new(Mutex::new(Vec::new())),
             spoke: spoke.clone(),
@@ -371,7 +379,7 @@ impl<R: Runtime> ClusterMember<R> {
             )),
             Box::pin(driver.clone().run()),
             Box::pin(positions::keep(self.positions.clone())),
-            Box::pin(gate::watch(self.consensus.clone(), self.peers.transport().clone())),
+            Box::pin(gate::watch(self.consensus.clone(), self.peers.transport().clone(), self.gate.untrusted.clone())),
             Box::pin(directory::keep(
                 shared_driver,
                 self.gate.directory.clone(),
@@ -421,6 +429,7 @@ impl<R: Runtime> ClusterMember<R> {
     /// have ended already.
     pub fn let_go(&self) {
         self.gate.consensus.write().take();
+        self.gate.untrusted.set_liveness(None);
     }
 }
 

@@ -106,6 +106,8 @@ pub async fn invite(
         rack: None,
         replace: replaces.map(|lost| lost.name.clone()),
         ttl_ms: None,
+        uses: None,
+        from: Vec::new(),
     };
     let answer = admin.permit_join(request).await.map_err(|error| error.kind())?;
     let replaces = replaces.map(|lost| lost.place);

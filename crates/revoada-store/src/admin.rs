@@ -10,6 +10,7 @@ pub mod https;
 pub mod joining;
 pub mod kubernetes;
 mod problems;
+pub mod untrusted;
 
 use std::net::SocketAddr;
 
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use self::declaring::{DeclarationRequest, PlannedDeclaration};
 use self::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
+use self::untrusted::{RevokedWithNodes, TrustedNode, UntrustedNodeStatus};
 pub use events::{ClusterEvent, ClusterEventKind, ClusterEvents};
 pub use problems::{NodeOutage, NodeProblem, NodeQuarantine};
 
@@ -189,8 +191,11 @@ pub struct NodeStatus {
 pub struct ClusterStatus {
     /// The cluster.
     pub cluster: ClusterSummary,
-    /// Its nodes, by name.
+    /// Its trusted nodes, by name.
     pub nodes: Vec<NodeStatus>,
+    /// Its untrusted nodes, by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub untrusted: Vec<UntrustedNodeStatus>,
     /// The backend of the answering node, if that is another system: its name and its connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backend: Option<HealthCheck>,
@@ -537,6 +542,20 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Deletes the permit whose id begins with `id`. A node that joined with it stays.
     async fn revoke_join_permit(&self, id: &str) -> Result<(), AdminError>;
+
+    /// Revokes a permit and removes every node that joined with it, trusted or not, for `user`. Repeating it continues with
+    /// the nodes that are left.
+    async fn revoke_join_permit_and_nodes(&self, _user: &str, id: &str) -> Result<RevokedWithNodes, AdminError> {
+        Err(AdminError::Unsupported {
+            what: format!("this cluster cannot remove the nodes of the token {id}"),
+        })
+    }
+
+    /// Makes an untrusted node a member, by a block that names `user`. Repeating it changes nothing. Dropping the future
+    /// after the request was sent leaves the outcome unknown.
+    async fn trust_node(&self, _user: &str, node: &str) -> Result<TrustedNode, AdminError> {
+        Err(AdminError::UnknownNode { node: node.to_owned() })
+    }
 
     /// Replaces the token for the native API over TLS by the one whose BLAKE3 digest this is.
     async fn renew_api_token(&self, digest: Digest) -> Result<(), AdminError>;

@@ -78,6 +78,7 @@ fn status() -> ClusterStatus {
         ..node()
     };
     ClusterStatus {
+        untrusted: Vec::new(),
         // Read, so that a version with more fields has their defaults here.
         cluster: serde_json::from_value(serde_json::json!({
             "id": "native/homelab-3node/quorum-3m",

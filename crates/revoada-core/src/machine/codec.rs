@@ -16,6 +16,7 @@ use crate::keyspace::KeyspaceView;
 use crate::limits;
 use crate::roles::Roles;
 use crate::roster::Roster;
+use crate::untrusted::UntrustedNodes;
 use crate::versions::VersionTrails;
 
 #[derive(Serialize)]
@@ -39,6 +40,9 @@ struct CheckpointMetadataRef<'a> {
     /// The versions of resources follow the keyspace. Absent if false, as it is below feature level 4.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_versions: bool,
+    /// Absent until the first permit for untrusted nodes, which clusters below feature level 5 never have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    untrusted: Option<&'a UntrustedNodes>,
 }
 
 #[derive(Deserialize)]
@@ -58,6 +62,8 @@ struct CheckpointMetadata {
     declared: Option<CommittedDeclaration>,
     #[serde(default)]
     has_versions: bool,
+    #[serde(default)]
+    untrusted: UntrustedNodes,
 }
 
 impl ReplicatedState {
@@ -74,6 +80,7 @@ impl ReplicatedState {
             permits: (!self.roles.permits.is_empty()).then_some(&self.roles.permits),
             declared: self.declared.as_deref(),
             has_versions,
+            untrusted: (self.untrusted.changes() > 0).then_some(&self.untrusted),
         };
         let rest = cbor4ii::serde::to_vec(Vec::new(), &rest).map_err(io::Error::other)?;
         out.write_all(&(rest.len() as u64).to_le_bytes())?;
@@ -111,6 +118,7 @@ impl ReplicatedState {
             ..rest.roles
         });
         state.chain = rest.chain;
+        state.untrusted = Arc::new(rest.untrusted);
         state.staged = rest.staged.map(Arc::new);
         state.https_authority = rest.https_authority.map(Arc::new);
         if rest.has_versions {

@@ -13,6 +13,7 @@ use crate::keyspace::{
 };
 use crate::roles::RoleNote;
 use crate::roster::RosterChange;
+use crate::untrusted::UntrustedChange;
 use crate::versions::{Authorship, ReportedChange};
 
 /// One change of the replicated state. One log entry carries several commands; each has its own result.
@@ -93,6 +94,8 @@ pub enum ClusterCommand {
     },
     /// A change of a resource in another backend. Versions below feature level 4 stop at this entry.
     Reported(Box<ReportedChange>),
+    /// A change of the untrusted nodes or of their permits. Versions below feature level 5 stop at this entry.
+    Untrusted(Box<UntrustedChange>),
 }
 
 /// The result of a command.
@@ -188,6 +191,7 @@ impl ClusterCommand {
             | Self::RaiseLevel(_)
             | Self::Permit(_)
             | Self::Join(_)
+            | Self::Untrusted(_)
             | Self::ReplaceHttpsAuthority { .. }
             | Self::Declare(_)
             | Self::Authored { .. }
@@ -214,6 +218,7 @@ impl ClusterCommand {
             | Self::Roster(_)
             | Self::RaiseLevel(_)
             | Self::Permit(_) => 4 * FRAME,
+            Self::Untrusted(_) => 12 * FRAME,
             Self::Join(join) => (join.blocks.len() + 1) * 4 * FRAME,
             Self::Declare(change) => FRAME + change.text.len(),
             Self::ReplaceHttpsAuthority { text, .. } => FRAME + text.len(),

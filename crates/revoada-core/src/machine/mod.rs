@@ -9,6 +9,7 @@ mod https_authority;
 #[cfg(test)]
 mod pinned;
 mod recording;
+mod untrusted;
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use revoada_attest::planted::{Bug, is_planted};
-use revoada_attest::{Block, Digest, NodeId, SealedBlock, TransitionChain, TransitionKind, Witness};
+use revoada_attest::{Block, Digest, NodeId, SealedBlock, Transition, TransitionChain, TransitionKind, Witness};
 
 use crate::declaration::{CommittedDeclaration, DeclarationChange};
 use crate::error::ErrorKind;
@@ -27,6 +28,7 @@ use crate::keyspace::{EntryNumbers, KeyspaceOperation, KeyspaceRestore, Keyspace
 use crate::limits;
 use crate::roles::{RoleNote, Roles, TransitionRefused};
 use crate::roster::RosterRefused;
+use crate::untrusted::{TrustState, UntrustedNodes, UntrustedRecord};
 use crate::versions::VersionTrails;
 
 pub use command::{ClusterCommand, CommandRefused, CommandReply, CommandResult, DecodeError};
@@ -67,6 +69,7 @@ pub struct ReplicatedState {
     /// The newest change of the declaration.
     declared: Option<Arc<CommittedDeclaration>>,
     versions: VersionTrails,
+    untrusted: Arc<UntrustedNodes>,
 }
 
 impl ReplicatedState {
@@ -83,6 +86,7 @@ impl ReplicatedState {
             first_declaration: genesis.first_declaration().digest(),
             declared: None,
             versions: VersionTrails::default(),
+            untrusted: Arc::default(),
         }
     }
 
@@ -199,6 +203,7 @@ impl ReplicatedState {
                 Ok(CommandResult::Noted)
             }
             ClusterCommand::Join(join) => self.join(join, context),
+            ClusterCommand::Untrusted(change) => self.change_untrusted(&change, context),
             ClusterCommand::Declare(change) => self.declare(change, context),
             ClusterCommand::ReplaceHttpsAuthority { replaces, text } => {
                 self.replace_https_authority(replaces, text, context)
@@ -333,6 +338,11 @@ impl ReplicatedState {
                     block.body.proposer.short()
                 ),
             ));
+        }
+        let Transition { node, name, kind, .. } = &block.body.transition;
+        let is_trusted = |record: &UntrustedRecord| record.state == TrustState::Trusted;
+        if *kind == TransitionKind::Admit && !self.untrusted.record(node).is_some_and(is_trusted) {
+            self.untrusted.check_unknown(node, name)?;
         }
         let refused = |refused: TransitionRefused| CommandRefused::new(refused.kind(), &refused);
         // Both must accept it before either changes.

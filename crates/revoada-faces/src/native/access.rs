@@ -69,7 +69,8 @@ impl RoutePermission {
             (false, "nodes", _, "promote" | "demote" | "drain" | "may-drain" | "quarantine" | "restore" | "excuse")
             | (false, "kubernetes", "nodes", _) => confirmed(Update, NODES),
             (false, "nodes", _, "remove") | (false, "shutdown", ..) => confirmed(Delete, NODES),
-            // A join token, a restore, another declaration or a kubeconfig for any group each grant everything.
+            // A join token, trust in a node, a restore, another declaration or a kubeconfig for any group each grant
+            // everything.
             _ => Self::Confirmed(AccessRequest::EVERYTHING),
         }
     }

@@ -99,6 +99,7 @@ impl AuditedRequest {
             "quarantine",
             "restore",
             "remove",
+            "trust",
             "excuse",
         ];
         let node_verb = node_verbs.into_iter().find(|verb| *verb == third);
@@ -123,6 +124,7 @@ impl AuditedRequest {
             (_, "kubernetes", "certs", _) => (Always, "rotate", "Certificates", "kubernetes"),
             (_, "certs", name, _) => (Always, "rotate", "Certificates", name),
             (_, "join-permits", "", _) => (Always, "create", "JoinToken", ""),
+            (_, "join-permits", id, "nodes") => (Always, "delete-with-nodes", "JoinToken", id),
             (_, "join-permits", id, _) => (Always, "delete", "JoinToken", id),
             (_, "api-token", ..) => (Always, "rotate", "Token", "operator"),
             (_, "declaration", ..) => (Always, "declare", "Cluster", ""),

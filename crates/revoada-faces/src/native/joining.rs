@@ -5,6 +5,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::{Extension, Json};
 use revoada_store::admin::joining::{JoinPermitList, PermittedJoin};
+use revoada_store::admin::untrusted::RevokedWithNodes;
 use revoada_store::admin::{ApiTokenRenewal, ContactRequest, ContactedNode};
 
 use super::audit::AuditRemark;
@@ -58,4 +59,13 @@ pub async fn revoke(
     tracing::info!(?caller, id, "an operator revoked a join token");
     face.cluster.revoke_join_permit(&id).await?;
     Ok(Json(Done {}))
+}
+
+pub async fn revoke_with_nodes(
+    State(face): State<NativeFace>,
+    NativeCaller(caller): NativeCaller,
+    PathSegments(id): PathSegments<String>,
+) -> Result<Json<RevokedWithNodes>, Failure> {
+    tracing::info!(?caller, id, "an operator revoked a join token with its nodes");
+    Ok(Json(face.cluster.revoke_join_permit_and_nodes(caller.user(), &id).await?))
 }

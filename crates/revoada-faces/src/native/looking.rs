@@ -39,8 +39,8 @@ pub async fn events(State(face): State<NativeFace>) -> Result<Json<ClusterEvents
 }
 
 pub async fn members(State(face): State<NativeFace>) -> Result<Json<Members>, Failure> {
-    let ClusterStatus { nodes, .. } = face.cluster.status().await?;
-    Ok(Json(Members { nodes }))
+    let ClusterStatus { nodes, untrusted, .. } = face.cluster.status().await?;
+    Ok(Json(Members { nodes, untrusted }))
 }
 
 pub async fn declaration(State(face): State<NativeFace>) -> Result<Json<serde_json::Value>, Failure> {

@@ -14,9 +14,10 @@
 //! | `GET /v1/kinds` | the kinds of which there are resources |
 //! | `GET` `DELETE /v1/resources/{kind}/{name}` | get, delete |
 //! | `GET /v1/watch/{kind}` | watch, a line per event |
-//! | `POST /v1/nodes/{name}/{wish}` | `promote` `demote` `drain` `quarantine` `restore` `remove` `excuse` |
+//! | `POST /v1/nodes/{name}/{wish}` | `promote` `demote` `drain` `quarantine` `restore` `remove` `trust` `excuse` |
 //! | `POST /v1/contacts` | let this node call another one, whose address no node knows |
 //! | `GET` `POST /v1/join-permits`, `DELETE /v1/join-permits/{id}` | list, create and revoke permits to join |
+//! | `DELETE /v1/join-permits/{id}/nodes` | revoke a permit, and remove the nodes that joined with it |
 //! | `POST /v1/upgrade/finish` | raise the feature level, after which no node can be downgraded |
 //! | `POST /v1/shutdown` `/v1/recover` | stop this node; recover the cluster without a majority |
 //! | `GET` `POST /v1/snapshot` | save, restore |
@@ -152,6 +153,7 @@ impl NativeFace {
             .route("/v1/contacts", post(joining::contact))
             .route("/v1/join-permits", get(joining::list).post(joining::permit))
             .route("/v1/join-permits/{id}", delete(joining::revoke))
+            .route("/v1/join-permits/{id}/nodes", delete(joining::revoke_with_nodes))
             .route("/v1/shutdown", post(operating::shutdown))
             .route("/v1/recover", post(operating::recover))
             .route("/v1/upgrade/finish", post(operating::finish_upgrade))

@@ -37,6 +37,10 @@ pub async fn wish(
         "quarantine" => RoleRequest::Quarantine,
         "restore" => RoleRequest::Restore,
         "remove" => RoleRequest::Remove,
+        "trust" => {
+            tracing::info!(?caller, node, "an operator trusts a node");
+            return Ok(Json(face.cluster.trust_node(caller.user(), &node).await?).into_response());
+        }
         "excuse" => {
             face.cluster.excuse(&node).await?;
             return Ok(Json(Done {}).into_response());
@@ -45,7 +49,7 @@ pub async fn wish(
             return Err(Failure::new(
                 ErrorKind::NotFound,
                 format!(
-                    "unknown request `{other}`: a node supports promote, demote, drain, quarantine, restore, remove and excuse"
+                    "unknown request `{other}`: a node supports promote, demote, drain, quarantine, restore, remove, trust and excuse"
                 ),
             ));
         }

@@ -31,6 +31,7 @@ impl MadeUpCluster {
 impl ClusterAdmin for MadeUpCluster {
     async fn status(&self) -> Result<ClusterStatus, AdminError> {
         Ok(ClusterStatus {
+            untrusted: Vec::new(),
             cluster: ClusterSummary {
                 id: "native/homelab/solo".to_owned(),
                 name: "homelab".to_owned(),

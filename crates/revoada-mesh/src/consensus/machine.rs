@@ -32,6 +32,8 @@ pub struct AppliedProgress {
     pub revision: u64,
     /// Number of blocks in the chain.
     pub blocks: u64,
+    /// Number of changes of the untrusted nodes.
+    pub untrusted: u64,
 }
 
 /// The applied state and its position in the log, shared by the state machine and its readers.
@@ -130,6 +132,7 @@ fn applied(position: &AppliedState) -> AppliedProgress {
         index: position.last_applied.as_ref().map_or(0, |id| id.index),
         revision: position.state.keyspace().revision(),
         blocks: position.state.chain().len(),
+        untrusted: position.state.untrusted().changes(),
     }
 }
 

@@ -476,6 +476,11 @@ impl<R: Runtime> Consensus<R> {
         name.unwrap_or_else(|| id.short())
     }
 
+    /// The addresses of the other members.
+    pub fn book(&self) -> &crate::addresses::AddressBook {
+        self.peers.book()
+    }
+
     /// Returns the declaration in force, in its canonical form.
     pub fn declaration(&self) -> String {
         let changed = self.shared.read(|state| state.declared().cloned());

@@ -109,6 +109,18 @@ pub trait ConnectionGate: Send + Sync + 'static {
     /// at the start of the handshake.
     fn admit(&self, peer: &NodeId, hello: &Hello, before: &KnownPositions) -> Result<(), NodeRefusal>;
 
+    /// Decides about a connection for work instead of [`ConnectionGate::admit`], where one of its two sides is an untrusted
+    /// node; returns none for all others. No other protocol asks this, so such a node is a stranger to them.
+    fn admit_for_work(&self, _peer: &NodeId, _hello: &Hello) -> Option<Result<(), NodeRefusal>> {
+        None
+    }
+
+    /// Returns true if `peer` is an untrusted node. Its connections for work stay, although [`ConnectionGate::keeps`]
+    /// refuses it.
+    fn is_untrusted(&self, _peer: &NodeId) -> bool {
+        false
+    }
+
     /// Decides whether the holder of the key `peer`, which was admitted before, may stay connected. Its hello does not
     /// help: the state of its log has changed since.
     fn keeps(&self, peer: &NodeId) -> Result<(), NodeRefusal>;

@@ -12,6 +12,7 @@ mod refusals;
 mod tests;
 mod tls;
 mod traffic;
+mod untrusted;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -368,6 +369,9 @@ impl<R: Runtime> NodeTransport<R> {
             let Err(refusal) = self.gate.keeps(&peer) else {
                 continue;
             };
+            if self.gate.is_untrusted(&peer) {
+                continue;
+            }
             let ended = self.open.lock().remove(&peer).unwrap_or_default();
             if !ended.is_empty() {
                 tracing::warn!(peer = %peer.short(), connections = ended.len(), reason = %refusal, "closed the connections of a node that may no longer stay");
@@ -435,6 +439,9 @@ impl<R: Runtime> NodeTransport<R> {
                 format!("the node at {address} is {}, not {}", peer.short(), expected.short()),
             );
         }
+        if let Err(NodeRefusal { kind, reason }) = self.check_protocol(&peer, protocol) {
+            return refuse(kind, reason);
+        }
         frames
             .send(Bytes::from(hello::encode(&self.gate.hello(&peer))))
             .await
@@ -445,12 +452,12 @@ impl<R: Runtime> NodeTransport<R> {
                 // Before the gate decides, so that a concurrent review cannot miss the connection.
                 let refused = |source| NodeConnectError::RefusedHere { address, source };
                 let held = Arc::new(self.hold(peer, false, &said).await.map_err(refused)?);
-                self.gate.admit(&peer, &said, &before).map_err(|refusal| {
+                let frame_bytes_max = self.admit(protocol, &peer, &said, &before).map_err(|refusal| {
                     self.refusals.log(peer, address, &said, &refusal);
                     refused(refusal)
                 })?;
                 self.refusals.accepted_by(&peer);
-                frames.allow(limits::LINK_FRAME_BYTES_MAX);
+                frames.allow(frame_bytes_max);
                 Ok(NodeConnection {
                     peer,
                     hello: *said,
@@ -463,7 +470,10 @@ impl<R: Runtime> NodeTransport<R> {
                 if refusal.kind == NodeRefusalKind::Evicted && self.gate.keeps(&peer).is_ok() {
                     self.evicted.cancel();
                 }
-                self.refusals.refused_by(peer, &by, &refusal);
+                // The status shows these texts, and an untrusted node must not write there.
+                if protocol != NodeProtocol::Work {
+                    self.refusals.refused_by(peer, &by, &refusal);
+                }
                 Err(NodeConnectError::RefusedByPeer {
                     by,
                     address,
@@ -532,14 +542,16 @@ impl<R: Runtime> NodeTransport<R> {
                 kind: NodeRefusalKind::SameKey,
                 reason,
             })
+        } else if let Err(refusal) = self.check_protocol(&peer, protocol) {
+            Err(refusal)
         } else {
             // Before the gate decides: it would blame the node for the hello of somebody with a copy of its key.
             self.hold_one_more(peer, &said)
                 .await
-                .and_then(|held| self.gate.admit(&peer, &said, &before).map(|()| held))
+                .and_then(|held| Ok((held, self.admit(protocol, &peer, &said, &before)?)))
         };
-        let held = match admitted {
-            Ok(held) => held,
+        let (held, frame_bytes_max) = match admitted {
+            Ok(admitted) => admitted,
             Err(refusal) => {
                 self.refusals.log(peer, address, &said, &refusal);
                 let answer = hello::HelloAnswer::Refused {
@@ -555,7 +567,7 @@ impl<R: Runtime> NodeTransport<R> {
         frames
             .send(Bytes::from(hello::encode(&hello::HelloAnswer::Welcome(Box::new(mine)))))
             .await?;
-        frames.allow(limits::LINK_FRAME_BYTES_MAX);
+        frames.allow(frame_bytes_max);
         Ok(AcceptedConnection::Member(
             protocol,
             Box::new(NodeConnection {
@@ -568,13 +580,13 @@ impl<R: Runtime> NodeTransport<R> {
         ))
     }
 
-    /// Registers an incoming connection; refuses more than [`limits::CONNECTIONS_PER_PEER_MAX`] of one peer.
+    /// Registers an incoming connection; refuses more than one peer may have.
     async fn hold_one_more(&self, peer: NodeId, said: &Hello) -> Result<ConnectionEntry, NodeRefusal> {
         let held = self.hold(peer, true, said).await?;
         let count = self.open.lock().get(&peer).map_or(0, |standing| {
             standing.values().filter(|standing| standing.accepted).count()
         });
-        if count > limits::CONNECTIONS_PER_PEER_MAX {
+        if count > self.connections_max(&peer) {
             let reason = format!("{} already has {} connections open", peer.short(), count - 1);
             return Err(NodeRefusal {
                 kind: NodeRefusalKind::TooMany,

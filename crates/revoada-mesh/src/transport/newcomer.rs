@@ -18,7 +18,7 @@ use revoada_attest::NodeId;
 use revoada_core::limits;
 
 use super::{FramedStream, FramesOf, NodeConnectError, NodeProtocol, NodeRefusal, NodeRefusalKind, NodeTransport};
-use super::{NodeWire, next_frame};
+use super::{CountedFrames, NodeWire, next_frame};
 use crate::runtime::Runtime;
 
 /// A value that only the two ends of one connection can compute. A signature over it is worthless on any other connection
@@ -69,7 +69,8 @@ impl<R: Runtime> NodeTransport<R> {
             binding,
             body,
         };
-        let frames = self.counted(key, frames);
+        // Anybody can make a new key, so none gets counters of its own.
+        let frames = CountedFrames::new(frames, Arc::default());
         Ok(WaitingNewcomer { request, frames })
     }
 

@@ -49,7 +49,7 @@ impl<R: Runtime> NewestRefusals<R> {
     /// Logs that this node refuses `peer`, unless it has logged that lately.
     pub fn log(&self, peer: NodeId, address: SocketAddr, hello: &Hello, refusal: &NodeRefusal) {
         if self.is_due(peer, refusal.kind) {
-            tracing::warn!(%address, peer = %peer.short(), name = %hello.name, reason = %refusal, "a node was refused");
+            tracing::warn!(%address, peer = %peer.short(), name = %hello.name.escape_debug(), reason = %refusal.reason.replace(char::is_control, " "), "a node was refused");
         }
     }
 

@@ -10,6 +10,7 @@ use revoada_core::keyspace::space;
 use revoada_core::limits;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::untrusted::{TrustState, UntrustedRecord};
 use revoada_mesh::runtime::{Runtime, elapsed};
 use revoada_store::admin::{ClusterEvent, ClusterEventKind, ClusterEvents};
 
@@ -36,6 +37,8 @@ impl<R: Runtime> NodeAdmin<R> {
         }
         let roles = consensus.read(|state| state.roles().clone());
         observed.see_roles(now_ms, &roles);
+        let untrusted = consensus.read(|state| state.untrusted().clone());
+        observed.see_untrusted(now_ms, &untrusted, &|node| self.driver.untrusted.is_alive(node));
         observed.see_fences(now_ms, consensus.read(out_of_service));
         let view = self.driver.view.borrow();
         let mine = self.facts.borrow();
@@ -152,5 +155,24 @@ fn committed(state: &ReplicatedState) -> Vec<ClusterEvent> {
         let times = record.losses_ms.iter().chain(&record.last_loss_ms);
         times.map(|at_ms| node_down(record.id, &record.name, *at_ms))
     });
-    blocks.chain(failures).collect()
+    let untrusted = state.untrusted().records().flat_map(of_untrusted);
+    blocks.chain(failures).chain(untrusted).collect()
+}
+
+/// Returns the events in the record of a machine that joined as an untrusted node.
+fn of_untrusted(record: &UntrustedRecord) -> Vec<ClusterEvent> {
+    let event = |event: ClusterEventKind, at_ms, detail| ClusterEvent {
+        time: rfc3339(at_ms),
+        event,
+        node: record.name.clone(),
+        node_id: record.id,
+        detail,
+        id: format!("untrusted-{}-{}", event.name(), record.id),
+    };
+    let detail = format!("untrusted, from {} with the token {}", record.source, record.permit.short());
+    let mut events = vec![event(ClusterEventKind::Joined, record.joined_ms, detail)];
+    if let TrustState::Removed(removal) = &record.state {
+        events.push(event(ClusterEventKind::Removed, removal.at_ms, removal.reason.clone()));
+    }
+    events
 }

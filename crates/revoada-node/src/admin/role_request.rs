@@ -16,7 +16,10 @@ impl<R: Runtime> NodeAdmin<R> {
         wish: RoleRequest,
         wait: bool,
     ) -> Result<GrantedRoleRequest, AdminError> {
-        let NamedMember { id, name } = self.find(node)?;
+        let NamedMember { id, name } = match self.find(node) {
+            Err(_) if self.may_have_untrusted() => return self.request_for_untrusted(user, node, wish).await,
+            found => found?,
+        };
         let fate = if self.driver.consensus.view().leads {
             grant(&self.driver, id, wish, user).await
         } else {

@@ -13,7 +13,9 @@ impl<R: Runtime> NodeAdmin<R> {
     /// The status as this node sees it.
     pub(super) async fn status_here(&self) -> ClusterStatus {
         let StatusReadings { nodes, cluster } = self.figures(&silent_voters(&self.driver).await);
+        let untrusted = self.driver.consensus.read(|state| state.untrusted().clone());
         ClusterStatus {
+            untrusted: self.driver.untrusted.status(&untrusted),
             warnings: self.warnings(&nodes),
             cluster,
             nodes,

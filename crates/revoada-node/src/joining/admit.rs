@@ -1,14 +1,17 @@
 //! The leader's decisions about permits and about machines that use them.
 
-use std::net::SocketAddr;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use revoada_attest::{Block, BlockBody, NodeId, Role, Transition, TransitionKind};
 use revoada_core::error::ErrorKind;
 use revoada_core::joining::{JoinPermit, JoinPermitChange, JoinTerms, NodeJoin};
-use revoada_core::machine::{ClusterCommand, ReplicatedState};
+use revoada_core::machine::{ClusterCommand, CommandRefused, ReplicatedState};
 use revoada_core::policy::admission;
 use revoada_core::roles::{MemberLiveness, NodeLocation, NodeRecord, Roles, with_requester};
+use revoada_core::untrusted::{UntrustedChange, UntrustedNodes};
 use revoada_core::{FeatureLevel, limits};
 use revoada_mesh::consensus::ProposeError;
 use revoada_mesh::failpoints::{self, Point};
@@ -22,6 +25,7 @@ use super::directory::MemberDirectory;
 use super::message::{JoinRefusal, JoinRefusalKind};
 use crate::admin::{LeaderRefusal, lacks_quorum};
 use crate::driver::Driver;
+use crate::untrusted::{MemberContacts, leader as untrusted};
 
 /// Number of living members whose addresses a machine gets when it joins.
 const SEEDS_MAX: usize = 8;
@@ -35,6 +39,9 @@ pub(crate) struct CheckedNewcomer {
     pub permit: NodeId,
     /// Its address.
     pub address: SocketAddr,
+    /// The address from which it calls; none from a member below feature level 5.
+    #[serde(default)]
+    pub source: Option<IpAddr>,
     /// The member has reached it there. Without that, the leader only decides whether the machine may join.
     pub is_reached: bool,
     pub zone: Option<String>,
@@ -48,9 +55,12 @@ pub(crate) struct AdmittedNode {
     pub location: NodeLocation,
     pub directory: MemberDirectory,
     pub seeds: Vec<SocketAddr>,
+    /// The ways to the members, for an untrusted node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub untrusted: Option<MemberContacts>,
 }
 
-const NOT_LEADING: &str = "this node no longer leads: try again";
+pub(crate) const NOT_LEADING: &str = "this node no longer leads: try again";
 
 /// Returns the reason why no machine can join this cluster, if there is one.
 pub(crate) fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
@@ -67,7 +77,7 @@ pub(crate) fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
 }
 
 /// Finds a node by its name or its key.
-fn find<'a>(roles: &'a Roles, node: &str) -> Result<&'a NodeRecord, LeaderRefusal> {
+pub(crate) fn find<'a>(roles: &'a Roles, node: &str) -> Result<&'a NodeRecord, LeaderRefusal> {
     let by_key = || node.parse().ok().and_then(|id| roles.get(&id));
     let found = roles.by_name(node).or_else(by_key).filter(|record| record.is_member());
     found.ok_or_else(|| LeaderRefusal::new(ErrorKind::NotFound, format!("no node is called {node}")))
@@ -146,6 +156,23 @@ pub(crate) async fn permit<R: Runtime>(
         };
         return Err(LeaderRefusal::new(ErrorKind::AlreadyExists, why));
     }
+    let permitted = |permit| PermittedJoin {
+        permit,
+        cluster: driver.genesis.declaration().name().to_owned(),
+        digest: driver.genesis.digest(),
+        nodes: contacts(driver, limits::JOIN_TOKEN_NODES_MAX),
+    };
+    let name = request.name.as_deref().filter(|_| request.uses.unwrap_or(1) == 1);
+    let check = |state: &ReplicatedState| state.untrusted().check_unknown(&request.key, name.unwrap_or_default());
+    driver.consensus.read(check).map_err(CommandRefused::from)?;
+    if let Some(uses) = request.uses {
+        name.map_or(Ok(()), |name| refuse_taken(&roles, name))?;
+        return Ok(permitted(untrusted::permit(driver, request, (uses, ttl), created_by).await?));
+    }
+    if !request.from.is_empty() {
+        let why = "only a token for untrusted nodes has ranges of addresses: pass --uses as well";
+        return Err(LeaderRefusal::new(ErrorKind::Invalid, why));
+    }
     let replaced = request.replace.as_deref().map(|node| find(&roles, node)).transpose()?;
     if let Some(record) = replaced {
         refuse_living(driver, record)?;
@@ -170,42 +197,42 @@ pub(crate) async fn permit<R: Runtime>(
         created_by,
     };
     let change = JoinPermitChange::Create { permit: permit.clone() };
-    commit(driver, change).await?;
-    Ok(PermittedJoin {
-        permit: status(&roles, &permit, now_ms),
-        cluster: driver.genesis.declaration().name().to_owned(),
-        digest: driver.genesis.digest(),
-        nodes: contacts(driver, limits::JOIN_TOKEN_NODES_MAX),
-    })
+    commit(driver, ClusterCommand::Permit(change)).await?;
+    Ok(permitted(status(&roles, &permit, now_ms)))
 }
 
 /// Deletes the permit whose id begins with `id`, on the leader.
 pub(crate) async fn revoke<R: Runtime>(driver: &Driver<R>, id: &str) -> Result<(), LeaderRefusal> {
-    let roles = driver.consensus.read(|state| state.roles().clone());
-    let mut found = roles
-        .permits
-        .iter()
-        .filter(|permit| permit.key.to_string().starts_with(id));
-    let permit = match (found.next(), found.next()) {
-        (Some(permit), None) if !id.is_empty() => permit,
+    let key = driver.consensus.read(|state| permit_by_id(state, id))?;
+    match driver.consensus.read(|state| state.untrusted().permit(&key).is_some()) {
+        true => untrusted::commit(driver, UntrustedChange::Revoke { key, removal: None }).await,
+        false => commit(driver, ClusterCommand::Permit(JoinPermitChange::Revoke { key })).await,
+    }
+}
+
+/// Returns the key of the permit whose id begins with `id`.
+pub(crate) fn permit_by_id(state: &ReplicatedState, id: &str) -> Result<NodeId, LeaderRefusal> {
+    let shared = state.untrusted().permits().map(|permit| permit.key);
+    let keys = state.roles().permits.iter().map(|permit| permit.key).chain(shared);
+    let mut found = keys.filter(|key| key.to_string().starts_with(id));
+    match (found.next(), found.next()) {
+        (Some(key), None) if !id.is_empty() => Ok(key),
         (None, _) => {
             let why = format!("there is no join token {id}: `revoada join-token list` shows all");
-            return Err(LeaderRefusal::new(ErrorKind::NotFound, why));
+            Err(LeaderRefusal::new(ErrorKind::NotFound, why))
         }
         _ => {
             let why = format!("several join tokens begin with {id:?}: give more of the id");
-            return Err(LeaderRefusal::new(ErrorKind::Invalid, why));
+            Err(LeaderRefusal::new(ErrorKind::Invalid, why))
         }
-    };
-    let change = JoinPermitChange::Revoke { key: permit.key };
-    commit(driver, change).await
+    }
 }
 
-/// Commits a change of the permits. A leader whose machine is busy may be unable to confirm its leadership for a moment.
-async fn commit<R: Runtime>(driver: &Driver<R>, change: JoinPermitChange) -> Result<(), LeaderRefusal> {
+/// Commits a command. A leader whose machine is busy may be unable to confirm its leadership for a moment.
+pub(crate) async fn commit<R: Runtime>(driver: &Driver<R>, command: ClusterCommand) -> Result<(), LeaderRefusal> {
     let began = InstantOf::<R>::now();
     loop {
-        let proposed = driver.consensus.propose(ClusterCommand::Permit(change.clone())).await;
+        let proposed = driver.consensus.propose(command.clone()).await;
         let is_over = elapsed::<R>(began) >= Duration::from_millis(limits::WISH_SETTLE_MS_MAX);
         match proposed {
             Err(ProposeError::Unavailable(_)) if !is_over => {
@@ -218,21 +245,32 @@ async fn commit<R: Runtime>(driver: &Driver<R>, change: JoinPermitChange) -> Res
 
 /// Returns all permits, the newest first.
 pub(crate) fn list(state: &ReplicatedState, now_ms: u64) -> JoinPermitList {
-    let mut permits: Vec<&JoinPermit> = state.roles().permits.iter().collect();
-    permits.sort_by_key(|permit| (std::cmp::Reverse(permit.created_ms), permit.key));
-    let items = permits
-        .into_iter()
-        .map(|permit| status(state.roles(), permit, now_ms))
-        .collect();
+    let roles = state.roles();
+    let mut newest_first = BTreeMap::new();
+    for permit in roles.permits.iter() {
+        newest_first.insert((Reverse(permit.created_ms), permit.key), status(roles, permit, now_ms));
+    }
+    let mut nodes = BTreeMap::<NodeId, usize>::new();
+    for record in state.untrusted().records().filter(|record| record.is_joined(roles)) {
+        *nodes.entry(record.permit).or_default() += 1;
+    }
+    for permit in state.untrusted().permits() {
+        let nodes = nodes.get(&permit.key).copied().unwrap_or_default();
+        if nodes > 0 || !permit.is_revoked {
+            let status = untrusted::permit_status(permit, nodes, now_ms);
+            newest_first.insert((Reverse(permit.created_ms), permit.key), status);
+        }
+    }
+    let items = newest_first.into_values().collect();
     JoinPermitList { items }
+}
+
+pub(crate) fn rfc3339_seconds(at_ms: u64) -> String {
+    humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + Duration::from_millis(at_ms)).to_string()
 }
 
 fn status(roles: &Roles, permit: &JoinPermit, now_ms: u64) -> JoinPermitStatus {
     let name = |id: &NodeId| roles.get(id).map_or_else(|| id.short(), |record| record.name.clone());
-    let time = |at_ms: u64| {
-        let time = std::time::UNIX_EPOCH + Duration::from_millis(at_ms);
-        humantime::format_rfc3339_seconds(time).to_string()
-    };
     JoinPermitStatus {
         id: permit.key.short(),
         state: match permit.used_by {
@@ -244,9 +282,10 @@ fn status(roles: &Roles, permit: &JoinPermit, now_ms: u64) -> JoinPermitStatus {
         zone: permit.terms.zone.clone(),
         rack: permit.terms.rack.clone(),
         replaces: permit.terms.replaces.as_ref().map(name),
-        created: time(permit.created_ms),
-        expires: time(permit.expires_ms),
+        created: rfc3339_seconds(permit.created_ms),
+        expires: rfc3339_seconds(permit.expires_ms),
         used_by: permit.used_by.as_ref().map(name),
+        shared: None,
     }
 }
 
@@ -311,6 +350,9 @@ pub(crate) async fn admit<R: Runtime>(
             &"the cluster is starting: not all of its initial members are admitted yet",
         ));
     }
+    if driver.consensus.read(|state| untrusted::is_for_work(state, &newcomer)) {
+        return Box::pin(untrusted::admit(driver, newcomer)).await;
+    }
     let now_ms = (driver.clock_ms)();
     let permits = &observed.roles.permits;
     let (terms, user) = match permits.check(&newcomer.permit, &node, now_ms) {
@@ -333,7 +375,7 @@ pub(crate) async fn admit<R: Runtime>(
     let name = match (&terms.name, lost) {
         (Some(name), _) => name.clone(),
         (None, Some(record)) => record.name.clone(),
-        (None, None) => free_name(&observed.roles),
+        (None, None) => driver.consensus.read(|state| free_name(&observed.roles, state.untrusted())),
     };
     if replaced.is_none_or(|record| record.name != name) {
         refuse_taken(&observed.roles, &name).map_err(|refusal| denied(&refusal.why))?;
@@ -399,22 +441,26 @@ async fn runs_elsewhere<R: Runtime>(driver: &Driver<R>, newcomer: &CheckedNewcom
 }
 
 fn admitted<R: Runtime>(driver: &Driver<R>, record: &NodeRecord) -> AdmittedNode {
-    let contacts = contacts(driver, SEEDS_MAX).into_iter();
     AdmittedNode {
         name: record.name.clone(),
         location: record.location.clone(),
         directory: driver.consensus.read(|state| MemberDirectory::since(state, 0)),
-        seeds: contacts
-            .filter(|contact| contact.id != record.id)
-            .map(|contact| contact.address)
-            .collect(),
+        seeds: seeds(driver, &record.id),
+        untrusted: None,
     }
 }
 
+/// Returns the addresses of living members for a machine that joins.
+pub(crate) fn seeds<R: Runtime>(driver: &Driver<R>, node: &NodeId) -> Vec<SocketAddr> {
+    let others = contacts(driver, SEEDS_MAX).into_iter().filter(|contact| contact.id != *node);
+    others.map(|contact| contact.address).collect()
+}
+
 /// Returns the first unused name of the form `node-N`.
-fn free_name(roles: &Roles) -> String {
+fn free_name(roles: &Roles, untrusted: &UntrustedNodes) -> String {
     let name = |number: usize| format!("node-{number}");
-    let taken: std::collections::BTreeSet<&str> = roles.members().map(|record| record.name.as_str()).collect();
+    let mut taken: BTreeSet<&str> = roles.members().map(|record| record.name.as_str()).collect();
+    taken.extend(untrusted.nodes().map(|record| record.name.as_str()));
     let free = (1..).map(name).find(|name| !taken.contains(name.as_str()));
     free.unwrap_or_default()
 }
@@ -440,7 +486,7 @@ fn removal(record: &NodeRecord, successor: &str, user: Option<&str>) -> Vec<Tran
 }
 
 /// Seals transitions as the next blocks of the chain.
-fn seal<R: Runtime>(driver: &Driver<R>, transitions: Vec<Transition>, term: u64, time_ms: u64) -> Vec<Block> {
+pub(crate) fn seal<R: Runtime>(driver: &Driver<R>, transitions: Vec<Transition>, term: u64, time_ms: u64) -> Vec<Block> {
     let (cluster, mut index, mut parent) = driver.consensus.read(|state| {
         let chain = state.chain();
         (chain.cluster(), chain.len(), chain.head())

@@ -16,6 +16,7 @@ use super::message::{JoinAnswer, JoinRefusal, JoinRefusalKind, JoinRequest, Join
 use crate::admin::JOIN;
 use crate::driver::Driver;
 use crate::gate::VERSION;
+use crate::untrusted::answer_standing;
 
 /// Answers newcomers on the port for other nodes, for as long as the driver's owner lives. The transport keeps the desk, and
 /// consensus the transport, so the desk must not keep consensus.
@@ -32,7 +33,10 @@ async fn answer<R: Runtime>(
     request: NewcomerRequest,
 ) -> Bytes {
     let answer = match (driver.upgrade(), transport.upgrade()) {
-        (Some(driver), Some(transport)) => join(&driver, &transport, request).await,
+        (Some(driver), Some(transport)) => match answer_standing(&driver, request.key, &request.body).await {
+            Some(standing) => return standing,
+            None => join(&driver, &transport, request).await,
+        },
         _ => Err(JoinRefusal::new(JoinRefusalKind::Later, "this node is stopping")),
     };
     let answer = answer.map_or_else(JoinAnswer::Refused, |joined| JoinAnswer::Joined(Box::new(joined)));
@@ -97,12 +101,17 @@ async fn join<R: Runtime>(
         node: newcomer.key,
         permit,
         address,
+        source: Some(newcomer.address.ip().to_canonical()),
         is_reached: false,
         zone: request.zone,
         rack: request.rack,
     };
     // Otherwise anybody could make this member connect to any address.
-    ask_leader(driver, &unreached).await?;
+    let known = ask_leader(driver, &unreached).await?;
+    // So could an untrusted node, as often as it likes.
+    if let Some(admitted) = known.filter(|admitted| admitted.untrusted.is_some()) {
+        return Ok(joined(driver, address, admitted));
+    }
     if let Err(error) = transport.knock(address, newcomer.key).await {
         return Err(unreachable(driver, address, &error));
     }
@@ -110,23 +119,23 @@ async fn join<R: Runtime>(
         is_reached: true,
         ..unreached
     };
-    let AdmittedNode {
-        name,
-        location,
-        directory,
-        seeds,
-    } = ask_leader(driver, &reached)
+    let admitted = ask_leader(driver, &reached)
         .await?
         .ok_or_else(|| JoinRefusal::new(JoinRefusalKind::Later, "the leader has not decided"))?;
-    Ok(JoinedNode {
-        name,
-        zone: location.zone,
-        rack: location.rack,
+    Ok(joined(driver, address, admitted))
+}
+
+fn joined<R: Runtime>(driver: &Driver<R>, address: SocketAddr, admitted: AdmittedNode) -> JoinedNode {
+    JoinedNode {
+        name: admitted.name,
+        zone: admitted.location.zone,
+        rack: admitted.location.rack,
         address,
         genesis: driver.genesis.render(),
-        directory,
-        seeds,
-    })
+        directory: admitted.directory,
+        seeds: admitted.seeds,
+        untrusted: admitted.untrusted,
+    }
 }
 
 fn check_clock(here_ms: u64, there_ms: u64) -> Result<(), String> {

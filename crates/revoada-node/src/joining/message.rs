@@ -7,6 +7,7 @@ use revoada_mesh::transport::ChannelBinding;
 use serde::{Deserialize, Serialize};
 
 use super::directory::MemberDirectory;
+use crate::untrusted::MemberContacts;
 
 /// Version of these messages. A member refuses others, and names its own program's version.
 pub const PROTOCOL: u32 = 1;
@@ -97,6 +98,9 @@ pub struct JoinedNode {
     pub directory: MemberDirectory,
     /// Addresses of members that are alive.
     pub seeds: Vec<SocketAddr>,
+    /// The ways to the members, if the machine is an untrusted node and no member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub untrusted: Option<MemberContacts>,
 }
 
 /// The reason why a machine did not join. Nothing was changed.

@@ -2,10 +2,11 @@
 
 use std::net::SocketAddr;
 
+use revoada_core::untrusted::SourceRange;
 use revoada_core::{Digest, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// An operator's request to let one machine join.
+/// An operator's request to let one machine join, or several as untrusted nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JoinPermitRequest {
@@ -26,6 +27,13 @@ pub struct JoinPermitRequest {
     /// Validity in milliseconds; an hour by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
+    /// Number of machines that may join as untrusted nodes; without it, one joins as a member. `{}` in `name` stands for
+    /// their numbers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uses: Option<u32>,
+    /// The addresses from which these may join; all by default.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub from: Vec<SourceRange>,
 }
 
 /// Whether a machine can still join with a permit.
@@ -72,6 +80,24 @@ pub struct JoinPermitStatus {
     pub expires: String,
     /// The node that joined with it.
     pub used_by: Option<String>,
+    /// Its uses, if machines join with it as untrusted nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared: Option<SharedPermitStatus>,
+}
+
+/// The uses of a permit for untrusted nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedPermitStatus {
+    /// Number of machines that have joined.
+    pub uses: u32,
+    /// Number of machines that may join.
+    pub uses_max: u32,
+    /// Number of those machines that are still in the cluster, trusted or not.
+    pub nodes: u32,
+    /// The addresses from which machines may join; all if it is empty.
+    pub from: Vec<SourceRange>,
+    /// It was revoked, and is listed because it still has nodes.
+    pub revoked: bool,
 }
 
 /// `join-token list -o json`.

@@ -1,0 +1,70 @@
+//! Requests about untrusted nodes: they go to the leader, whichever node is asked.
+
+use revoada_attest::NodeId;
+use revoada_core::FeatureLevel;
+use revoada_core::declaration::FaceKind;
+use revoada_mesh::runtime::Runtime;
+use revoada_store::OutcomeUnknown;
+use revoada_store::admin::untrusted::{RevokedWithNodes, TrustedNode};
+use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
+
+use super::{NodeAdmin, RoleRequestAnswer, grant};
+use crate::driver::Driver;
+use crate::untrusted::leader::{UntrustedAnswer, UntrustedQuery, ask_leader, unfinished_upgrade};
+
+/// Commits the removal of a member on the leader. The error is the reason why it is refused.
+pub(crate) async fn remove_member<R: Runtime>(driver: &Driver<R>, node: NodeId, user: &str) -> Result<(), String> {
+    match Box::pin(grant(driver, node, RoleRequest::Remove, Some(user.to_owned()))).await {
+        RoleRequestAnswer::Granted(_) | RoleRequestAnswer::Already(_) => Ok(()),
+        RoleRequestAnswer::Refused { why, .. } => Err(why),
+    }
+}
+
+fn other_answer() -> AdminError {
+    OutcomeUnknown::new("the leader answered another request").into()
+}
+
+impl<R: Runtime> NodeAdmin<R> {
+    /// Returns true if the cluster may have untrusted nodes. A member that does not replicate the log has no records.
+    pub(super) fn may_have_untrusted(&self) -> bool {
+        self.driver.consensus.read(|state| state.untrusted().changes() > 0)
+            || self.driver.declaration().face().kind() == FaceKind::Nomad
+    }
+
+    async fn ask_about_untrusted(&self, query: UntrustedQuery) -> Result<UntrustedAnswer, AdminError> {
+        // An older leader could not read the request.
+        if self.driver.consensus.read(|state| state.feature_level()) < FeatureLevel::JOBS && !self.may_have_untrusted() {
+            return Err(unfinished_upgrade().into());
+        }
+        Ok(ask_leader(&self.driver, query).await?)
+    }
+
+    pub(super) async fn ask_to_trust(&self, user: &str, node: &str) -> Result<TrustedNode, AdminError> {
+        let (node, user) = (node.to_owned(), user.to_owned());
+        match self.ask_about_untrusted(UntrustedQuery::Trust { node, user }).await? {
+            UntrustedAnswer::Trusted(trusted) => Ok(trusted),
+            _ => Err(other_answer()),
+        }
+    }
+
+    pub(super) async fn ask_to_revoke_with_nodes(&self, user: &str, id: &str) -> Result<RevokedWithNodes, AdminError> {
+        let (id, user) = (id.to_owned(), user.to_owned());
+        match self.ask_about_untrusted(UntrustedQuery::RevokeWithNodes { id, user }).await? {
+            UntrustedAnswer::Revoked(revoked) => Ok(revoked),
+            _ => Err(other_answer()),
+        }
+    }
+
+    pub(super) async fn request_for_untrusted(
+        &self,
+        user: Option<String>,
+        node: &str,
+        wish: RoleRequest,
+    ) -> Result<GrantedRoleRequest, AdminError> {
+        let node = node.to_owned();
+        match self.ask_about_untrusted(UntrustedQuery::Role { node, wish, user }).await? {
+            UntrustedAnswer::Granted(granted) => Ok(granted),
+            _ => Err(other_answer()),
+        }
+    }
+}

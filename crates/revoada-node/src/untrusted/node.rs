@@ -1,0 +1,282 @@
+//! The side of an untrusted node: the members that it knows, its gate, and its requests for its standing.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, RwLock};
+use revoada_attest::{Digest, NodeId};
+use revoada_core::error::ErrorChain;
+use revoada_core::limits;
+use revoada_mesh::addresses::OwnAddress;
+use revoada_mesh::files::{NodeFileSystem, read_whole, replace_durably};
+use revoada_mesh::runtime::{Backoff, Runtime};
+use revoada_mesh::transport::{ConnectionGate, Hello, KnownPositions, NodeRefusal, NodeRefusalKind, NodeTransport};
+use revoada_store::admin::ContactedNode;
+
+use super::standing::{MemberContacts, StandingAnswer, StandingRequest, UntrustedMembership};
+use crate::contacts::SeedSource;
+use crate::file_warning::FileWarning;
+use crate::gate::hello_for_work;
+use crate::joining::directory::{MemberDirectory, StoredDirectory};
+
+/// Identity and files of an untrusted node.
+pub struct UntrustedOptions {
+    /// Its name in the cluster.
+    pub name: String,
+    /// The digest of the cluster file.
+    pub cluster: Digest,
+    /// Its address, as it announces it.
+    pub address: Arc<OwnAddress>,
+    /// Addresses to try when no member answers at the known ones.
+    pub seeds: Arc<dyn SeedSource>,
+    /// Its file system.
+    pub files: Arc<dyn NodeFileSystem>,
+    /// Its folder, which has [`UntrustedMembership::FILE`].
+    pub folder: PathBuf,
+}
+
+/// The end of a node's time as an untrusted one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UntrustedEnd {
+    /// It was trusted, and its folder is that of a member now.
+    Trusted,
+    /// It was removed from the cluster.
+    Removed,
+}
+
+/// An untrusted node. As a gate it admits the members, for work alone.
+pub struct UntrustedNode {
+    options: UntrustedOptions,
+    known: RwLock<UntrustedMembership>,
+    /// The name of the member that answered last, or the reason why none does.
+    contact: Mutex<Result<String, String>>,
+    warning: FileWarning,
+}
+
+impl UntrustedMembership {
+    /// Reads the file in a node's folder. Blocks.
+    ///
+    /// # Errors
+    /// It cannot be read, or is damaged.
+    pub fn read(files: &dyn NodeFileSystem, folder: &Path) -> io::Result<Self> {
+        serde_json::from_slice(&read_whole(files, &folder.join(Self::FILE))?).map_err(io::Error::other)
+    }
+}
+
+impl UntrustedNode {
+    /// Makes the node that knows `membership`.
+    pub fn new(options: UntrustedOptions, membership: UntrustedMembership) -> Self {
+        Self {
+            options,
+            known: RwLock::new(membership),
+            contact: Mutex::new(Err("this node has just started".to_owned())),
+            warning: FileWarning::default(),
+        }
+    }
+
+    /// Returns the name of a member.
+    pub fn member_name(&self, node: &NodeId) -> Option<String> {
+        self.known.read().directory.members.get(node).cloned()
+    }
+
+    /// Calls `look` with the ways to the members.
+    pub fn contacts<T>(&self, look: impl FnOnce(&MemberContacts) -> T) -> T {
+        look(&self.known.read().contacts)
+    }
+
+    /// Returns the name of the member that answered last.
+    ///
+    /// # Errors
+    /// The reason why none answers.
+    pub fn last_contact(&self) -> Result<String, String> {
+        self.contact.lock().clone()
+    }
+
+    /// Follows the members until this node is trusted or removed. Cancel-safe.
+    pub async fn follow<R: Runtime>(&self, transport: &NodeTransport<R>) -> UntrustedEnd {
+        let mut backoff = Backoff::new(limits::STANDING_PAUSE, limits::STANDING_PAUSE_MAX);
+        // Nodes begin at different members, and take turns, so that none keeps them with an old state.
+        let mut turn = usize::from(transport.id().as_bytes()[0]);
+        loop {
+            turn = turn.wrapping_add(1);
+            let request = match self.last_contact() {
+                Ok(_) => StandingRequest::Wait {
+                    blocks: self.known.read().directory.blocks,
+                },
+                Err(_) => StandingRequest::Look,
+            };
+            match self.ask_members(transport, request, turn).await {
+                Ok(StandingAnswer::Removed) => return UntrustedEnd::Removed,
+                Ok(StandingAnswer::Trusted(directory)) if self.become_member::<R>(&directory).await => {
+                    return UntrustedEnd::Trusted;
+                }
+                Ok(StandingAnswer::Untrusted(membership)) => {
+                    self.learn(transport, *membership).await;
+                    backoff.reset();
+                }
+                Ok(_) => {}
+                Err(why) => {
+                    let before = std::mem::replace(&mut *self.contact.lock(), Err(why.clone()));
+                    if before.is_ok() {
+                        tracing::warn!(why, "no member of the cluster answers");
+                    }
+                }
+            }
+            R::sleep(backoff.next_pause()).await;
+        }
+    }
+
+    /// Removes this node from its cluster. Repeating it is safe.
+    ///
+    /// # Errors
+    /// The reason why no member has confirmed it.
+    pub async fn leave<R: Runtime>(&self, transport: &NodeTransport<R>) -> Result<(), String> {
+        match self.ask_members(transport, StandingRequest::Leave, 0).await? {
+            StandingAnswer::Removed => Ok(()),
+            _ => Err("this node was just trusted: run the command again".to_owned()),
+        }
+    }
+
+    /// Calls a member at an address that this node does not know, and learns those of the others from it.
+    ///
+    /// # Errors
+    /// The reason why no member answers there.
+    pub async fn contact<R: Runtime>(
+        &self,
+        transport: &NodeTransport<R>,
+        address: SocketAddr,
+    ) -> Result<ContactedNode, String> {
+        let (member, answer) = self.ask(transport, address, StandingRequest::Look).await?;
+        match answer {
+            StandingAnswer::Untrusted(membership) => self.learn(transport, *membership).await,
+            _ => drop(self.known.write().contacts.addresses.insert(member.id, address)),
+        }
+        Ok(member)
+    }
+
+    /// Asks one member after the other until one knows this node: those that replicate, the others, then the seeds.
+    async fn ask_members<R: Runtime>(
+        &self,
+        transport: &NodeTransport<R>,
+        request: StandingRequest,
+        turn: usize,
+    ) -> Result<StandingAnswer, String> {
+        let mut addresses = self.contacts(|contacts| {
+            let replicas = contacts.replicas.iter().filter_map(|id| contacts.addresses.get(id));
+            let mut addresses: Vec<SocketAddr> = replicas.copied().collect();
+            let first = turn.checked_rem(addresses.len()).unwrap_or_default();
+            addresses.rotate_left(first);
+            addresses.extend(contacts.addresses.values());
+            addresses
+        });
+        addresses.extend(self.options.seeds.addresses().await);
+        let (mut tried, mut first_error) = (BTreeSet::new(), None);
+        for address in addresses {
+            if !tried.insert(address) {
+                continue;
+            }
+            match self.ask(transport, address, request).await {
+                Ok((member, answer)) => {
+                    *self.contact.lock() = Ok(member.name);
+                    return Ok(answer);
+                }
+                Err(why) => drop(first_error.get_or_insert(why)),
+            }
+        }
+        Err(first_error.unwrap_or_else(|| "this node knows no address of a member".to_owned()))
+    }
+
+    /// Asks at one address. Only the answer of a member counts, and only if that member is not behind.
+    async fn ask<R: Runtime>(
+        &self,
+        transport: &NodeTransport<R>,
+        address: SocketAddr,
+        request: StandingRequest,
+    ) -> Result<(ContactedNode, StandingAnswer), String> {
+        let body = serde_json::to_vec(&request).expect("a request has string keys only");
+        let asked = transport.ask_to_join(address, None, |_, _| body).await;
+        let (id, answer) = asked.map_err(|error| ErrorChain(&error).to_string())?;
+        let name = self.member_name(&id);
+        let name = name.ok_or_else(|| format!("the node at {address} is not a member that this node knows"))?;
+        let blocks = self.known.read().directory.blocks;
+        match serde_json::from_slice(&answer) {
+            Err(_) => Err(format!("{name} runs another version of revoada")),
+            Ok(StandingAnswer::Later(why)) => Err(format!("{name} answers: {why}")),
+            Ok(StandingAnswer::Untrusted(told)) if told.directory.blocks < blocks => Err(format!("{name} is behind")),
+            Ok(answer) => Ok((ContactedNode { name, id, address }, answer)),
+        }
+    }
+
+    /// Uses what a member has told, and stores it if it is new.
+    async fn learn<R: Runtime>(&self, transport: &NodeTransport<R>, mut told: UntrustedMembership) {
+        {
+            let mut known = self.known.write();
+            // A member that has just started does not have all addresses.
+            for (id, address) in &known.contacts.addresses {
+                if told.directory.members.contains_key(id) {
+                    told.contacts.addresses.entry(*id).or_insert(*address);
+                }
+            }
+            if *known == told {
+                return;
+            }
+            known.clone_from(&told);
+        }
+        transport.review();
+        let bytes = serde_json::to_vec(&told).expect("a membership has string keys only");
+        let (files, path) = self.file(UntrustedMembership::FILE);
+        let target = path.clone();
+        let written = R::blocking(move || replace_durably(&*files, &target, &bytes)).await;
+        self.warning.note("the members", &path, written.flatten());
+    }
+
+    /// Makes the folder that of a member; returns false if that fails. After a crash in between, the node asks again.
+    async fn become_member<R: Runtime>(&self, directory: &MemberDirectory) -> bool {
+        let bytes = serde_json::to_vec(directory).expect("a directory has string keys only");
+        let ((files, path), (_, former)) = (self.file(StoredDirectory::FILE), self.file(UntrustedMembership::FILE));
+        let (target, folder) = (path.clone(), self.options.folder.clone());
+        let written = R::blocking(move || {
+            replace_durably(&*files, &target, &bytes)?;
+            files.remove(&former)?;
+            files.sync_folder(&folder)
+        });
+        self.warning.note("the members", &path, written.await.flatten())
+    }
+
+    fn file(&self, name: &str) -> (Arc<dyn NodeFileSystem>, PathBuf) {
+        (self.options.files.clone(), self.options.folder.join(name))
+    }
+
+    fn refusal(&self, why: &str) -> NodeRefusal {
+        NodeRefusal {
+            kind: NodeRefusalKind::UnknownKey,
+            reason: format!("{} is an untrusted node, and {why}", self.options.name),
+        }
+    }
+}
+
+impl ConnectionGate for UntrustedNode {
+    fn hello(&self, _: &NodeId) -> Hello {
+        hello_for_work(self.options.cluster, &self.options.name, &self.options.address)
+    }
+
+    fn admit(&self, _: &NodeId, _: &Hello, _: &KnownPositions) -> Result<(), NodeRefusal> {
+        Err(self.refusal("only runs work"))
+    }
+
+    fn admit_for_work(&self, peer: &NodeId, hello: &Hello) -> Option<Result<(), NodeRefusal>> {
+        let admitted = self.keeps(peer);
+        if admitted.is_ok() {
+            self.known.write().contacts.addresses.insert(*peer, hello.address);
+        }
+        Some(admitted)
+    }
+
+    fn keeps(&self, peer: &NodeId) -> Result<(), NodeRefusal> {
+        let name = self.member_name(peer);
+        name.map(drop).ok_or_else(|| self.refusal("knows no member with this key"))
+    }
+}

@@ -1,0 +1,199 @@
+//! An untrusted node asks a member whether it was trusted or removed, and who the members are.
+//!
+//! It asks where it asked to join: that protocol proves its key, has one request and one answer, and reaches nothing else.
+//! The member delays the answer until something has changed. Rejected: the answer to a heartbeat, which only a leader with
+//! a majority gives.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use revoada_attest::NodeId;
+use revoada_core::limits;
+use revoada_core::machine::ReplicatedState;
+use revoada_core::untrusted::TrustState;
+use revoada_mesh::addresses::AddressBook;
+use revoada_mesh::runtime::Runtime;
+use serde::{Deserialize, Serialize};
+
+use super::UntrustedPeers;
+use super::leader::{UntrustedQuery, ask_leader};
+use crate::driver::Driver;
+use crate::joining::directory::MemberDirectory;
+
+/// The request of an untrusted node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum StandingRequest {
+    /// Answer at once.
+    Look,
+    /// Answer when the chain has another number of blocks, or the standing of the node has changed.
+    Wait { blocks: u64 },
+    /// Remove the node.
+    Leave,
+}
+
+/// A member's answer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum StandingAnswer {
+    /// It is an untrusted node.
+    Untrusted(Box<UntrustedMembership>),
+    /// It is a member.
+    Trusted(Box<MemberDirectory>),
+    /// It was removed.
+    Removed,
+    /// This member cannot say, or cannot remove it, for this reason.
+    Later(String),
+}
+
+/// The ways to the members.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberContacts {
+    /// Their addresses.
+    pub addresses: BTreeMap<NodeId, SocketAddr>,
+    /// The members that replicate the log. Only they know the untrusted nodes.
+    pub replicas: BTreeSet<NodeId>,
+    /// The leader.
+    pub leader: Option<NodeId>,
+}
+
+/// Everything that an untrusted node knows about its cluster besides the cluster file. None of it is secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UntrustedMembership {
+    /// The key of the node.
+    pub node: NodeId,
+    /// The members.
+    pub directory: MemberDirectory,
+    /// The ways to them.
+    pub contacts: MemberContacts,
+}
+
+impl UntrustedMembership {
+    /// The name of its file. A node whose folder has one starts as an untrusted node.
+    pub const FILE: &str = "untrusted.json";
+}
+
+impl MemberContacts {
+    /// Returns the ways to the members that this node knows.
+    pub(crate) fn of<R: Runtime>(driver: &Driver<R>, book: &AddressBook) -> Self {
+        let raft = driver.consensus.view();
+        let mut addresses = book.addresses_of(|_| true);
+        addresses.extend(driver.own_address().map(|address| (driver.me, address)));
+        driver.consensus.read(|state| addresses.retain(|id, _| state.is_member(id)));
+        Self {
+            addresses,
+            replicas: raft.voters.union(&raft.learners).copied().collect(),
+            leader: raft.leader,
+        }
+    }
+}
+
+/// A node's place among those that wait, given up on drop.
+struct WaitingPlace<'a>(&'a UntrustedPeers, NodeId);
+
+impl Drop for WaitingPlace<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.lock().remove(&self.1);
+    }
+}
+
+/// Answers the holder of the key `node`; none if `body` is not such a request.
+pub(crate) async fn answer_standing<R: Runtime>(driver: &Driver<R>, node: NodeId, body: &[u8]) -> Option<Bytes> {
+    let is_untrusted = driver.consensus.read(|state| state.untrusted().get(&node).is_some());
+    let answer = match serde_json::from_slice(body).ok()? {
+        StandingRequest::Leave if is_untrusted => match ask_leader(driver, UntrustedQuery::Leave(node)).await {
+            Ok(_) => StandingAnswer::Removed,
+            Err(refusal) => StandingAnswer::Later(refusal.why),
+        },
+        StandingRequest::Wait { blocks } if is_untrusted => {
+            wait_for_change(driver, node, blocks).await;
+            standing(driver, node)
+        }
+        _ => standing(driver, node),
+    };
+    let answer = serde_json::to_vec(&answer).expect("an answer has string keys only");
+    Some(answer.into())
+}
+
+/// Waits for a limited time. A node waits once at a time, so that it holds one connection.
+async fn wait_for_change<R: Runtime>(driver: &Driver<R>, node: NodeId, blocks: u64) {
+    let peers = &*driver.untrusted;
+    if !peers.waiting.lock().insert(node) {
+        return;
+    }
+    let _place = WaitingPlace(peers, node);
+    let is_same = |state: &ReplicatedState| state.chain().len() == blocks && state.untrusted().get(&node).is_some();
+    let changed = async {
+        loop {
+            let notified = peers.changed.notified();
+            if !driver.consensus.read(is_same) {
+                return;
+            }
+            notified.await;
+        }
+    };
+    drop(R::timeout(limits::STANDING_WAIT, changed).await);
+}
+
+fn standing<R: Runtime>(driver: &Driver<R>, node: NodeId) -> StandingAnswer {
+    let (state, is_member) = driver.consensus.read(|state| {
+        let record = state.untrusted().record(&node);
+        (record.map(|record| record.state.clone()), state.is_member(&node))
+    });
+    let directory = || driver.consensus.read(|state| MemberDirectory::since(state, 0));
+    match state {
+        None => StandingAnswer::Later("it has no record of this node".to_owned()),
+        Some(TrustState::Untrusted) => StandingAnswer::Untrusted(Box::new(UntrustedMembership {
+            node,
+            directory: directory(),
+            contacts: MemberContacts::of(driver, driver.consensus.book()),
+        })),
+        Some(TrustState::Trusted) if is_member => StandingAnswer::Trusted(Box::new(directory())),
+        Some(TrustState::Trusted | TrustState::Removed(_)) => StandingAnswer::Removed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pinned_file::compare_pinned;
+
+    #[test]
+    fn the_messages_and_the_file_of_an_untrusted_node_are_pinned() {
+        let [node, member] = [1, 2].map(|byte| NodeId::from_bytes([byte; 32]));
+        let directory = MemberDirectory {
+            blocks: 1,
+            members: [(member, "node-1".to_owned())].into(),
+            ..MemberDirectory::default()
+        };
+        let membership = UntrustedMembership {
+            node,
+            directory: directory.clone(),
+            contacts: MemberContacts {
+                addresses: [(member, ([10, 0, 0, 1], 7100).into())].into(),
+                replicas: [member].into(),
+                leader: Some(member),
+            },
+        };
+        let requests = [
+            StandingRequest::Look,
+            StandingRequest::Wait { blocks: 1 },
+            StandingRequest::Leave,
+        ];
+        let answers = [
+            StandingAnswer::Untrusted(Box::new(membership)),
+            StandingAnswer::Trusted(Box::new(directory)),
+            StandingAnswer::Removed,
+            StandingAnswer::Later("why".to_owned()),
+        ];
+        compare_pinned("untrusted.txt", |file| {
+            file.case(
+                "requests and answers",
+                &(requests, answers),
+                |all| serde_json::to_vec(all).unwrap(),
+                |bytes| serde_json::from_slice(bytes),
+            );
+        });
+    }
+}
