@@ -14,6 +14,7 @@ mod faces;
 mod group;
 mod https;
 pub mod introduction;
+mod jobs;
 pub mod joining;
 mod kubernetes;
 mod listen;
