@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use axum::Router;
 use futures::future::BoxFuture;
-use revoada_mesh::transport::ConnectionHandler;
+use revoada_mesh::addresses::OwnAddress;
+use revoada_mesh::transport::{ConnectionHandler, NodeTransport};
+use revoada_node::untrusted::UntrustedNode;
 use revoada_store::versions::ResourceVersions;
 use tokio_util::sync::CancellationToken;
 
 use super::JobsSurroundings;
 use crate::boot::BootError;
+use crate::config::NodeConfig;
 
 /// No value has this type.
 pub(crate) enum NoJobs {}
@@ -17,6 +20,16 @@ pub(crate) enum NoJobs {}
 impl NoJobs {
     pub async fn start(_: JobsSurroundings<'_>) -> Result<Option<Self>, BootError> {
         Ok(None)
+    }
+
+    pub async fn start_untrusted(
+        _: &NodeConfig,
+        _: &str,
+        _: &OwnAddress,
+        _: (Arc<UntrustedNode>, Arc<NodeTransport>),
+    ) -> Result<Self, BootError> {
+        let what = "an untrusted node only runs jobs, which this build does not support".to_owned();
+        Err(BootError::Unsupported { what })
     }
 
     pub fn handler(&self) -> ConnectionHandler {

@@ -69,6 +69,9 @@ impl NodeJobs {
         };
         let mut jobs = Self::start_agent(place, Some(leader)).await?;
         jobs.listeners = Some(listeners);
+        let service = jobs.service.clone();
+        let is_alive = move |node: &NodeId| service.is_alive(node);
+        node.member.untrusted().set_liveness(Some(Arc::new(is_alive)));
         Ok(Some(jobs))
     }
 
