@@ -13,9 +13,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use revoada_attest::NodeId;
 use revoada_core::limits;
+use revoada_mesh::addresses::OwnAddress;
+use revoada_mesh::transport::NodeTransport;
 use revoada_node::contacts::SeedSource;
 use revoada_node::member::ClusterMember;
+use revoada_node::untrusted::UntrustedNode;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::{NodeConfig, SeedName, SeedNodes};
@@ -134,6 +138,26 @@ impl SeedSource for ConfiguredAddresses {
 
 /// Announces this node's address whenever it changes. Runs for ever.
 pub(crate) async fn watch(addresses: Arc<ConfiguredAddresses>, member: Arc<ClusterMember>) {
+    keep_looking(&addresses, &|| look(&addresses, &member)).await;
+}
+
+/// As [`watch`], for an untrusted node. Its next connection announces the address.
+pub(crate) async fn watch_untrusted(
+    addresses: Arc<ConfiguredAddresses>,
+    own: Arc<OwnAddress>,
+    node: Arc<UntrustedNode>,
+    transport: Arc<NodeTransport>,
+) {
+    let look = || {
+        let members = node.contacts(|contacts| contacts.addresses.clone());
+        if look_among(&addresses, &own, members).is_some() {
+            transport.end_all();
+        }
+    };
+    keep_looking(&addresses, &look).await;
+}
+
+async fn keep_looking(addresses: &ConfiguredAddresses, look: &(dyn Fn() + Sync)) {
     if addresses.fixed.is_some() {
         return std::future::pending().await;
     }
@@ -141,27 +165,31 @@ pub(crate) async fn watch(addresses: Arc<ConfiguredAddresses>, member: Arc<Clust
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        look(&addresses, &member);
+        look();
     }
 }
 
 /// Announces this node's address if it has changed.
 pub(crate) fn look(addresses: &ConfiguredAddresses, member: &ClusterMember) {
-    let before = member.address().get();
-    let peers = member
-        .book()
-        .addresses_of(|_| true)
-        .into_values()
-        .chain(addresses.found());
-    let now = addresses.own(&peers.collect(), Some(before));
-    if !member.address().move_to(now) {
-        return;
-    }
-    tracing::info!(%before, %now, "this node has another address");
-    if !is_here(before.ip()) {
+    let before = look_among(addresses, member.address(), member.book().addresses_of(|_| true));
+    if before.is_some_and(|before| !is_here(before.ip())) {
         // They lead nowhere, and their users would wait for a timeout.
         member.transport().end_all();
     }
+}
+
+/// Sets the address at which `peers` reach this node. Returns the one before, if it has changed.
+fn look_among(
+    addresses: &ConfiguredAddresses,
+    own: &OwnAddress,
+    peers: BTreeMap<NodeId, SocketAddr>,
+) -> Option<SocketAddr> {
+    let before = own.get();
+    let now = addresses.own(&peers.into_values().chain(addresses.found()).collect(), Some(before));
+    own.move_to(now).then(|| {
+        tracing::info!(%before, %now, "this node has another address");
+        before
+    })
 }
 
 /// The kernel's IPv4 routes (proc_pid_net(5)): a header, and a line for each with the interface, and destination and

@@ -13,6 +13,7 @@ pub use revoada_node::joining::directory::{MemberDirectory, StoredDirectory};
 pub use revoada_node::joining::machine::{JoinClusterError, JoinProgress, JoiningMachine};
 pub use revoada_node::joining::message::JoinedNode;
 pub use revoada_node::joining::token::{JoinToken, JoinTokenError};
+pub use revoada_node::untrusted::UntrustedMembership;
 
 use crate::boot::BootError;
 

@@ -8,6 +8,7 @@ mod retry;
 mod services;
 mod start_log;
 mod trial;
+mod untrusted;
 
 use futures::future::BoxFuture;
 use std::fs;
@@ -28,6 +29,7 @@ use retry::{NodeRetry, ServicesFailure};
 use services::NodeServices;
 pub use start_log::START_LOG_TARGET;
 use trial::AlternateStarts;
+use untrusted::UntrustedOutcome;
 
 use crate::backends::Backends;
 use crate::boot::BootError;
@@ -117,7 +119,7 @@ impl ClusterNode {
 
     /// Runs until `stop` is cancelled or an operator stops the node through its control socket.
     ///
-    /// `started` is called each time that the node has started. A node that cannot start or write for a reason that may
+    /// `started` is called each time that the node has started as a member. A node that cannot start or write for a reason that may
     /// pass, such as a full disk, leaves the cluster and retries; its control socket reports the reason meanwhile. It
     /// returns for any other reason. A member in the sense of etcd never retries, as its supervisor expects.
     pub async fn run(self, stop: CancellationToken, mut started: impl Send + FnMut(RunningNode)) -> NodeOutcome {
@@ -150,6 +152,24 @@ impl ClusterNode {
                 if options.config.folder.join(REMOVED_FILE).exists() {
                     tracing::warn!("{REMOVED}");
                     break NodeOutcome::Removed;
+                }
+                if untrusted::is_untrusted(&options) {
+                    match Box::pin(untrusted::run(&options, &slot, &stop)).await {
+                        Ok(UntrustedOutcome::Trusted) => {
+                            let why = "this node was trusted, and restarts as a member: try again in a moment";
+                            tracing::info!("{why}");
+                            *slot.write() = options.faces.unavailable(why, Vec::new());
+                        }
+                        Ok(UntrustedOutcome::Removed) => {
+                            note_removal(&options.config.folder);
+                            break NodeOutcome::Removed;
+                        }
+                        Ok(UntrustedOutcome::Failed(failure)) => break NodeOutcome::Failed(failure.why),
+                        Ok(UntrustedOutcome::Asked) => break NodeOutcome::Asked,
+                        Err(error) if retry.after_boot_error(&error, &stop).await => {}
+                        Err(error) => break NodeOutcome::NeverBooted(error),
+                    }
+                    continue;
                 }
                 let booted = match retry.check_disk().await {
                     Ok(()) => NodeServices::boot(&options, &slot, &reason).await,

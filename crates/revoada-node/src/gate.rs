@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use revoada_attest::{Digest, NodeId};
 use revoada_attest::planted::{Bug, is_planted};
+use revoada_attest::{Digest, NodeId};
 use revoada_core::declaration::RaftPosition;
 use revoada_core::genesis::Genesis;
 use revoada_core::machine::ReplicatedState;
@@ -147,15 +147,21 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
 }
 
 /// Closes the connections of evicted nodes as soon as the eviction is committed. Runs until consensus stops.
-pub(crate) async fn watch<R: Runtime>(consensus: Consensus<R>, transport: Arc<NodeTransport<R>>, untrusted: Arc<UntrustedPeers>) {
+pub(crate) async fn watch<R: Runtime>(
+    consensus: Consensus<R>,
+    transport: Arc<NodeTransport<R>>,
+    untrusted: Arc<UntrustedPeers>,
+) {
     let mut applied: WatchedValue<R, _> = consensus.applied();
     loop {
         let seen = newest::<R, _>(&mut applied);
         transport.review();
         untrusted.follow(&consensus.read(|state| state.untrusted().clone()));
-        if wait_until::<R, _>(&mut applied, |applied| (applied.blocks, applied.untrusted) != (seen.blocks, seen.untrusted))
-            .await
-            .is_none()
+        if wait_until::<R, _>(&mut applied, |applied| {
+            (applied.blocks, applied.untrusted) != (seen.blocks, seen.untrusted)
+        })
+        .await
+        .is_none()
         {
             return;
         }

@@ -379,7 +379,11 @@ impl<R: Runtime> ClusterMember<R> {
             )),
             Box::pin(driver.clone().run()),
             Box::pin(positions::keep(self.positions.clone())),
-            Box::pin(gate::watch(self.consensus.clone(), self.peers.transport().clone(), self.gate.untrusted.clone())),
+            Box::pin(gate::watch(
+                self.consensus.clone(),
+                self.peers.transport().clone(),
+                self.gate.untrusted.clone(),
+            )),
             Box::pin(directory::keep(
                 shared_driver,
                 self.gate.directory.clone(),

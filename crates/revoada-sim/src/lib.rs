@@ -48,6 +48,8 @@ pub mod runtime;
 #[cfg(feature = "clusters")]
 pub mod trace;
 #[cfg(feature = "clusters")]
+pub mod untrusted;
+#[cfg(feature = "clusters")]
 pub mod wire;
 #[cfg(feature = "clusters")]
 pub mod workload;

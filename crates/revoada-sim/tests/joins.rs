@@ -1,10 +1,12 @@
-//! Machines that join a simulated cluster: a thousand at once, and killed at every step.
+//! Machines that join a simulated cluster: a thousand at once, killed at every step, and as untrusted nodes.
 
 use std::time::{Duration, Instant};
 
 use revoada_sim::crowd::{JoinVictim, interrupt_joins, join_at_once};
 use revoada_sim::plan::Scenario;
 use revoada_sim::run::{SimulationOptions, run};
+use revoada_sim::untrusted::hostile::{self, HostileHarm};
+use revoada_sim::untrusted::live_a_rack;
 
 /// The longest virtual time in which all machines join.
 const ALL_JOINED: Duration = Duration::from_secs(30);
@@ -55,4 +57,35 @@ fn seeds_with_joins_removals_and_replacements() {
         let outcome = run(seed, &options);
         assert_eq!(outcome.violation, None, "seed {seed}:\n{}", outcome.events.join("\n"));
     }
+}
+
+#[test]
+fn untrusted_nodes_join_leave_and_are_trusted_and_removed() {
+    for seed in 1..=3 {
+        assert_eq!(live_a_rack(seed), Ok(()), "seed {seed}");
+    }
+}
+
+fn check_hostile(seeds: u64) {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| {
+        for first in 1..=threads as u64 {
+            scope.spawn(move || {
+                for seed in (first..=seeds).step_by(threads) {
+                    assert_eq!(hostile::run(seed), Ok(HostileHarm::default()), "seed {seed}");
+                }
+            });
+        }
+    });
+}
+
+#[test]
+fn a_hostile_untrusted_node_does_no_harm() {
+    check_hostile(10);
+}
+
+#[test]
+#[ignore = "long: cargo xtask test --long"]
+fn a_hostile_untrusted_node_does_no_harm_in_ten_thousand_seeds() {
+    check_hostile(10_000);
 }

@@ -7,6 +7,7 @@ use revoada_attest::planted::{Bug, plant};
 use revoada_sim::oracles::NAMES;
 use revoada_sim::plan::Scenario;
 use revoada_sim::run::{SimulationOptions, run};
+use revoada_sim::untrusted::hostile;
 
 /// Returns the scenario that reveals each bug.
 fn scenario(bug: Bug) -> Scenario {
@@ -29,6 +30,7 @@ fn scenario(bug: Bug) -> Scenario {
         | Bug::RefusesTheUnknown
         | Bug::SendsEmptyEntries
         | Bug::ActsWhenDeposed => Scenario::Network,
+        Bug::TrustsEveryNode => unreachable!("only a hostile node reveals it"),
         Bug::SkipsDamping => Scenario::Everything,
         Bug::ChangesMembersAtOnce => Scenario::Processes,
         Bug::ParentIsUnchecked | Bug::DemotesWithoutABlock => Scenario::Processes,
@@ -60,7 +62,10 @@ fn every_planted_bug_is_found() {
     let only = std::env::var("REVOADA_SIM_PLANTED").ok();
     let wanted = |name: &str| only.as_deref().is_none_or(|only| only == name);
     let asserts = cfg!(debug_assertions);
-    for (name, bug) in Bug::ALL.into_iter().filter(|(name, _)| wanted(name)) {
+    for (name, bug) in Bug::ALL
+        .into_iter()
+        .filter(|(name, bug)| wanted(name) && *bug != Bug::TrustsEveryNode)
+    {
         if needs_assertions(bug) && !asserts {
             println!("{name}: looked for where assertions are on, which they are not in this build");
             continue;
@@ -115,4 +120,26 @@ fn every_planted_bug_is_found() {
     if only.is_none() && asserts {
         assert_eq!(never, BTreeSet::new(), "oracles that found nothing");
     }
+}
+
+#[test]
+fn a_hostile_untrusted_node_that_may_connect_does_each_kind_of_harm() {
+    plant(Some(Bug::TrustsEveryNode));
+    let mut missed = BTreeSet::from(["reads", "writes", "promotions", "refusals"]);
+    for seed in 1..=SEEDS_MAX {
+        let harm = hostile::run(seed).unwrap();
+        println!("seed {seed}: {harm:?}");
+        let found = [
+            ("reads", harm.reads),
+            ("writes", harm.writes),
+            ("promotions", harm.promotions),
+            ("refusals", harm.refusals),
+        ];
+        missed.retain(|kind| found.contains(&(kind, 0)));
+        if missed.is_empty() {
+            break;
+        }
+    }
+    plant(None);
+    assert_eq!(missed, BTreeSet::new());
 }

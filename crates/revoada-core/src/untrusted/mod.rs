@@ -16,7 +16,7 @@ use std::net::IpAddr;
 use revoada_attest::{Block, NodeId};
 use serde::{Deserialize, Serialize};
 
-pub use range::{SourceRange, InvalidSourceRange};
+pub use range::{InvalidSourceRange, SourceRange};
 
 use crate::error::ErrorKind;
 use crate::joining::{JoinRefused, JoinTerms};
@@ -137,7 +137,9 @@ pub enum UntrustedRefused {
     #[error(transparent)]
     Permit(#[from] JoinRefused),
     /// The number of uses or of ranges is out of bounds.
-    #[error("a join token admits 1 to {UNTRUSTED_NODES_MAX} machines, from at most {JOIN_RANGES_MAX} ranges of addresses")]
+    #[error(
+        "a join token admits 1 to {UNTRUSTED_NODES_MAX} machines, from at most {JOIN_RANGES_MAX} ranges of addresses"
+    )]
     OutOfBounds,
     /// Several machines would have one name.
     #[error("several machines cannot have the name {0:?}: put {{}} where their number belongs, as in 'rack4-{{}}'")]

@@ -84,7 +84,11 @@ mod tests {
             ("fd00:4::/64", "fd00:5::9", false),
         ] {
             let range: SourceRange = range.parse().unwrap();
-            assert_eq!(range.contains(address.parse().unwrap()), is_inside, "{address} in {range}");
+            assert_eq!(
+                range.contains(address.parse().unwrap()),
+                is_inside,
+                "{address} in {range}"
+            );
         }
         for text in ["", "10.4/16", "10.0.0.0/33", "10.0.0.0/", "::/129", "rack4"] {
             assert!(text.parse::<SourceRange>().is_err(), "{text}");

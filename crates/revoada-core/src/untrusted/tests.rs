@@ -47,7 +47,10 @@ fn removal() -> UntrustedRemoval {
 fn apply(state: &mut ReplicatedState, command: ClusterCommand) -> Result<(), String> {
     let before = checkpoint(state);
     let reply = state.apply(command, CommandPosition { index: 1, term: 1 });
-    assert!(reply.is_ok() || checkpoint(state) == before, "a refusal changes nothing");
+    assert!(
+        reply.is_ok() || checkpoint(state) == before,
+        "a refusal changes nothing"
+    );
     reply.map(drop).map_err(|refused| refused.reason)
 }
 
@@ -161,7 +164,9 @@ fn a_permit_is_validated_and_needs_the_feature_level() {
     refuses(FeatureLevel::USERS, "upgrade finish", |_| {});
     refuses(FeatureLevel::JOBS, "admits 1 to", |permit| permit.uses_max = 0);
     refuses(FeatureLevel::JOBS, "put {}", |permit| permit.names = "rack4".to_owned());
-    refuses(FeatureLevel::JOBS, "valid name", |permit| permit.names = "{}-{}".to_owned());
+    refuses(FeatureLevel::JOBS, "valid name", |permit| {
+        permit.names = "{}-{}".to_owned()
+    });
 }
 
 #[test]
@@ -218,7 +223,9 @@ fn the_commands_of_level_5_are_pinned() {
         for (name, seed) in [("join", 2), ("second join", 3), ("third join", 4)] {
             pin(name, &|state| UntrustedChange::Join(record(state, seed)));
         }
-        pin("trust", &|state| UntrustedChange::Trust(admission(state, 2, "rack4-1", 1)));
+        pin("trust", &|state| {
+            UntrustedChange::Trust(admission(state, 2, "rack4-1", 1))
+        });
         pin("drain", &|_| UntrustedChange::Drain { node, on: true });
         pin("removal", &|_| UntrustedChange::Remove {
             node,

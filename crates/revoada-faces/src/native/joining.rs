@@ -67,5 +67,7 @@ pub async fn revoke_with_nodes(
     PathSegments(id): PathSegments<String>,
 ) -> Result<Json<RevokedWithNodes>, Failure> {
     tracing::info!(?caller, id, "an operator revoked a join token with its nodes");
-    Ok(Json(face.cluster.revoke_join_permit_and_nodes(caller.user(), &id).await?))
+    Ok(Json(
+        face.cluster.revoke_join_permit_and_nodes(caller.user(), &id).await?,
+    ))
 }

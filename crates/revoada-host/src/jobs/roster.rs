@@ -1,4 +1,4 @@
-//! The nodes of the cluster, as the jobs of a trusted node see them.
+//! The nodes of the cluster, as the jobs of a member and those of an untrusted node see them.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,15 +11,22 @@ use revoada_jobs::{JobsMember, WorkId, WorkRoster, WorkStanding};
 use revoada_mesh::addresses::{AddressBook, OwnAddress};
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::membership::GossipView;
+use revoada_mesh::transport::NodeTransport;
 use revoada_node::joining::directory::StoredDirectory;
 use revoada_node::member::ClusterMember;
+use revoada_node::untrusted::{UntrustedNode, UntrustedPeers};
 use tokio::sync::watch;
+
+use super::present::{AgentPlace, NodeJobs};
+use crate::boot::BootError;
+use crate::config::NodeConfig;
 
 pub(super) struct MemberRoster {
     me: NodeId,
     consensus: Consensus,
     address: Arc<OwnAddress>,
     book: Arc<AddressBook>,
+    untrusted: Arc<UntrustedPeers>,
     /// The members, for a node that receives no log.
     directory: Arc<StoredDirectory>,
     initial: Vec<(NodeId, String)>,
@@ -39,6 +46,7 @@ impl MemberRoster {
             consensus: member.consensus().clone(),
             address: member.address().clone(),
             book: member.book().clone(),
+            untrusted: member.untrusted().clone(),
             directory,
             initial: initial.map(|(id, initial)| (*id, initial.name.clone())).collect(),
             view,
@@ -61,6 +69,13 @@ impl WorkRoster for MemberRoster {
         members
     }
 
+    fn nodes(&self) -> Vec<NodeId> {
+        let mut nodes = self.trusted();
+        self.consensus
+            .read(|state| nodes.extend(state.untrusted().nodes().map(|record| record.id)));
+        nodes
+    }
+
     fn standing(&self, node: &NodeId) -> Option<WorkStanding> {
         let unlisted = |name| WorkStanding {
             name,
@@ -68,6 +83,13 @@ impl WorkRoster for MemberRoster {
             cordoned: false,
         };
         let recorded = self.consensus.read(|state| {
+            if let Some(record) = state.untrusted().get(node) {
+                return Some(Some(WorkStanding {
+                    name: record.name.clone(),
+                    trusted: false,
+                    cordoned: record.is_drained,
+                }));
+            }
             let record = state.roles().get(node)?;
             let is_quarantined = record
                 .quarantined
@@ -97,7 +119,11 @@ impl WorkRoster for MemberRoster {
             self.consensus
                 .read(|state| state.roles().get(node)?.location.address.parse().ok())
         };
-        self.book.address(node).or_else(recorded)
+        let untrusted = || {
+            self.consensus
+                .read(|state| self.untrusted.address(state.untrusted().get(node)?))
+        };
+        self.book.address(node).or_else(recorded).or_else(untrusted)
     }
 
     fn members(&self) -> Vec<JobsMember> {
@@ -118,5 +144,50 @@ impl WorkRoster for MemberRoster {
             })
         };
         self.trusted().into_iter().filter_map(describe).collect()
+    }
+}
+
+/// The members, as an untrusted node knows them. It knows no other untrusted node.
+struct UntrustedRoster(Arc<UntrustedNode>);
+
+impl WorkRoster for UntrustedRoster {
+    /// The leader that a member has named may be seconds old, so the heartbeats find it by redirection.
+    fn leader(&self) -> Option<NodeId> {
+        None
+    }
+
+    fn trusted(&self) -> Vec<NodeId> {
+        self.0.contacts(|contacts| contacts.replicas.iter().copied().collect())
+    }
+
+    fn standing(&self, node: &NodeId) -> Option<WorkStanding> {
+        Some(WorkStanding {
+            name: self.0.member_name(node)?,
+            trusted: true,
+            cordoned: false,
+        })
+    }
+
+    fn address(&self, node: &NodeId) -> Option<SocketAddr> {
+        self.0.contacts(|contacts| contacts.addresses.get(node).copied())
+    }
+}
+
+impl NodeJobs {
+    /// Starts the agent of an untrusted node, which never leads and serves no API.
+    pub async fn start_untrusted(
+        config: &NodeConfig,
+        region: &str,
+        address: &OwnAddress,
+        (node, transport): (Arc<UntrustedNode>, Arc<NodeTransport>),
+    ) -> Result<Self, BootError> {
+        let place = AgentPlace {
+            config,
+            region,
+            address: address.get().ip(),
+            transport,
+            roster: Arc::new(UntrustedRoster(node)),
+        };
+        Self::start_agent(place, None).await
     }
 }

@@ -11,6 +11,7 @@ use revoada_attest::NodeKey;
 use revoada_core::genesis::Genesis;
 use revoada_core::topology::TopologyStrategy;
 use revoada_net::durable_file::{self, FileReaders};
+use revoada_node::untrusted::UntrustedMembership;
 
 use super::REMOVED_FILE;
 use crate::access::ACCESS_FILE;
@@ -49,6 +50,7 @@ const ENTRIES: &[&str] = &[
     "positions.json",
     REMOVED_FILE,
     "spool",
+    UntrustedMembership::FILE,
 ];
 
 /// Returns true if a node writes an entry of this name into its folder. Whatever deletes a node must keep all others: they

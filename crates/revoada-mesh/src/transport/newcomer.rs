@@ -17,8 +17,8 @@ use futures::future::BoxFuture;
 use revoada_attest::NodeId;
 use revoada_core::limits;
 
-use super::{FramedStream, FramesOf, NodeConnectError, NodeProtocol, NodeRefusal, NodeRefusalKind, NodeTransport};
 use super::{CountedFrames, NodeWire, next_frame};
+use super::{FramedStream, FramesOf, NodeConnectError, NodeProtocol, NodeRefusal, NodeRefusalKind, NodeTransport};
 use crate::runtime::Runtime;
 
 /// A value that only the two ends of one connection can compute. A signature over it is worthless on any other connection

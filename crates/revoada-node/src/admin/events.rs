@@ -169,7 +169,11 @@ fn of_untrusted(record: &UntrustedRecord) -> Vec<ClusterEvent> {
         detail,
         id: format!("untrusted-{}-{}", event.name(), record.id),
     };
-    let detail = format!("untrusted, from {} with the token {}", record.source, record.permit.short());
+    let detail = format!(
+        "untrusted, from {} with the token {}",
+        record.source,
+        record.permit.short()
+    );
     let mut events = vec![event(ClusterEventKind::Joined, record.joined_ms, detail)];
     if let TrustState::Removed(removal) = &record.state {
         events.push(event(ClusterEventKind::Removed, removal.at_ms, removal.reason.clone()));

@@ -33,7 +33,8 @@ impl<R: Runtime> NodeAdmin<R> {
 
     async fn ask_about_untrusted(&self, query: UntrustedQuery) -> Result<UntrustedAnswer, AdminError> {
         // An older leader could not read the request.
-        if self.driver.consensus.read(|state| state.feature_level()) < FeatureLevel::JOBS && !self.may_have_untrusted() {
+        if self.driver.consensus.read(|state| state.feature_level()) < FeatureLevel::JOBS && !self.may_have_untrusted()
+        {
             return Err(unfinished_upgrade().into());
         }
         Ok(ask_leader(&self.driver, query).await?)
@@ -49,7 +50,10 @@ impl<R: Runtime> NodeAdmin<R> {
 
     pub(super) async fn ask_to_revoke_with_nodes(&self, user: &str, id: &str) -> Result<RevokedWithNodes, AdminError> {
         let (id, user) = (id.to_owned(), user.to_owned());
-        match self.ask_about_untrusted(UntrustedQuery::RevokeWithNodes { id, user }).await? {
+        match self
+            .ask_about_untrusted(UntrustedQuery::RevokeWithNodes { id, user })
+            .await?
+        {
             UntrustedAnswer::Revoked(revoked) => Ok(revoked),
             _ => Err(other_answer()),
         }
@@ -62,7 +66,10 @@ impl<R: Runtime> NodeAdmin<R> {
         wish: RoleRequest,
     ) -> Result<GrantedRoleRequest, AdminError> {
         let node = node.to_owned();
-        match self.ask_about_untrusted(UntrustedQuery::Role { node, wish, user }).await? {
+        match self
+            .ask_about_untrusted(UntrustedQuery::Role { node, wish, user })
+            .await?
+        {
             UntrustedAnswer::Granted(granted) => Ok(granted),
             _ => Err(other_answer()),
         }

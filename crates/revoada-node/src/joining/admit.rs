@@ -167,7 +167,9 @@ pub(crate) async fn permit<R: Runtime>(
     driver.consensus.read(check).map_err(CommandRefused::from)?;
     if let Some(uses) = request.uses {
         name.map_or(Ok(()), |name| refuse_taken(&roles, name))?;
-        return Ok(permitted(untrusted::permit(driver, request, (uses, ttl), created_by).await?));
+        return Ok(permitted(
+            untrusted::permit(driver, request, (uses, ttl), created_by).await?,
+        ));
     }
     if !request.from.is_empty() {
         let why = "only a token for untrusted nodes has ranges of addresses: pass --uses as well";
@@ -375,7 +377,9 @@ pub(crate) async fn admit<R: Runtime>(
     let name = match (&terms.name, lost) {
         (Some(name), _) => name.clone(),
         (None, Some(record)) => record.name.clone(),
-        (None, None) => driver.consensus.read(|state| free_name(&observed.roles, state.untrusted())),
+        (None, None) => driver
+            .consensus
+            .read(|state| free_name(&observed.roles, state.untrusted())),
     };
     if replaced.is_none_or(|record| record.name != name) {
         refuse_taken(&observed.roles, &name).map_err(|refusal| denied(&refusal.why))?;
@@ -452,7 +456,9 @@ fn admitted<R: Runtime>(driver: &Driver<R>, record: &NodeRecord) -> AdmittedNode
 
 /// Returns the addresses of living members for a machine that joins.
 pub(crate) fn seeds<R: Runtime>(driver: &Driver<R>, node: &NodeId) -> Vec<SocketAddr> {
-    let others = contacts(driver, SEEDS_MAX).into_iter().filter(|contact| contact.id != *node);
+    let others = contacts(driver, SEEDS_MAX)
+        .into_iter()
+        .filter(|contact| contact.id != *node);
     others.map(|contact| contact.address).collect()
 }
 
@@ -486,7 +492,12 @@ fn removal(record: &NodeRecord, successor: &str, user: Option<&str>) -> Vec<Tran
 }
 
 /// Seals transitions as the next blocks of the chain.
-pub(crate) fn seal<R: Runtime>(driver: &Driver<R>, transitions: Vec<Transition>, term: u64, time_ms: u64) -> Vec<Block> {
+pub(crate) fn seal<R: Runtime>(
+    driver: &Driver<R>,
+    transitions: Vec<Transition>,
+    term: u64,
+    time_ms: u64,
+) -> Vec<Block> {
     let (cluster, mut index, mut parent) = driver.consensus.read(|state| {
         let chain = state.chain();
         (chain.cluster(), chain.len(), chain.head())

@@ -81,7 +81,12 @@ pub(crate) async fn ask_leader<R: Runtime>(
     let body = serde_json::to_vec(&query).expect("a request has string keys only");
     let limit = Duration::from_millis(limits::WISH_MS_MAX);
     let answer = driver.consensus.ask_leader(UNTRUSTED, body.into(), limit).await?;
-    let unread = |error| LeaderRefusal::new(ErrorKind::OutcomeUnknown, format!("the leader's answer is invalid: {error}"));
+    let unread = |error| {
+        LeaderRefusal::new(
+            ErrorKind::OutcomeUnknown,
+            format!("the leader's answer is invalid: {error}"),
+        )
+    };
     serde_json::from_slice(&answer).map_err(unread)?
 }
 
@@ -182,7 +187,8 @@ async fn grant<R: Runtime>(
         }
         RoleRequest::Promote | RoleRequest::Demote | RoleRequest::Quarantine => {
             let wanted = wish.participle();
-            let why = format!("{name} cannot be {wanted}: it is untrusted, and has no role before `revoada trust {name}`");
+            let why =
+                format!("{name} cannot be {wanted}: it is untrusted, and has no role before `revoada trust {name}`");
             return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
         }
     };
@@ -204,7 +210,11 @@ async fn revoke_with_nodes<R: Runtime>(
     id: &str,
     user: &str,
 ) -> Result<RevokedWithNodes, LeaderRefusal> {
-    let state = || driver.consensus.read(|state| (state.roles().clone(), state.untrusted().clone()));
+    let state = || {
+        driver
+            .consensus
+            .read(|state| (state.roles().clone(), state.untrusted().clone()))
+    };
     let key = driver.consensus.read(|state| admit::permit_by_id(state, id))?;
     let mut done = RevokedWithNodes {
         revoked: key.short(),
@@ -317,7 +327,9 @@ pub(crate) async fn admit<R: Runtime>(
     newcomer: CheckedNewcomer,
 ) -> Result<Option<AdmittedNode>, JoinRefusal> {
     let denied = |why: &dyn std::fmt::Display| JoinRefusal::new(JoinRefusalKind::Denied, why.to_string());
-    let (roles, untrusted) = driver.consensus.read(|state| (state.roles().clone(), state.untrusted().clone()));
+    let (roles, untrusted) = driver
+        .consensus
+        .read(|state| (state.roles().clone(), state.untrusted().clone()));
     let permit = match (untrusted.record(&newcomer.node), untrusted.permit(&newcomer.permit)) {
         (Some(record), _) if record.is_untrusted() => return Ok(Some(admitted(driver, record))),
         (None, Some(permit)) => permit,

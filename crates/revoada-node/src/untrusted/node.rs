@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use revoada_attest::{Digest, NodeId};
 use revoada_core::error::ErrorChain;
@@ -13,7 +14,9 @@ use revoada_core::limits;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::files::{NodeFileSystem, read_whole, replace_durably};
 use revoada_mesh::runtime::{Backoff, Runtime};
-use revoada_mesh::transport::{ConnectionGate, Hello, KnownPositions, NodeRefusal, NodeRefusalKind, NodeTransport};
+use revoada_mesh::transport::{
+    ChannelBinding, ConnectionGate, Hello, KnownPositions, NodeRefusal, NodeRefusalKind, NodeTransport,
+};
 use revoada_store::admin::ContactedNode;
 
 use super::standing::{MemberContacts, StandingAnswer, StandingRequest, UntrustedMembership};
@@ -96,7 +99,11 @@ impl UntrustedNode {
     }
 
     /// Follows the members until this node is trusted or removed. Cancel-safe.
-    pub async fn follow<R: Runtime>(&self, transport: &NodeTransport<R>) -> UntrustedEnd {
+    pub fn follow<'a, R: Runtime>(&'a self, transport: &'a NodeTransport<R>) -> BoxFuture<'a, UntrustedEnd> {
+        Box::pin(self.ask_again_and_again(transport))
+    }
+
+    async fn ask_again_and_again<R: Runtime>(&self, transport: &NodeTransport<R>) -> UntrustedEnd {
         let mut backoff = Backoff::new(limits::STANDING_PAUSE, limits::STANDING_PAUSE_MAX);
         // Nodes begin at different members, and take turns, so that none keeps them with an old state.
         let mut turn = usize::from(transport.id().as_bytes()[0]);
@@ -133,28 +140,32 @@ impl UntrustedNode {
     ///
     /// # Errors
     /// The reason why no member has confirmed it.
-    pub async fn leave<R: Runtime>(&self, transport: &NodeTransport<R>) -> Result<(), String> {
-        match self.ask_members(transport, StandingRequest::Leave, 0).await? {
-            StandingAnswer::Removed => Ok(()),
-            _ => Err("this node was just trusted: run the command again".to_owned()),
-        }
+    pub fn leave<'a, R: Runtime>(&'a self, transport: &'a NodeTransport<R>) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            match self.ask_members(transport, StandingRequest::Leave, 0).await? {
+                StandingAnswer::Removed => Ok(()),
+                _ => Err("this node was just trusted: run the command again".to_owned()),
+            }
+        })
     }
 
     /// Calls a member at an address that this node does not know, and learns those of the others from it.
     ///
     /// # Errors
     /// The reason why no member answers there.
-    pub async fn contact<R: Runtime>(
-        &self,
-        transport: &NodeTransport<R>,
+    pub fn contact<'a, R: Runtime>(
+        &'a self,
+        transport: &'a NodeTransport<R>,
         address: SocketAddr,
-    ) -> Result<ContactedNode, String> {
-        let (member, answer) = self.ask(transport, address, StandingRequest::Look).await?;
-        match answer {
-            StandingAnswer::Untrusted(membership) => self.learn(transport, *membership).await,
-            _ => drop(self.known.write().contacts.addresses.insert(member.id, address)),
-        }
-        Ok(member)
+    ) -> BoxFuture<'a, Result<ContactedNode, String>> {
+        Box::pin(async move {
+            let (member, answer) = self.ask(transport, address, StandingRequest::Look).await?;
+            match answer {
+                StandingAnswer::Untrusted(membership) => self.learn(transport, *membership).await,
+                _ => drop(self.known.write().contacts.addresses.insert(member.id, address)),
+            }
+            Ok(member)
+        })
     }
 
     /// Asks one member after the other until one knows this node: those that replicate, the others, then the seeds.
@@ -197,7 +208,9 @@ impl UntrustedNode {
         request: StandingRequest,
     ) -> Result<(ContactedNode, StandingAnswer), String> {
         let body = serde_json::to_vec(&request).expect("a request has string keys only");
-        let asked = transport.ask_to_join(address, None, |_, _| body).await;
+        let asked = transport
+            .ask_to_join(address, None, |_: &NodeId, _: &ChannelBinding| body)
+            .await;
         let (id, answer) = asked.map_err(|error| ErrorChain(&error).to_string())?;
         let name = self.member_name(&id);
         let name = name.ok_or_else(|| format!("the node at {address} is not a member that this node knows"))?;
@@ -277,6 +290,7 @@ impl ConnectionGate for UntrustedNode {
 
     fn keeps(&self, peer: &NodeId) -> Result<(), NodeRefusal> {
         let name = self.member_name(peer);
-        name.map(drop).ok_or_else(|| self.refusal("knows no member with this key"))
+        name.map(drop)
+            .ok_or_else(|| self.refusal("knows no member with this key"))
     }
 }

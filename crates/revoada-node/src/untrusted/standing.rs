@@ -54,8 +54,6 @@ pub struct MemberContacts {
     pub addresses: BTreeMap<NodeId, SocketAddr>,
     /// The members that replicate the log. Only they know the untrusted nodes.
     pub replicas: BTreeSet<NodeId>,
-    /// The leader.
-    pub leader: Option<NodeId>,
 }
 
 /// Everything that an untrusted node knows about its cluster besides the cluster file. None of it is secret.
@@ -80,11 +78,12 @@ impl MemberContacts {
         let raft = driver.consensus.view();
         let mut addresses = book.addresses_of(|_| true);
         addresses.extend(driver.own_address().map(|address| (driver.me, address)));
-        driver.consensus.read(|state| addresses.retain(|id, _| state.is_member(id)));
+        driver
+            .consensus
+            .read(|state| addresses.retain(|id, _| state.is_member(id)));
         Self {
             addresses,
             replicas: raft.voters.union(&raft.learners).copied().collect(),
-            leader: raft.leader,
         }
     }
 }
@@ -173,7 +172,6 @@ mod tests {
             contacts: MemberContacts {
                 addresses: [(member, ([10, 0, 0, 1], 7100).into())].into(),
                 replicas: [member].into(),
-                leader: Some(member),
             },
         };
         let requests = [

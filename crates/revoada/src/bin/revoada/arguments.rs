@@ -89,6 +89,8 @@ pub enum CliCommand {
     JoinToken(commands::join_token::JoinTokenArguments),
     /// Lets the machine with this key join
     Admit(commands::join_token::AdmitArguments),
+    /// Lets an untrusted node hold the cluster's data, vote and lead
+    Trust(commands::trust::TrustArguments),
     /// Renews the token for the API over HTTPS
     ApiToken(commands::api_token::ApiTokenArguments),
     /// Removes this machine from its cluster, and deletes its node

@@ -41,6 +41,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "join",
             "join-token",
             "admit",
+            "trust",
             "leave",
             "remove",
             "members",

@@ -4,5 +4,6 @@ mod containers;
 mod exclusive;
 mod nomad;
 mod rig;
+mod untrusted;
 
 pub use rig::{JobsRig, raw_job};

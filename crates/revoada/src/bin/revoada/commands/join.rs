@@ -6,18 +6,20 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use clap::Args;
 use revoada::node::JOINED_AT;
 use revoada::node::config::NodeConfig;
-use revoada::node::joining::{JoinClusterError, JoinProgress, JoinToken, JoinedNode, JoiningMachine, join_cluster};
+use revoada::node::joining::{
+    JoinClusterError, JoinProgress, JoinToken, JoinedNode, JoiningMachine, UntrustedMembership, join_cluster,
+};
 use revoada_core::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
-use revoada_mesh::identity::load_or_create;
+use revoada_mesh::identity::{self, load_or_create};
 use revoada_net::durable_file::FileReaders;
 use serde_json::json;
 
 use super::init::{MachineArguments, NODE_PORT, tell_about_reboots};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::machine::{MachineFolders, NodeRemains};
+use crate::local::machine::{MachineFolders, NodeRemains, remove};
 use crate::local::make::random_bytes;
 use crate::local::ports;
 use crate::local::token_input::TokenInput;
@@ -122,7 +124,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
             return Err(folders.silence(&[]));
         }
         let message = format!(
-            "{} is a member, but it and the other nodes do not reach each other",
+            "{} has joined, but it and the other nodes do not reach each other",
             joined.name
         );
         return Err(CliError::new(ErrorKind::Unavailable, message).hint(
@@ -130,7 +132,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
              sets the address at which the others reach this one",
         ));
     }
-    tell(context, &cluster, &joined.name)
+    tell(context, &folders, &cluster, &joined.name)
 }
 
 /// Asks the cluster to let this machine in. Returns the address of the member that answered, too.
@@ -224,9 +226,15 @@ async fn adjust(
     Ok(adjusted)
 }
 
-fn tell(context: &CommandContext, cluster: &str, name: &str) -> CommandOutcome {
-    let value = json!({"cluster": cluster, "node": name});
+fn tell(context: &CommandContext, folders: &MachineFolders, cluster: &str, name: &str) -> CommandOutcome {
+    let is_trusted = !folders.untrusted().exists();
+    let value = json!({"cluster": cluster, "node": name, "trusted": is_trusted});
     context.out.value(&value, || format!("joined as {name}\n"))?;
+    if !is_trusted && !context.out.is_json() {
+        note(format!(
+            "{name} is untrusted: it runs work, and holds no data of the cluster until `revoada trust {name}`"
+        ));
+    }
     Ok(CommandExit::Done)
 }
 
@@ -273,7 +281,7 @@ async fn resume(
         ));
     }
     let cluster = read_cluster(config)?;
-    tell(context, cluster.declaration().name(), &config.name).map(Some)
+    tell(context, folders, cluster.declaration().name(), &config.name).map(Some)
 }
 
 /// Writes what a member needs; the configuration last. `member` is the address of a node that this machine has reached.
@@ -286,9 +294,7 @@ fn store(
 ) -> Result<String, CliError> {
     let cluster = cluster_of(joined.genesis.as_bytes())?;
     folders.write(&config.genesis, &joined.genesis, FileReaders::Everyone)?;
-    let directory = serde_json::to_string(&joined.directory)
-        .map_err(|error| CliError::because(ErrorKind::Invalid, "the list of members cannot be written", &error))?;
-    folders.write(&folders.directory(), &directory, FileReaders::Owner)?;
+    store_members(folders, joined)?;
     config.name.clone_from(&joined.name);
     let joined_at = format!("{}\n", joined.address);
     folders.write(&folders.data().join(JOINED_AT), &joined_at, FileReaders::Owner)?;
@@ -298,6 +304,32 @@ fn store(
     config.rack.clone_from(&joined.rack);
     folders.write_config(&config)?;
     Ok(cluster.declaration().name().to_owned())
+}
+
+/// Writes the list of members, into the file of a member or that of an untrusted node.
+fn store_members(folders: &MachineFolders, joined: &JoinedNode) -> Result<(), CliError> {
+    let (path, text) = match joined.untrusted.clone() {
+        None => (folders.directory(), serde_json::to_string(&joined.directory)),
+        Some(contacts) => {
+            let key = identity::load(&folders.key()).map_err(|error| {
+                CliError::because(ErrorKind::Invalid, "the key of this machine cannot be used", &error)
+            })?;
+            let membership = UntrustedMembership {
+                node: key.id(),
+                directory: joined.directory.clone(),
+                contacts,
+            };
+            (folders.untrusted(), serde_json::to_string(&membership))
+        }
+    };
+    let text =
+        text.map_err(|error| CliError::because(ErrorKind::Invalid, "the list of members cannot be written", &error))?;
+    folders.write(&path, &text, FileReaders::Owner)?;
+    match joined.untrusted {
+        Some(_) => Ok(()),
+        // An interrupted join may have left it, and the node was trusted since.
+        None => remove(&folders.untrusted(), std::fs::remove_file(folders.untrusted())),
+    }
 }
 
 /// Resolves the addresses of nodes; without a port they have the default one.

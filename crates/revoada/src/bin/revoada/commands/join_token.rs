@@ -7,6 +7,7 @@ use revoada::attest::NodeKey;
 use revoada::node::joining::JoinToken;
 use revoada_core::NodeId;
 use revoada_core::error::ErrorKind;
+use revoada_core::untrusted::SourceRange;
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use serde_json::json;
 
@@ -21,8 +22,10 @@ use crate::output::{TextTable, note};
 Examples:
   revoada join-token create
   revoada join-token create --replace node-3
+  revoada join-token create --uses 200 --ttl 24h --name 'rack4-{}'
   revoada join-token list
-  revoada join-token revoke 8a88e3dd")]
+  revoada join-token revoke 8a88e3dd
+  revoada join-token revoke 8a88e3dd --and-nodes")]
 pub struct JoinTokenArguments {
     #[command(subcommand)]
     pub what: JoinTokenCommand,
@@ -31,26 +34,47 @@ pub struct JoinTokenArguments {
 /// The subcommands of `join-token`.
 #[derive(Debug, Subcommand)]
 pub enum JoinTokenCommand {
-    /// Prints a token with which one machine can join
+    /// Prints a token with which one machine can join, or many untrusted ones
     #[command(after_help = "\
 Examples:
   revoada join-token create                      one machine, within an hour
   revoada join-token create --ttl 24h --name db-1 --zone b
   revoada join-token create --replace node-3     node-3's disk is lost
+  revoada join-token create --uses 200 --from 10.4.0.0/16 --name 'rack4-{}'
 
 The new machine runs `revoada join`. Whoever has the token can add a machine,
-so send it over a safe way.")]
-    Create(JoinPermitArguments),
+so send it over a safe way.
+
+With --uses, the machines join as untrusted nodes: they run jobs, and hold no
+data and no vote until `revoada trust NODE`. Each sees the jobs that are placed
+on it, with their secrets. This needs a cluster with the API nomad.")]
+    Create(CreateTokenArguments),
     /// Lists the tokens and the admitted keys
     List,
-    /// Revokes a token; a machine that has joined with it stays
+    /// Revokes a token; its machines stay, unless you pass --and-nodes
     Revoke {
         /// Beginning of its id
         id: String,
+        /// Also removes every machine that joined with it, trusted or not
+        #[arg(long)]
+        and_nodes: bool,
         /// Does not ask if the cluster is that of the current context
         #[arg(long)]
         yes: bool,
     },
+}
+
+/// The terms of a token.
+#[derive(Debug, Args)]
+pub struct CreateTokenArguments {
+    #[command(flatten)]
+    pub terms: JoinPermitArguments,
+    /// Lets N machines join as untrusted nodes; {} in --name is their number
+    #[arg(long, value_name = "N", conflicts_with = "replace")]
+    pub uses: Option<u32>,
+    /// Addresses from which they may join; repeatable [default: all]
+    #[arg(long, value_name = "CIDR", requires = "uses", value_delimiter = ',')]
+    pub from: Vec<SourceRange>,
 }
 
 /// The terms under which a machine joins.
@@ -97,6 +121,8 @@ impl JoinPermitArguments {
             rack: self.rack.clone(),
             replace: self.replace.clone(),
             ttl_ms: Some(u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX)),
+            uses: None,
+            from: Vec::new(),
         }
     }
 }
@@ -110,7 +136,12 @@ pub async fn run(context: &CommandContext, arguments: &JoinTokenArguments) -> Co
             context.out.value(&permits, || table(&permits, colour))?;
             Ok(CommandExit::Done)
         }
-        JoinTokenCommand::Revoke { id, yes } => {
+        JoinTokenCommand::Revoke {
+            id,
+            and_nodes: true,
+            yes,
+        } => revoke_with_nodes(context, id, *yes).await,
+        JoinTokenCommand::Revoke { id, yes, .. } => {
             context
                 .confirm_target(&format!("the join token {id:?} will be revoked"), *yes)
                 .await?;
@@ -123,10 +154,43 @@ pub async fn run(context: &CommandContext, arguments: &JoinTokenArguments) -> Co
     }
 }
 
-async fn create(context: &CommandContext, terms: &JoinPermitArguments) -> CommandOutcome {
+async fn revoke_with_nodes(context: &CommandContext, id: &str, yes: bool) -> CommandOutcome {
+    let what = format!("the join token {id:?} will be revoked, and its nodes removed for good");
+    context.confirm_target(&what, yes).await?;
+    let done = context
+        .call(async |client| client.revoke_join_permit_and_nodes(id).await)
+        .await?;
+    context.out.value(&done, || {
+        let untrusted = done.removed.iter().map(|node| format!("{node} is removed\n"));
+        let trusted = done
+            .removed_trusted
+            .iter()
+            .map(|node| format!("{node} was trusted, and is being removed\n"));
+        format!(
+            "{} is revoked\n{}",
+            done.revoked,
+            untrusted.chain(trusted).collect::<String>()
+        )
+    })?;
+    if !done.refused.is_empty() {
+        let mut error = CliError::new(ErrorKind::Conflict, "trusted nodes of this token cannot be removed yet");
+        error.failure.causes = done.refused;
+        return Err(error.hint("run this command again when other nodes can replace them"));
+    }
+    if !done.removed.is_empty() || !done.removed_trusted.is_empty() {
+        note("change the secrets of the jobs that ran on these nodes; a trusted node could read all stored data");
+    }
+    Ok(CommandExit::Done)
+}
+
+async fn create(context: &CommandContext, arguments: &CreateTokenArguments) -> CommandOutcome {
     let seed = random_bytes().map_err(|error| CliError::file("cannot generate a token", &error))?;
     let key = NodeKey::from_seed(seed);
-    let request = terms.request(key.id());
+    let request = JoinPermitRequest {
+        uses: arguments.uses,
+        from: arguments.from.clone(),
+        ..arguments.terms.request(key.id())
+    };
     let permitted = context.call(async |client| client.permit_join(&request).await).await?;
     if permitted.nodes.iter().all(|node| node.address.ip().is_loopback()) {
         note("the nodes of this cluster are reachable from this machine alone: only nodes on this machine can join");
@@ -143,8 +207,13 @@ async fn create(context: &CommandContext, terms: &JoinPermitArguments) -> Comman
     let value = json!({"token": token, "id": permit.id, "expires": permit.expires, "replaces": permit.replaces});
     context.out.value(&value, || format!("{token}\n"))?;
     if !context.out.is_json() {
+        let who = match arguments.uses {
+            None => "one machine".to_owned(),
+            Some(1) => "one untrusted machine".to_owned(),
+            Some(uses) => format!("{uses} untrusted machines"),
+        };
         note(format!(
-            "one machine can join with this token until {}: run `revoada join` there",
+            "{who} can join with this token until {}: run `revoada join` there",
             permit.expires
         ));
     }
@@ -171,13 +240,20 @@ fn table(permits: &JoinPermitList, colour: bool) -> String {
     let mut table = TextTable::new(&["ID", "STATE", "EXPIRES", "NAME", "REPLACES", "USED BY"]);
     for permit in &permits.items {
         let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
+        let (state, used_by) = match &permit.shared {
+            None => (permit.state.name(), or_dash(&permit.used_by)),
+            Some(shared) => (
+                if shared.revoked { "revoked" } else { permit.state.name() },
+                format!("{} of {}", shared.uses, shared.uses_max),
+            ),
+        };
         table.row([
             permit.id.as_str().into(),
-            permit.state.name().into(),
+            state.into(),
             permit.expires.as_str().into(),
             or_dash(&permit.name).into(),
             or_dash(&permit.replaces).into(),
-            or_dash(&permit.used_by).into(),
+            used_by.into(),
         ]);
     }
     table.render(colour)
@@ -202,6 +278,7 @@ mod tests {
             created: "2025-11-24T15:00:00.000Z".to_owned(),
             expires: "2025-11-24T16:00:00.000Z".to_owned(),
             used_by: Some("node-12".to_owned()),
+            shared: None,
         };
         assert_fits(&table(&JoinPermitList { items: vec![permit] }, false));
     }

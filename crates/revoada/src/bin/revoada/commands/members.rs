@@ -1,18 +1,25 @@
 //! `members` and `roles`: the nodes of the status. One table has their addresses and processes, the other their roles.
 
 use revoada::client::Members;
-use revoada_store::admin::NodeStatus;
+use revoada_store::admin::{ClusterStatus, NodeStatus};
 
-use super::status::{address, bytes, membership_cell, raft, role_cell, state_cell};
+use super::status::{address, bytes, membership_cell, raft, role_cell, state_cell, untrusted_nodes};
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::TextTable;
 
 pub async fn members(context: &CommandContext) -> CommandOutcome {
-    let nodes = context.find().await?.status.nodes;
-    let members = Members { nodes };
+    print(context, addresses).await
+}
+
+/// Prints a table of the members, and that of the untrusted nodes.
+async fn print(context: &CommandContext, table: fn(&[NodeStatus], bool) -> String) -> CommandOutcome {
+    let ClusterStatus { nodes, untrusted, .. } = context.find().await?.status;
+    let members = Members { nodes, untrusted };
     let colour = context.out.colour();
-    context.out.value(&members, || addresses(&members.nodes, colour))?;
+    context.out.value(&members, || {
+        table(&members.nodes, colour) + &untrusted_nodes(&members.untrusted, colour)
+    })?;
     Ok(CommandExit::Done)
 }
 
@@ -33,11 +40,7 @@ fn addresses(nodes: &[NodeStatus], colour: bool) -> String {
 }
 
 pub async fn roles(context: &CommandContext) -> CommandOutcome {
-    let nodes = context.find().await?.status.nodes;
-    let members = Members { nodes };
-    let colour = context.out.colour();
-    context.out.value(&members, || positions(&members.nodes, colour))?;
-    Ok(CommandExit::Done)
+    print(context, positions).await
 }
 
 fn positions(nodes: &[NodeStatus], colour: bool) -> String {

@@ -54,6 +54,7 @@ pub mod status;
 pub mod target;
 pub mod token;
 pub mod top;
+pub mod trust;
 pub mod undo;
 pub mod up;
 pub mod upgrade;
@@ -80,6 +81,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::ApiToken(arguments) => Box::pin(async move { api_token::run(context, &arguments).await }),
         CliCommand::JoinToken(arguments) => Box::pin(async move { join_token::run(context, &arguments).await }),
         CliCommand::Admit(arguments) => Box::pin(async move { join_token::admit(context, &arguments).await }),
+        CliCommand::Trust(arguments) => Box::pin(async move { trust::run(context, &arguments).await }),
         CliCommand::Leave(arguments) => Box::pin(async move { leave::run(context, &arguments).await }),
         CliCommand::Remove(of) => Box::pin(async move { wish::remove(context, &of).await }),
         CliCommand::Node(arguments) => Box::pin(async move { node::run(&arguments).await }),

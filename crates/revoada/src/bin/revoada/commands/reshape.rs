@@ -151,6 +151,8 @@ impl ReshapedCluster<'_> {
             rack: None,
             replace: None,
             ttl_ms: None,
+            uses: None,
+            from: Vec::new(),
         };
         self.context
             .call(async |client| client.permit_join(&permit).await)

@@ -1,23 +1,72 @@
 //! `status`: shows the nodes, their roles and how many failures the cluster tolerates. Any living node answers, also
 //! without a quorum.
 
+use revoada::client::Client;
 use revoada_core::Role;
+use revoada_core::error::ErrorKind;
 use revoada_core::payloads::ProgramState;
 use revoada_core::roles::{MemberLiveness, NodeState};
+use revoada_store::admin::untrusted::{LocalUntrustedStatus, UntrustedNodeStatus};
 use revoada_store::admin::{ClusterStatus, NodeStatus, QuorumState};
 
 use super::declare::{self, NEXT_AFTER_REFUSAL};
-use crate::connect::CommandContext;
+use crate::connect::{self, CommandContext};
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::{TableCell, TextStyle, TextTable, paint};
 
 pub async fn run(context: &CommandContext) -> CommandOutcome {
-    let status = context.find().await?.status;
+    let status = match context.find().await {
+        Ok(found) => found.status,
+        Err(error) if error.kind() == ErrorKind::Denied => {
+            let local = of_untrusted_node(context).await.ok_or(error)?;
+            context.out.value(&local, || render_local(&local))?;
+            return Ok(CommandExit::Done);
+        }
+        Err(error) => return Err(error),
+    };
     let colour = context.out.colour();
     context
         .out
         .value(&status, || render(&status, colour) + &for_etcdctl(&status))?;
     Ok(CommandExit::Done)
+}
+
+/// Asks the one node of the command for its own status, which only an untrusted node has.
+async fn of_untrusted_node(context: &CommandContext) -> Option<LocalUntrustedStatus> {
+    let (_, endpoint) = context.candidates().ok()?.pop()?;
+    let client = Client::new(endpoint, connect::options()).ok()?;
+    client.local_status().await.ok()
+}
+
+fn render_local(local: &LocalUntrustedStatus) -> String {
+    let contact = match (&local.member, &local.problem) {
+        (Some(member), _) => format!("it reaches {member}"),
+        (None, problem) => format!("it reaches no member: {}", problem.as_deref().unwrap_or_default()),
+    };
+    format!(
+        "{} is an untrusted node of {}; {contact}\nits key is {}\n`revoada login` gives you access to the cluster\n",
+        local.name, local.cluster, local.id
+    )
+}
+
+/// Renders the untrusted nodes; empty if there are none.
+pub fn untrusted_nodes(nodes: &[UntrustedNodeStatus], colour: bool) -> String {
+    if nodes.is_empty() {
+        return String::new();
+    }
+    let mut table = TextTable::new(&["UNTRUSTED", "STATE", "ALIVE", "ADDRESS", "VERSION", "TOKEN", "ID"]);
+    for node in nodes {
+        table.row([
+            node.name.as_str().into(),
+            state_cell(node.state),
+            membership_cell(node.membership),
+            node.address.to_string().into(),
+            if node.version.is_empty() { "-" } else { &node.version }.into(),
+            node.token.as_str().into(),
+            node.id.short().into(),
+        ]);
+    }
+    format!("\n{}", table.render(colour))
 }
 
 /// Returns the shell command that gives `etcdctl` the addresses of all nodes; empty if none serves the etcd API.
@@ -48,7 +97,7 @@ pub fn render(status: &ClusterStatus, colour: bool) -> String {
         "{}\n{backend}{}{warnings}{}{}{}",
         headline(status, colour),
         upgrade_text(status, colour) + &outdated(status, colour),
-        nodes(&status.nodes).render(colour),
+        nodes(&status.nodes).render(colour) + &untrusted_nodes(&status.untrusted, colour),
         problems(&status.nodes, colour),
         programs(&status.nodes, colour)
     )
@@ -341,6 +390,7 @@ pub mod tests {
                 upgrade: None,
             },
             nodes: (1..=3).map(node).collect(),
+            untrusted: Vec::new(),
             backend: None,
             warnings: Vec::new(),
         }

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use revoada::client::{Client, ClientError, Endpoint};
 use revoada::node::config::NodeConfig;
 use revoada::node::is_node_entry;
-use revoada::node::joining::{MemberDirectory, StoredDirectory};
+use revoada::node::joining::{MemberDirectory, StoredDirectory, UntrustedMembership};
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
 use revoada_core::roles::MemberLiveness;
@@ -124,6 +124,11 @@ impl MachineFolders {
         self.data.join(StoredDirectory::FILE)
     }
 
+    /// The file in which an untrusted node has the members.
+    pub fn untrusted(&self) -> PathBuf {
+        self.data.join(UntrustedMembership::FILE)
+    }
+
     /// The configuration of the node, if this machine has one.
     pub fn node(&self) -> Result<Option<NodeConfig>, CliError> {
         let invalid = |error| {
@@ -171,6 +176,11 @@ impl MachineFolders {
         let is_listed = directory.is_some();
         let known = directory.unwrap_or_default();
         let id = identity::load(&self.key()).ok().map(|key| key.id());
+        let untrusted = fs::read(self.untrusted()).ok();
+        let untrusted: Option<UntrustedMembership> = untrusted.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        if untrusted.is_some_and(|membership| Some(membership.node) == id) {
+            return Ok(NodeRemains::All);
+        }
         let is_founder = |id| {
             let genesis = genesis.as_ref();
             genesis.is_some_and(|genesis| {
@@ -227,6 +237,12 @@ impl MachineFolders {
         if self.was_removed() {
             let message = "this machine was removed from its cluster, and its node has stopped";
             return CliError::new(ErrorKind::Unavailable, message).hint("`revoada join` lets the machine join again");
+        }
+        // An untrusted node says what to do instead.
+        if let [(_, ClientError::Refused(failure))] = failures
+            && failure.kind == ErrorKind::Denied
+        {
+            return CliError::new(ErrorKind::Denied, failure.message.clone());
         }
         let mut error = CliError::new(ErrorKind::Unavailable, "the node of this machine does not answer").hint(
             match self.has_unit {
@@ -307,6 +323,9 @@ impl MachineFolders {
         let client = self.client()?;
         let deadline = tokio::time::Instant::now() + SEEN_LIMIT;
         while tokio::time::Instant::now() < deadline && !self.was_removed() {
+            if self.untrusted().exists() && client.local_status().await.is_ok_and(|status| status.member.is_some()) {
+                return Ok(true);
+            }
             if let Ok(status) = client.status().await
                 && status.cluster.leader.is_some()
                 && let Some(node) = status.nodes.iter().find(|node| node.name == name)
@@ -325,6 +344,7 @@ impl MachineFolders {
         loop {
             let error = match client.status().await {
                 Ok(_) => return Ok(()),
+                Err(_) if self.untrusted().exists() && client.local_status().await.is_ok() => return Ok(()),
                 Err(error) => error,
             };
             let exited = spawned.as_mut().and_then(|child| child.try_wait().ok()?);

@@ -1,0 +1,38 @@
+//! `trust`: makes an untrusted node a member.
+
+use clap::Args;
+
+use crate::connect::CommandContext;
+use crate::failure::{CommandExit, CommandOutcome};
+
+/// Lets an untrusted node hold the cluster's data, vote and lead
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  revoada trust rack4-7
+
+A machine that joined with a token of `join-token create --uses N` runs work and
+nothing else. Once it is trusted, root on it can read every secret and is an
+administrator of the cluster. Its tasks keep running. `revoada history` shows
+who trusted it. Only `revoada remove` takes the trust back.
+
+Anybody who has the token can take a free name. To be sure of the machine, pass
+the key that `revoada status` prints on it.")]
+pub struct TrustArguments {
+    /// Name or key of the node
+    pub node: String,
+    /// Does not ask if the cluster is that of the current context
+    #[arg(long)]
+    pub yes: bool,
+}
+
+pub async fn run(context: &CommandContext, TrustArguments { node, yes }: &TrustArguments) -> CommandOutcome {
+    let what = format!("the node {node:?} will get all data and keys of the cluster");
+    context.confirm_target(&what, *yes).await?;
+    let trusted = context.call(async |client| client.trust_node(node).await).await?;
+    context.out.value(&trusted, || match trusted.index {
+        Some(index) => format!("{} is trusted (block {index} of the chain)\n", trusted.node),
+        None => format!("{} is trusted already\n", trusted.node),
+    })?;
+    Ok(CommandExit::Done)
+}

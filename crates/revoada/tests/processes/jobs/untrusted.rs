@@ -1,0 +1,120 @@
+//! Machines that join with one token, run work, and are trusted or removed, by the commands that an operator types.
+
+use std::fs;
+use std::net::TcpStream;
+
+use revoada::core::declaration::{ClusterDeclaration, DeclarationFormat, FabricFace, FaceSpec, prescribed_for};
+use revoada::core::roles::MemberLiveness;
+use rustix::process::{Pid, test_kill_process};
+
+use crate::support::{Machine, PATIENCE, Site, patient, until};
+
+/// Makes a cluster of one machine with the API nomad.
+fn first(site: &Site) -> Machine {
+    let mut draft = prescribed_for("cluster-3m-nw", 4).unwrap();
+    let region = "global".to_owned();
+    draft.face = FabricFace::new(FaceSpec::Nomad { region });
+    patient(&mut draft);
+    let (file, first) = (site.folder.path().join("cluster.yaml"), site.machine("a"));
+    fs::write(
+        &file,
+        ClusterDeclaration::prove(draft)
+            .unwrap()
+            .render(DeclarationFormat::Yaml),
+    )
+    .unwrap();
+    first.does(&["init", "--declaration", file.to_str().unwrap()], "");
+    first
+}
+
+/// Runs a task on the node `rack4-1`, and returns its process. It ends by itself if the test fails.
+async fn run_task(site: &Site, first: &Machine) -> Pid {
+    let (file, pid) = (
+        site.folder.path().join("job.nomad.hcl"),
+        site.folder.path().join("task"),
+    );
+    let job = r#"job "one" {
+      constraint {
+        attribute = "${node.unique.name}"
+        value     = "rack4-1"
+      }
+      group "g" {
+        ephemeral_disk { size = 10 }
+        task "t" {
+          driver = "raw_exec"
+          logs {
+            max_files     = 1
+            max_file_size = 1
+          }
+          config {
+            command = "/bin/sh"
+            args    = ["-c", "echo $$ > PID; exec sleep 120"]
+          }
+        }
+      }
+    }"#;
+    fs::write(&file, job.replace("PID", pid.to_str().unwrap())).unwrap();
+    first.does(&["apply", "-f", file.to_str().unwrap()], "");
+    until("the task runs", PATIENCE, async || {
+        let text = fs::read_to_string(&pid).map_err(|error| error.to_string())?;
+        text.trim().parse().ok().and_then(Pid::from_raw).ok_or(text)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn machines_of_one_token_only_run_work_until_they_are_trusted_and_are_removed_with_it() {
+    let site = Site::new();
+    let first = first(&site);
+    let token = first.token(&["--uses", "3", "--from", "127.0.0.0/8", "--name", "rack4-{}"]);
+    let rack = ["b", "c", "d"].map(|name| site.machine(name));
+    for (machine, number) in rack.iter().zip(1..) {
+        assert_eq!(machine.does(&["join"], &token), format!("joined as rack4-{number}\n"));
+    }
+    assert!(site.machine("e").refuses(&["join"], &token).contains("all 3 uses"));
+    let status = until("three untrusted nodes are alive", PATIENCE, async || {
+        let status = first.status().await?;
+        let alive = status
+            .untrusted
+            .iter()
+            .filter(|node| node.membership == MemberLiveness::Alive);
+        (alive.count() == 3)
+            .then(|| status.clone())
+            .ok_or(format!("{:?}", status.untrusted))
+    })
+    .await;
+    assert_eq!(status.nodes.len(), 1);
+
+    assert!(
+        rack[0]
+            .does(&["status"], "")
+            .starts_with("rack4-1 is an untrusted node")
+    );
+    for command in [&["members"][..], &["join-token", "create"], &["trust", "rack4-1"]] {
+        assert!(rack[0].refuses(command, "").contains("revoada login"), "{command:?}");
+    }
+    assert!(TcpStream::connect(rack[0].http).is_err() && !rack[0].folder.join("log").exists());
+    assert_eq!(rack[2].does(&["leave", "--yes"], ""), "rack4-3 has left the cluster\n");
+
+    let task = run_task(&site, &first).await;
+    first.does(&["trust", "rack4-1"], "");
+    rack[0].sees(&["node-1", "rack4-1"]).await;
+    assert!(
+        test_kill_process(task).is_ok(),
+        "the task outlives the restart as a member"
+    );
+
+    let revoked = first.does(&["join-token", "revoke", &status.untrusted[0].token, "--and-nodes"], "");
+    assert!(
+        revoked.contains("rack4-2 is removed") && revoked.contains("rack4-1 was trusted"),
+        "{revoked}"
+    );
+    until("both nodes have stopped", PATIENCE, async || {
+        let have_stopped = rack[..2].iter().all(|machine| machine.folder.join("removed").exists());
+        (have_stopped && test_kill_process(task).is_err())
+            .then_some(())
+            .ok_or_else(String::new)
+    })
+    .await;
+    assert!(first.sees(&["node-1"]).await.untrusted.is_empty());
+}
