@@ -56,6 +56,8 @@ pub mod runtime;
 #[cfg(feature = "clusters")]
 pub mod trace;
 #[cfg(feature = "clusters")]
+pub mod untrusted;
+#[cfg(feature = "clusters")]
 pub mod wire;
 #[cfg(feature = "clusters")]
 pub mod workload;
