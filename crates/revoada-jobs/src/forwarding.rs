@@ -124,6 +124,14 @@ impl JobsService {
                 .headers
                 .extend(sent.get(&name).map(|value| (name.clone(), value.clone())));
         }
+        // The cluster keeps only the digests of tokens, and this answer has the token itself.
+        if parts.uri.path() == "/v1/acl/token/self" {
+            for name in [header::AUTHORIZATION, header::HeaderName::from_static("x-nomad-token")] {
+                parts
+                    .headers
+                    .extend(sent.get(&name).map(|value| (name.clone(), value.clone())));
+            }
+        }
         let node = WorkId::of_bytes(self.links().me().as_bytes()).to_string().parse().ok();
         for (name, value) in [(CALLER_HEADER, ForwardedCaller::header(caller)), (NODE_HEADER, node)] {
             parts

@@ -24,8 +24,6 @@ use reader::{PodReader, seconds_ns};
 
 /// The annotation with which a Pod asks never to run twice.
 const FENCE_ANNOTATION: &str = "revoada.dev/fence";
-/// The key in a group's metadata with which the agent starts its prestart tasks one after the other.
-const META_ORDERED_INIT: &str = "revoada.ordered-init";
 /// The most containers of a Pod, of each kind.
 const CONTAINERS_MAX: usize = 64;
 

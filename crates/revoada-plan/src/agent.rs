@@ -33,6 +33,9 @@ pub const META_DEPENDS_ON: &str = "revoada.depends-on";
 /// default; `on-failure`; or `never`. An allocation whose tasks have ended with this is not replaced.
 pub const META_RESTART: &str = "revoada.restart";
 
+/// The key in a group's metadata with which its prestart tasks run one after the other; the value is `true`.
+pub const META_ORDERED_INIT: &str = "revoada.ordered-init";
+
 /// A service, with the allocation that offers it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -3,13 +3,9 @@
 //! Both are functions of the board alone, so an agent that adopts an allocation continues wherever the last one was.
 //! Rejected: Nomad's state machine of the allocation, which is a second state to store.
 
-use revoada_plan::{TaskPhase, TaskSpec};
+use revoada_plan::{META_ORDERED_INIT, TaskPhase, TaskSpec};
 
 use super::board::{AllocationBoard, AllocationEnding, StoredTask};
-
-/// The key in a group's metadata with which its prestart tasks start one after the other, as a Pod's init containers
-/// do.
-const META_ORDERED_INIT: &str = "revoada.ordered-init";
 
 /// The place of a task among the others, in the order of their starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -380,7 +380,14 @@ fn normalize(rule: &mut PolicyRule) -> Result<(), String> {
     }
     if rule.api_groups == [GROUP] {
         let kinds = AccessKind::ALL.iter().map(|kind| resource_of_kind(kind.name()));
-        let known: Vec<String> = kinds.chain(cluster_resource::ALL.map(str::to_owned)).collect();
+        let known: Vec<String> = kinds
+            .chain(
+                cluster_resource::ALL
+                    .into_iter()
+                    .chain([super::HOST_ACCESS])
+                    .map(str::to_owned),
+            )
+            .collect();
         if let Some(unknown) = rule.resources.iter().find(|name| *name != ANY && !known.contains(name)) {
             return Err(format!(
                 "has the resource {unknown:?}, but {GROUP} has only {}",

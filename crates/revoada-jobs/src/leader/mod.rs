@@ -190,7 +190,7 @@ impl TermLoop {
             contacts: parking_lot::Mutex::default(),
             assignments: parking_lot::Mutex::default(),
         });
-        let api = NomadApi::start(state.clone(), settings.audit.clone());
+        let api = NomadApi::start(state.clone(), settings.audit.clone(), settings.access.clone());
         let running = Self {
             upkeep: LeaderUpkeep::new(state.clone(), &working),
             term: state.clone(),

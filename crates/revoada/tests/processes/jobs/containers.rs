@@ -55,20 +55,34 @@ spec:
 fn with_podman(rig: &mut JobsRig) {
     let folder = rig.cluster.path().to_owned();
     let image = "mkdir -p bb/bin bb/tmp bb/etc && cp /bin/busybox bb/bin/ && bb/bin/busybox --install bb/bin && tar -C bb -cf bb.tar .";
-    succeeds(Command::new("sh").args(["-c", image]).current_dir(&folder).output().unwrap());
+    succeeds(
+        Command::new("sh")
+            .args(["-c", image])
+            .current_dir(&folder)
+            .output()
+            .unwrap(),
+    );
     for node in &mut rig.cluster.nodes {
         let own = folder.join(format!("podman-{}", node.name()));
         fs::create_dir(&own).unwrap();
         let (at, conf, storage) = (own.display(), own.join("containers.conf"), own.join("storage.conf"));
         let limits = "default_ulimits=['nofile=20000:20000','nproc=32768:32768']\npids_limit=0";
-        let engine = format!("cgroup_manager='cgroupfs'\nevents_logger='file'\nruntime='runc'\nlock_type='file'\ntmp_dir='{at}/tmp'");
+        let engine = format!(
+            "cgroup_manager='cgroupfs'\nevents_logger='file'\nruntime='runc'\nlock_type='file'\ntmp_dir='{at}/tmp'"
+        );
         fs::write(&conf, format!("[containers]\n{limits}\n[engine]\n{engine}\n")).unwrap();
-        fs::write(&storage, format!("[storage]\ndriver='vfs'\ngraphroot='{at}/store'\nrunroot='{at}/run'\n")).unwrap();
+        fs::write(
+            &storage,
+            format!("[storage]\ndriver='vfs'\ngraphroot='{at}/store'\nrunroot='{at}/run'\n"),
+        )
+        .unwrap();
         for (name, path) in [("CONTAINERS_CONF", conf), ("CONTAINERS_STORAGE_CONF", storage)] {
             node.environment.push((name.to_owned(), path.display().to_string()));
         }
         let mut import = Command::new("podman");
-        import.args(["import", "bb.tar", "localhost/bb:1"]).envs(node.environment.clone());
+        import
+            .args(["import", "bb.tar", "localhost/bb:1"])
+            .envs(node.environment.clone());
         succeeds(import.current_dir(&folder).output().unwrap());
         node.config.jobs.get_or_insert_default().engine = Some("podman".into());
     }
@@ -78,7 +92,10 @@ fn with_podman(rig: &mut JobsRig) {
 async fn logged(rig: &JobsRig, job: &str, text: &str, count: usize) -> Vec<String> {
     until(&format!("{job} logs {text:?}"), 3 * PATIENCE, async || {
         let log = printed(&rig.command(0, &["logs", job]).output().unwrap());
-        let found: Vec<String> = log.lines().filter_map(|line| Some(line[line.find(text)?..].to_owned())).collect();
+        let found: Vec<String> = log
+            .lines()
+            .filter_map(|line| Some(line[line.find(text)?..].to_owned()))
+            .collect();
         (found.len() >= count).then_some(found).ok_or(log)
     })
     .await
@@ -102,7 +119,10 @@ async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deploymen
     rig.file("deployment.yaml", DEPLOYMENT);
     let applied = rig.revoada(1, &["apply", "-f", "deployment.yaml"]);
     assert!(!applied.contains("nothing here runs it"), "{applied}");
-    assert_eq!(logged(&rig, "deployment/greeter", "hello", 1).await, ["hello ${NOMAD_DC} {{ . }}"]);
+    assert_eq!(
+        logged(&rig, "deployment/greeter", "hello", 1).await,
+        ["hello ${NOMAD_DC} {{ . }}"]
+    );
     let job = rig.call(0, "GET", "/v1/job/deployment-greeter", &Value::Null).unwrap();
     assert!(!job.to_string().contains("hello"), "the Secret is in the job: {job}");
     rig.revoada(1, &["delete", "Deployment", "greeter"]);

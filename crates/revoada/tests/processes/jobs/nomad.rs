@@ -42,10 +42,22 @@ job "greeter" {
 "#;
 
 fn nomad(program: &Path, rig: &JobsRig, node: usize, token: &str, arguments: &[&str]) -> Output {
-    let address = rig.cluster.nodes[node].config.jobs.as_ref().and_then(|jobs| jobs.listen);
+    let address = rig.cluster.nodes[node]
+        .config
+        .jobs
+        .as_ref()
+        .and_then(|jobs| jobs.listen);
     let mut command = Command::new(program);
-    command.env_clear().env("NOMAD_ADDR", format!("http://{}", address.unwrap())).env("NOMAD_TOKEN", token);
-    command.args(arguments).current_dir(rig.cluster.path()).stdin(Stdio::null()).output().unwrap()
+    command
+        .env_clear()
+        .env("NOMAD_ADDR", format!("http://{}", address.unwrap()))
+        .env("NOMAD_TOKEN", token);
+    command
+        .args(arguments)
+        .current_dir(rig.cluster.path())
+        .stdin(Stdio::null())
+        .output()
+        .unwrap()
 }
 
 #[tokio::test]
@@ -69,13 +81,19 @@ async fn the_nomad_command_runs_a_job_through_any_node_as_far_as_its_token_allow
     assert!(operator(&["job", "run", "greeter.hcl"]).contains("Deployment completed successfully"));
     let allocations = rig.runs(follower, "greeter", 3).await;
     for allocation in &allocations {
-        let (id, node) = (allocation["ID"].as_str().unwrap(), allocation["NodeName"].as_str().unwrap());
+        let (id, node) = (
+            allocation["ID"].as_str().unwrap(),
+            allocation["NodeName"].as_str().unwrap(),
+        );
         until("the task has greeted", PATIENCE, async || {
             let log = operator(&["alloc", "logs", "-stdout", id]);
             (log == format!("hello from {node}\n")).then_some(()).ok_or(log)
         })
         .await;
-        let inside = as_user(&rig.cluster.token, &["alloc", "exec", id, "/bin/sh", "-c", "echo $GREETING; exit 7"]);
+        let inside = as_user(
+            &rig.cluster.token,
+            &["alloc", "exec", id, "/bin/sh", "-c", "echo $GREETING; exit 7"],
+        );
         assert_eq!((printed(&inside).as_str(), inside.status.code()), ("hello\n", Some(7)));
     }
 
@@ -101,7 +119,9 @@ async fn the_nomad_command_runs_a_job_through_any_node_as_far_as_its_token_allow
 async fn lines(path: &Path, count: usize) -> Vec<String> {
     until("the tasks have written", PATIENCE, async || {
         let text = fs::read_to_string(path).unwrap_or_default();
-        (text.lines().count() == count).then(|| text.lines().map(str::to_owned).collect()).ok_or(text)
+        (text.lines().count() == count)
+            .then(|| text.lines().map(str::to_owned).collect())
+            .ok_or(text)
     })
     .await
 }
@@ -111,7 +131,11 @@ async fn tasks_outlive_the_processes_of_all_nodes_leave_a_drained_one_and_return
     let mut rig = JobsRig::prepare("quorum-3m", 3);
     rig.start().await;
     let starts = rig.file("starts", "");
-    rig.submit(0, &raw_job("web", &format!("echo $$ >> {}; exec sleep 600", starts.display()))).await;
+    rig.submit(
+        0,
+        &raw_job("web", &format!("echo $$ >> {}; exec sleep 600", starts.display())),
+    )
+    .await;
     let first = rig.runs(0, "web", 1).await.remove(0);
     let process = Path::new("/proc").join(&lines(&starts, 1).await[0]);
 
@@ -119,7 +143,12 @@ async fn tasks_outlive_the_processes_of_all_nodes_leave_a_drained_one_and_return
     rig.start().await;
     let id = first["ID"].as_str().unwrap();
     until("the new process has adopted the task", PATIENCE, async || {
-        rig.call(0, "PUT", &format!("/v1/client/allocation/{id}/signal"), &json!({"Signal": "SIGCONT"}))
+        rig.call(
+            0,
+            "PUT",
+            &format!("/v1/client/allocation/{id}/signal"),
+            &json!({"Signal": "SIGCONT"}),
+        )
     })
     .await;
     assert_eq!(rig.runs(0, "web", 1).await[0]["ID"], id);
@@ -128,14 +157,24 @@ async fn tasks_outlive_the_processes_of_all_nodes_leave_a_drained_one_and_return
 
     let drain = json!({"DrainSpec": {"Deadline": -1}});
     let path = format!("/v1/node/{}/drain", first["NodeID"].as_str().unwrap());
-    until("the drain is taken", PATIENCE, async || rig.call(0, "PUT", &path, &drain)).await;
+    until("the drain is taken", PATIENCE, async || {
+        rig.call(0, "PUT", &path, &drain)
+    })
+    .await;
     lines(&starts, 2).await;
     assert_ne!(rig.runs(0, "web", 1).await[0]["NodeID"], first["NodeID"]);
-    until("the old task has ended", PATIENCE, async || (!process.exists()).then_some(()).ok_or(String::new())).await;
+    until("the old task has ended", PATIENCE, async || {
+        (!process.exists()).then_some(()).ok_or(String::new())
+    })
+    .await;
 
     rig.revoada(0, &["snapshot", "save", "saved"]);
     rig.call(0, "DELETE", "/v1/job/web?purge=true", &Value::Null).unwrap();
-    assert!(rig.call(0, "GET", "/v1/job/web", &Value::Null).unwrap_err().contains("job not found"));
+    assert!(
+        rig.call(0, "GET", "/v1/job/web", &Value::Null)
+            .unwrap_err()
+            .contains("job not found")
+    );
     rig.revoada(0, &["snapshot", "restore", "saved", "--yes"]);
     lines(&starts, 3).await;
     rig.runs(0, "web", 1).await;
@@ -146,20 +185,37 @@ async fn work_with_data_on_a_dead_machine_waits_until_the_data_is_given_up() {
     let mut rig = JobsRig::prepare("quorum-3m", 3);
     for node in &mut rig.cluster.nodes {
         let path = node.config.folder.clone();
-        let volume = VolumeConfig { path, ..VolumeConfig::default() };
-        node.config.jobs.get_or_insert_default().volumes.insert("data".to_owned(), volume);
+        let volume = VolumeConfig {
+            path,
+            ..VolumeConfig::default()
+        };
+        node.config
+            .jobs
+            .get_or_insert_default()
+            .volumes
+            .insert("data".to_owned(), volume);
     }
     rig.start().await;
     let mut job = raw_job("db", "exec sleep 600");
     job["TaskGroups"][0]["Volumes"] = json!({"data": {"Name": "data", "Type": "host", "Source": "data"}});
     rig.submit(0, &job).await;
     let first = rig.runs(0, "db", 1).await.remove(0);
-    let (lost, dead) = (rig.node_of(&first), format!("/v1/node/{}/dead", first["NodeID"].as_str().unwrap()));
+    let (lost, dead) = (
+        rig.node_of(&first),
+        format!("/v1/node/{}/dead", first["NodeID"].as_str().unwrap()),
+    );
     let other = (lost + 1) % 3;
-    assert!(rig.call(other, "PUT", &dead, &json!({})).unwrap_err().contains("still accepts connections"));
+    assert!(
+        rig.call(other, "PUT", &dead, &json!({}))
+            .unwrap_err()
+            .contains("still accepts connections")
+    );
 
     rig.power_off(lost);
-    until("the node counts as dead", PATIENCE, async || rig.call(other, "PUT", &dead, &json!({}))).await;
+    until("the node counts as dead", PATIENCE, async || {
+        rig.call(other, "PUT", &dead, &json!({}))
+    })
+    .await;
     let status = rig.revoada(other, &["job", "status", "db"]);
     assert!(status.contains("revoada job release-data db"), "{status}");
     assert_eq!(rig.running(other, "db").unwrap(), [] as [Value; 0]);

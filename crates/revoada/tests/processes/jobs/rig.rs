@@ -79,8 +79,14 @@ impl JobsRig {
     pub async fn all_are_ready(&self) {
         until("all nodes are ready for work", PATIENCE, async || {
             let nodes = self.call(0, "GET", "/v1/nodes", &Value::Null)?;
-            let ready = nodes.as_array().into_iter().flatten().filter(|node| node["Status"] == "ready");
-            (ready.count() == self.cluster.nodes.len()).then_some(()).ok_or(nodes.to_string())
+            let ready = nodes
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter(|node| node["Status"] == "ready");
+            (ready.count() == self.cluster.nodes.len())
+                .then_some(())
+                .ok_or(nodes.to_string())
         })
         .await;
         self.cluster.settled().await;
@@ -91,8 +97,15 @@ impl JobsRig {
         let exchange = || {
             let mut socket = UnixStream::connect(self.cluster.nodes[node].config.control_socket())?;
             socket.set_read_timeout(Some(PATIENCE))?;
-            let body = if body.is_null() { String::new() } else { body.to_string() };
-            let request = format!("{method} /v1/nomad{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            let body = if body.is_null() {
+                String::new()
+            } else {
+                body.to_string()
+            };
+            let request = format!(
+                "{method} /v1/nomad{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            );
             socket.write_all(request.as_bytes())?;
             let mut answer = String::new();
             socket.read_to_string(&mut answer).map(|_| answer)
@@ -106,14 +119,20 @@ impl JobsRig {
 
     pub async fn submit(&self, node: usize, job: &Value) {
         let body = json!({"Job": job});
-        until("the job is taken", PATIENCE, async || self.call(node, "PUT", "/v1/jobs", &body)).await;
+        until("the job is taken", PATIENCE, async || {
+            self.call(node, "PUT", "/v1/jobs", &body)
+        })
+        .await;
     }
 
     /// Returns the allocations of a job that should run and do.
     pub fn running(&self, node: usize, job: &str) -> Result<Vec<Value>, String> {
         let all = self.call(node, "GET", &format!("/v1/job/{job}/allocations"), &Value::Null)?;
         let all = all.as_array().into_iter().flatten();
-        Ok(all.filter(|one| one["ClientStatus"] == "running" && one["DesiredStatus"] == "run").cloned().collect())
+        Ok(all
+            .filter(|one| one["ClientStatus"] == "running" && one["DesiredStatus"] == "run")
+            .cloned()
+            .collect())
     }
 
     /// Waits until so many allocations of a job run.
@@ -121,7 +140,9 @@ impl JobsRig {
         until(&format!("{count} allocations of {job} run"), 3 * PATIENCE, async || {
             let running = self.running(node, job)?;
             let all = || self.call(node, "GET", &format!("/v1/job/{job}/allocations"), &Value::Null);
-            (running.len() == count).then_some(running).ok_or_else(|| format!("{:?}", all().map(|all| all.to_string())))
+            (running.len() == count)
+                .then_some(running)
+                .ok_or_else(|| format!("{:?}", all().map(|all| all.to_string())))
         })
         .await
     }
@@ -141,8 +162,13 @@ impl JobsRig {
     /// Returns the command `revoada`, as root on a node.
     pub fn command(&self, node: usize, arguments: &[&str]) -> Command {
         let mut command = Command::new(program());
-        command.arg("--endpoint").arg(self.cluster.nodes[node].config.control_socket());
-        command.args(arguments).current_dir(self.cluster.path()).stdin(Stdio::null());
+        command
+            .arg("--endpoint")
+            .arg(self.cluster.nodes[node].config.control_socket());
+        command
+            .args(arguments)
+            .current_dir(self.cluster.path())
+            .stdin(Stdio::null());
         command
     }
 

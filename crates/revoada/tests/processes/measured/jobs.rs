@@ -23,7 +23,9 @@ async fn start_after(starts: &Path, number: usize, since: SystemTime) -> Duratio
         let text = fs::read_to_string(starts).unwrap_or_default();
         text.lines().nth(number).and_then(|line| line.parse().ok()).ok_or(text)
     });
-    (UNIX_EPOCH + Duration::from_nanos(nanos.await)).duration_since(since).unwrap()
+    (UNIX_EPOCH + Duration::from_nanos(nanos.await))
+        .duration_since(since)
+        .unwrap()
 }
 
 /// Returns the median and the maximum.
@@ -59,7 +61,10 @@ async fn longest_move(count: usize, topology: &str, rounds: usize) -> Option<Dur
     let hosts = Hosts::new(count);
     let mut rig = JobsRig::prepare_on(&hosts, topology);
     // An operator's restarts are no flapping.
-    rig.cluster.nodes.iter_mut().for_each(|node| node.config.operator = true);
+    rig.cluster
+        .nodes
+        .iter_mut()
+        .for_each(|node| node.config.operator = true);
     rig.start().await;
     let (starts, mut times, mut leaders) = (rig.file("starts", ""), Vec::new(), 0);
     rig.submit(0, &raw_job("web", &timed_script(&starts))).await;
@@ -76,7 +81,9 @@ async fn longest_move(count: usize, topology: &str, rounds: usize) -> Option<Dur
         rig.all_are_ready().await;
     }
     let (median, longest) = summary(times);
-    println!("{rounds} machines died, {leaders} as the leader; the task ran again: median {median:?}, longest {longest:?}");
+    println!(
+        "{rounds} machines died, {leaders} as the leader; the task ran again: median {median:?}, longest {longest:?}"
+    );
     Some(longest)
 }
 
@@ -94,7 +101,8 @@ async fn work_of_a_dead_machine_runs_elsewhere_within_three_seconds() {
 /// Sends one request on a connection that stays open, and returns the answer's status line.
 fn exchange(connection: &mut BufReader<TcpStream>, target: &str, token: &str, body: &str) -> std::io::Result<String> {
     let length = body.len();
-    let request = format!("{target} HTTP/1.1\r\nHost: n\r\nX-Nomad-Token: {token}\r\nContent-Length: {length}\r\n\r\n{body}");
+    let request =
+        format!("{target} HTTP/1.1\r\nHost: n\r\nX-Nomad-Token: {token}\r\nContent-Length: {length}\r\n\r\n{body}");
     connection.get_mut().write_all(request.as_bytes())?;
     let (mut status, mut line, mut length) = (String::new(), String::new(), 0);
     connection.read_line(&mut status)?;
@@ -123,7 +131,9 @@ fn register(address: SocketAddr, token: &str, pid: u32, clients: usize) -> (f64,
     });
     let rate = 500.0 / began.elapsed().as_secs_f64();
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
+    let resident = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
     (rate, resident.unwrap().parse::<f64>().unwrap() / 1_000.0)
 }
 
@@ -150,11 +160,20 @@ async fn registrations_of_nomad(program: &Path, clients: usize) -> (f64, f64) {
     let file = folder.path().join("nomad.json");
     fs::write(&file, config.to_string()).unwrap();
     let mut command = Command::new(program);
-    command.env_clear().args(["agent", "-config"]).arg(file).stdout(Stdio::null());
+    command
+        .env_clear()
+        .args(["agent", "-config"])
+        .arg(file)
+        .stdout(Stdio::null());
     let server = RealNomadServer(command.spawn().unwrap());
     until("Nomad leads", PATIENCE, async || {
-        let answer = TcpStream::connect(http).and_then(|tcp| exchange(&mut BufReader::new(tcp), "GET /v1/jobs", "", ""));
-        answer.as_ref().is_ok_and(|status| status.contains(" 200 ")).then_some(()).ok_or(format!("{answer:?}"))
+        let answer =
+            TcpStream::connect(http).and_then(|tcp| exchange(&mut BufReader::new(tcp), "GET /v1/jobs", "", ""));
+        answer
+            .as_ref()
+            .is_ok_and(|status| status.contains(" 200 "))
+            .then_some(())
+            .ok_or(format!("{answer:?}"))
     })
     .await;
     register(http, "", server.0.id(), clients)
@@ -166,7 +185,8 @@ async fn own_registrations(clients: usize) -> (f64, f64) {
     // Nomad's server runs no tasks either.
     let nodes = rig.call(0, "GET", "/v1/nodes", &Value::Null).unwrap();
     let path = format!("/v1/node/{}/eligibility", nodes[0]["ID"].as_str().unwrap());
-    rig.call(0, "PUT", &path, &json!({"Eligibility": "ineligible"})).unwrap();
+    rig.call(0, "PUT", &path, &json!({"Eligibility": "ineligible"}))
+        .unwrap();
     let node = &rig.cluster.nodes[0];
     let address = node.config.jobs.as_ref().and_then(|jobs| jobs.listen);
     register(address.unwrap(), &rig.cluster.token, node.pid(), clients)
@@ -179,14 +199,20 @@ async fn jobs_are_registered_as_fast_as_by_nomad_in_half_of_its_memory() {
     for clients in [1, 16] {
         let (mut rates, mut memories) = (Vec::new(), Vec::new());
         for _ in 0..3 {
-            let (own, theirs) = (own_registrations(clients).await, registrations_of_nomad(&program, clients).await);
+            let (own, theirs) = (
+                own_registrations(clients).await,
+                registrations_of_nomad(&program, clients).await,
+            );
             println!("{clients} clients; jobs per second and MB: revoada {own:.0?}, Nomad {theirs:.0?}");
             rates.push(own.0 / theirs.0);
             memories.push(own.1 / theirs.1);
         }
         rates.sort_by(f64::total_cmp);
         memories.sort_by(f64::total_cmp);
-        println!("{clients} clients; medians: {:.2} times the rate, {:.2} times the memory", rates[1], memories[1]);
+        println!(
+            "{clients} clients; medians: {:.2} times the rate, {:.2} times the memory",
+            rates[1], memories[1]
+        );
         assert!(rates[1] >= 1.0 && memories[1] <= 0.5);
     }
 }

@@ -1,7 +1,7 @@
 //! `can`: asks a node for its decision about a request of a user, and prints the rule behind it.
 
 use clap::Args;
-use revoada_core::access::{ANY, AccessKind, AccessVerb, GROUP, cluster_resource, resource_of_kind};
+use revoada_core::access::{ANY, AccessKind, AccessVerb, GROUP, HOST_ACCESS, cluster_resource, resource_of_kind};
 use revoada_core::resource::KindSelector;
 use revoada_store::access::users::{PermissionAnswer, PermissionQuestion};
 
@@ -129,7 +129,8 @@ fn meanings(typed: &KindSelector, there: Vec<KindSelector>, verb: AccessVerb) ->
             true => typed.kind.clone(),
             false => resource_of_kind(&typed.kind),
         };
-        let is_own = typed.group.is_empty() && cluster_resource::ALL.contains(&resource.as_str());
+        let is_own =
+            typed.group.is_empty() && (cluster_resource::ALL.contains(&resource.as_str()) || resource == HOST_ACCESS);
         return one(if is_own { GROUP } else { &typed.group }, &resource);
     };
     if found.len() > 1 && !matches!(verb, AccessVerb::List | AccessVerb::Watch) {
