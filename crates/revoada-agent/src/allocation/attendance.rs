@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::board::{AllocationBoard, AllocationEnding};
 use super::events::{self, duration_text, event, now_ns, write_failure};
-use super::lifecycle::StopReason;
+use super::lifecycle::TaskStopReason;
 use super::preparation::PreparedTask;
 use super::task_runner::{StartFailure, TaskRunner};
 use super::{blocking, sleep_until_ms};
@@ -314,7 +314,7 @@ impl TaskRunner {
             if let Some(reason) = reason(board) {
                 self.explain(board, &reason);
                 let delay_ms = board.context.group.shutdown_delay / 1_000_000;
-                let is_of_group = matches!(reason, StopReason::Ending(_));
+                let is_of_group = matches!(reason, TaskStopReason::Ending(_));
                 group_due_ms = is_of_group.then(|| *board.shutdown_at_ms.get_or_insert(now_ms() + delay_ms));
             }
             board.live_mut(&self.name).is_leaving = true;

@@ -13,7 +13,7 @@ use revoada_plan::{
 use serde::{Deserialize, Serialize};
 
 use super::events::{self, event};
-use super::lifecycle::TaskRole;
+use super::lifecycle::LifecycleRole;
 use super::restarts::RestartCount;
 use crate::checks::ServiceHealth;
 use crate::supervisor::protocol::LeaseDeadlines;
@@ -312,8 +312,9 @@ impl AllocationBoard {
         let is_winding_up = || {
             let mut tasks = self.tasks();
             tasks.clone().any(|(_, task)| task.state.started_ns > 0)
-                && tasks
-                    .all(|(spec, task)| task.state.phase == TaskPhase::Dead || TaskRole::of(spec) == TaskRole::Poststop)
+                && tasks.all(|(spec, task)| {
+                    task.state.phase == TaskPhase::Dead || LifecycleRole::of(spec) == LifecycleRole::Poststop
+                })
         };
         match self.progress.ending.and_then(AllocationEnding::loss) {
             Some(reason) if self.progress.is_over => (ClientStatus::Lost, reason),
@@ -338,7 +339,9 @@ impl AllocationBoard {
             .services
             .iter()
             .filter(|service| is_serving && stays(&service.task));
-        let mut main = self.tasks().filter(|(spec, _)| TaskRole::of(spec) == TaskRole::Main);
+        let mut main = self
+            .tasks()
+            .filter(|(spec, _)| LifecycleRole::of(spec) == LifecycleRole::Main);
         AllocationState {
             status,
             description: description.to_owned(),

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::board::AllocationBoard;
 use super::events::{duration_text, event, now_ns};
-use super::lifecycle::{TaskRole, is_sidecar};
+use super::lifecycle::{LifecycleRole, is_sidecar};
 
 /// The conditions of a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,9 +58,9 @@ impl HealthRule {
 fn tasks_work(board: &AllocationBoard) -> bool {
     board
         .tasks()
-        .all(|(spec, task)| match (TaskRole::of(spec), task.state.phase) {
-            (TaskRole::Poststop, _) | (_, TaskPhase::Dead) => true,
-            (TaskRole::Prestart, TaskPhase::Running) => is_sidecar(spec),
+        .all(|(spec, task)| match (LifecycleRole::of(spec), task.state.phase) {
+            (LifecycleRole::Poststop, _) | (_, TaskPhase::Dead) => true,
+            (LifecycleRole::Prestart, TaskPhase::Running) => is_sidecar(spec),
             (_, phase) => phase == TaskPhase::Running,
         })
 }

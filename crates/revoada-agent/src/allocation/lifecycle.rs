@@ -13,7 +13,7 @@ const META_ORDERED_INIT: &str = "revoada.ordered-init";
 
 /// The place of a task among the others, in the order of their starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum TaskRole {
+pub(super) enum LifecycleRole {
     /// It starts before the main tasks.
     Prestart,
     /// It has no hook.
@@ -24,7 +24,7 @@ pub(super) enum TaskRole {
     Poststop,
 }
 
-impl TaskRole {
+impl LifecycleRole {
     /// Returns the role of a task.
     pub fn of(task: &TaskSpec) -> Self {
         match task.lifecycle.as_ref().map(|lifecycle| lifecycle.hook.as_str()) {
@@ -38,7 +38,8 @@ impl TaskRole {
 
 /// Returns true if a task runs as long as the main tasks do.
 pub(super) fn is_sidecar(task: &TaskSpec) -> bool {
-    task.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.sidecar) && TaskRole::of(task) != TaskRole::Poststop
+    task.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.sidecar)
+        && LifecycleRole::of(task) != LifecycleRole::Poststop
 }
 
 fn is_dead(task: &StoredTask) -> bool {
@@ -47,7 +48,7 @@ fn is_dead(task: &StoredTask) -> bool {
 
 /// The reason why a task has to stop for good.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum StopReason {
+pub(super) enum TaskStopReason {
     /// Its allocation ends.
     Ending(AllocationEnding),
     /// It has failed itself.
@@ -63,7 +64,7 @@ pub(super) enum StopReason {
 impl AllocationBoard {
     /// Returns true if all tasks that come before this one are far enough.
     pub fn may_start(&self, task: &TaskSpec) -> bool {
-        let role = TaskRole::of(task);
+        let role = LifecycleRole::of(task);
         let is_ordered = self
             .context
             .group
@@ -71,50 +72,50 @@ impl AllocationBoard {
             .get(META_ORDERED_INIT)
             .is_some_and(|value| value == "true");
         let earlier = self.tasks().take_while(|(other, _)| other.name != task.name);
-        let is_far_enough = |(other, stored): (&TaskSpec, &StoredTask)| match TaskRole::of(other) {
+        let is_far_enough = |(other, stored): (&TaskSpec, &StoredTask)| match LifecycleRole::of(other) {
             _ if is_dead(stored) => true,
-            _ if role == TaskRole::Poststop => false,
-            TaskRole::Prestart if !is_sidecar(other) => false,
+            _ if role == LifecycleRole::Poststop => false,
+            LifecycleRole::Prestart if !is_sidecar(other) => false,
             _ => stored.has_started,
         };
-        let mut in_order =
-            earlier.filter(|(other, _)| is_ordered && role == TaskRole::Prestart && TaskRole::of(other) == role);
+        let mut in_order = earlier
+            .filter(|(other, _)| is_ordered && role == LifecycleRole::Prestart && LifecycleRole::of(other) == role);
         self.is_assigned == Some(true)
             && self.progress.is_admitted
             && self.live.values().all(|live| live.is_examined)
             && self
                 .tasks()
-                .filter(|(other, _)| TaskRole::of(other) < role)
+                .filter(|(other, _)| LifecycleRole::of(other) < role)
                 .all(is_far_enough)
             && in_order.all(is_far_enough)
     }
 
     /// Returns the reason why a task has to stop for good, if it has to.
-    pub fn stop_reason(&self, task: &TaskSpec) -> Option<StopReason> {
+    pub fn stop_reason(&self, task: &TaskSpec) -> Option<TaskStopReason> {
         if self.task(&task.name).state.failed {
-            return Some(StopReason::Failed);
+            return Some(TaskStopReason::Failed);
         }
-        if TaskRole::of(task) == TaskRole::Poststop {
+        if LifecycleRole::of(task) == LifecycleRole::Poststop {
             let has_run = || self.progress.is_admitted && self.tasks().any(|(_, other)| other.state.started_ns > 0);
             let ending = self
                 .progress
                 .ending
                 .filter(|ending| *ending > AllocationEnding::Stopped || !has_run());
-            return ending.map(StopReason::Ending);
+            return ending.map(TaskStopReason::Ending);
         }
         let mut working = self
             .tasks()
-            .filter(|(other, _)| TaskRole::of(other) != TaskRole::Poststop);
+            .filter(|(other, _)| LifecycleRole::of(other) != LifecycleRole::Poststop);
         if let Some(ending) = self.progress.ending {
-            Some(StopReason::Ending(ending))
+            Some(TaskStopReason::Ending(ending))
         } else if let Some((failed, _)) = self.tasks().find(|(_, other)| other.state.failed) {
-            Some(StopReason::Sibling(failed.name.clone()))
+            Some(TaskStopReason::Sibling(failed.name.clone()))
         } else if self.tasks().any(|(other, stored)| other.leader && is_dead(stored)) {
-            Some(StopReason::Leader)
+            Some(TaskStopReason::Leader)
         } else {
             let has_main = working.clone().any(|(other, _)| !is_sidecar(other));
             (has_main && working.all(|(other, stored)| is_sidecar(other) || is_dead(stored)))
-                .then_some(StopReason::MainTasks)
+                .then_some(TaskStopReason::MainTasks)
         }
     }
 

@@ -6,7 +6,7 @@ use revoada_plan::{DesiredStatus, TaskPhase};
 
 use super::board::AllocationBoard;
 use super::events::event;
-use super::lifecycle::TaskRole;
+use super::lifecycle::LifecycleRole;
 use super::{AllocationRunner, blocking};
 use crate::checks::CheckResult;
 use crate::folders;
@@ -50,7 +50,7 @@ impl AllocationBoard {
         }
         let reason = "User requested all tasks to restart";
         for spec in &Arc::clone(&self.context).group.tasks {
-            if TaskRole::of(spec) != TaskRole::Poststop && !self.ask_restart(&spec.name, reason, false) {
+            if LifecycleRole::of(spec) != LifecycleRole::Poststop && !self.ask_restart(&spec.name, reason, false) {
                 self.record(&spec.name, event("Restart Signaled", reason));
                 let task = self.task_mut(&spec.name);
                 let has_ended = task.state.phase == TaskPhase::Dead;

@@ -9,7 +9,7 @@ use revoada_plan::{TaskEvent, TaskPhase, TaskSpec};
 use super::AllocationRunner;
 use super::board::{AllocationBoard, AllocationEnding};
 use super::events::{self, duration_text, event, now_ns};
-use super::lifecycle::StopReason;
+use super::lifecycle::TaskStopReason;
 use super::restarts::{AttemptEnd, RestartVerdict, RestartedExits};
 use crate::folders;
 use crate::supervisor::protocol::{TaskEndCause, TaskExit, TaskRun, now_ms};
@@ -130,19 +130,19 @@ impl TaskRunner {
     }
 
     /// Adds the event that says why the task has to stop, if its next one does not.
-    pub fn explain(&self, board: &mut AllocationBoard, reason: &StopReason) {
+    pub fn explain(&self, board: &mut AllocationBoard, reason: &TaskStopReason) {
         let event = match reason {
-            StopReason::Sibling(name) => {
+            TaskStopReason::Sibling(name) => {
                 let failed = event("Sibling Task Failed", &format!("Task's sibling {name:?} failed"));
                 events::with(failed, "failed_sibling", name)
             }
-            StopReason::Leader => event("Leader Task Dead", "Leader Task in Group dead"),
-            StopReason::MainTasks => event("Main Tasks Dead", "Main tasks in the group died"),
-            StopReason::Ending(ending) => match ending.loss() {
+            TaskStopReason::Leader => event("Leader Task Dead", "Leader Task in Group dead"),
+            TaskStopReason::MainTasks => event("Main Tasks Dead", "Main tasks in the group died"),
+            TaskStopReason::Ending(ending) => match ending.loss() {
                 Some(reason) => event("Lost", reason),
                 None => return,
             },
-            StopReason::Failed => return,
+            TaskStopReason::Failed => return,
         };
         if !board
             .task(&self.name)
