@@ -265,7 +265,14 @@ impl TaskDriver for ContainerDrivers {
     async fn exec(&self, task: &RunningTask, command: &[String], tty: bool) -> Result<CommandLine, String> {
         let engine = self.engine().await.map_err(|error| error.message)?;
         let name = identity::container_name(&task.task.of, &task.task.spec.name);
-        let mut line = engine.command(&["exec", "--interactive", &format!("--tty={tty}"), &name]);
+        let mut line = engine.command(&[
+            "exec",
+            "--interactive",
+            &format!("--tty={tty}"),
+            "--env",
+            crate::subprocess::SESSION_VARIABLE,
+            &name,
+        ]);
         line.arguments.extend_from_slice(command);
         Ok(line)
     }

@@ -18,6 +18,7 @@ mod tests;
 mod variables;
 mod yaml;
 
+use crate::interpolation::{DOLLAR_KEY, literal};
 use std::collections::BTreeMap;
 
 use revoada_plan::StringMap;
@@ -106,12 +107,4 @@ fn one_problem(problem: String) -> InvalidJob {
     InvalidJob {
         problems: vec![problem],
     }
-}
-
-/// The key in the job's metadata whose value is a dollar sign.
-const DOLLAR_KEY: &str = "dollar";
-
-/// Escapes a text, so that it is the same after the agent has replaced `${…}` in it, which it does once.
-fn literal(text: &str) -> String {
-    text.replace("${", &format!("${{NOMAD_META_{DOLLAR_KEY}}}{{"))
 }

@@ -9,6 +9,7 @@ mod admission;
 pub mod compose;
 mod diff;
 mod duration;
+mod interpolation;
 mod job_file;
 mod periodic;
 mod pods;

@@ -13,8 +13,8 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use revoada_plan::META_RESTART;
 use revoada_plan::limits::VARIABLE_BYTES_MAX;
+use revoada_plan::{META_ORDERED_INIT, META_RESTART};
 use serde_json::{Value, json};
 
 use crate::InvalidJob;

@@ -161,12 +161,23 @@ pub(crate) async fn scale(call: &mut NomadCall, body: Body, id: &str) -> NomadAn
 pub(crate) async fn dispatch(call: &mut NomadCall, body: Body, id: &str) -> NomadAnswer {
     let job = call.key(id);
     let needed = NeededPermission::on_job(AccessVerb::Create, JOB_DISPATCH, &job);
-    call.authorize(AuditedChange::of_job("dispatch", &job), needed).await?;
+    let standing = call.authorize(AuditedChange::of_job("dispatch", &job), needed).await?;
     let mut fields = call.fields_about(&job, body).await?;
     let payload = fields.text("Payload")?;
     if base64::engine::general_purpose::STANDARD.decode(&payload).is_err() {
         return Err(NomadRefusal::bad_request("the field Payload must be in base64"));
     }
+    // The parameters end up in its command lines and its environment.
+    let _versions = match NeededPermission::host_access(&job.namespace).is_granted(&standing) {
+        true => None,
+        false => {
+            let versions = call.server.versions.write().await;
+            if let Some(version) = call.newest().await?.newest_version(&job) {
+                call.require_host_access(&job, &host_options(&version.job)).await?;
+            }
+            Some(versions)
+        }
+    };
     let command = WorkCommand::Dispatch {
         job,
         payload,

@@ -3,15 +3,13 @@
 //! A value is a list of parts, since some are known only on the node, and those of Secrets must stay out of the job. A value
 //! with a secret becomes a line of a template; every other becomes an entry of `env`.
 
+pub(super) use crate::interpolation::{DOLLAR_KEY, literal};
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
 use super::reader::{PodDataSource, PodReader, scalar};
 use crate::admission::{items, text};
-
-/// The key in the group's metadata whose value is `$`. A `${` that comes from it is not replaced again.
-pub(super) const DOLLAR_KEY: &str = "dollar";
 
 /// A part of a value.
 #[derive(Clone)]
@@ -25,11 +23,6 @@ pub(super) enum PodTextPart {
 
 /// The variables of a container.
 pub(super) type PodEnvironment = BTreeMap<String, Vec<PodTextPart>>;
-
-/// Returns text that the node's replacement of `${…}` turns into `text`.
-pub(super) fn literal(text: &str) -> String {
-    text.replace("${", &format!("${{NOMAD_META_{DOLLAR_KEY}}}{{"))
-}
 
 /// Returns parts without secrets as text for the node's replacement of `${…}`.
 pub(super) fn interpolated(parts: &[PodTextPart]) -> String {

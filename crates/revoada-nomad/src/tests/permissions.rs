@@ -93,6 +93,7 @@ async fn every_way_to_run_something_on_the_host_needs_host_access() {
         ("PUT /v1/job/former/revert", r#"{"JobVersion":0}"#),
         ("PUT /v1/job/former/stable", r#"{"JobVersion":0,"Stable":true}"#),
         ("PUT /v1/job/host/scale", r#"{"Count":2,"Target":{"Group":"g"}}"#),
+        ("PUT /v1/job/host/dispatch", "{}"),
         (&exec, ""),
         ("PUT /v1/var/nomad/jobs", ITEMS),
         ("PUT /v1/var/nomad/jobs/host/g/t", ITEMS),

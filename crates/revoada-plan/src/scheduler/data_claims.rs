@@ -11,8 +11,9 @@ use serde_json::{Map, Value};
 
 use super::evaluations::EvaluationCause;
 use crate::{
-    Allocation, ClientStatus, DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, JobType, NamespacedName, TaskGroup,
-    TaskPhase, VolumeRequest, WorkId, WorkNode, WorkNodeStatus, WorkOutcome, WorkState, limits,
+    Allocation, ClientStatus, DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, JobType, META_GROUP_NAMES,
+    META_ORDERED_INIT, NamespacedName, TaskGroup, TaskPhase, VolumeRequest, WorkId, WorkNode, WorkNodeStatus,
+    WorkOutcome, WorkState, limits,
 };
 
 const NAMED_VOLUME: &str = "volume:";
@@ -41,7 +42,11 @@ pub(super) fn volumes_of(group: &TaskGroup, index: u32) -> BTreeSet<String> {
         let has_driver = config.get("volume_driver").is_some_and(|driver| driver != "");
         volumes.extend(items(config, "volumes").filter_map(|bind| data_of_bind(bind.as_str()?, has_driver)));
     }
+    let number = index.to_string();
     volumes
+        .into_iter()
+        .map(|volume| volume.replace("${NOMAD_ALLOC_INDEX}", &number))
+        .collect()
 }
 
 fn items<'a>(config: &'a Map<String, Value>, option: &str) -> impl Iterator<Item = &'a Value> {
@@ -183,12 +188,17 @@ pub(super) struct GroupData {
 impl GroupData {
     pub fn new(job: &JobSpec, group: &TaskGroup) -> Self {
         let named_of = |group: &TaskGroup| -> BTreeSet<String> {
-            volumes_of(group, 0)
+            // A volume with the index in its name belongs to one instance.
+            let common = &volumes_of(group, 0) & &volumes_of(group, 1);
+            common
                 .into_iter()
                 .filter(|volume| volume.starts_with(NAMED_VOLUME))
                 .collect()
         };
-        let (mut named, mut is_tied) = (named_of(group), false);
+        let mut named = named_of(group);
+        // In a job file, each node has its own volume of a name. The replicas of a Compose service or a Deployment share one.
+        let is_translated = job.meta.contains_key(META_GROUP_NAMES) || group.meta.contains_key(META_ORDERED_INIT);
+        let mut is_tied = is_translated && group.count > 1 && !named.is_empty();
         if !named.is_empty() {
             let others = job.task_groups.iter().filter(|other| other.name != group.name);
             let mut others: Vec<_> = others.map(named_of).collect();
