@@ -237,11 +237,13 @@ pub fn live_a_rack(seed: u64) -> Result<(), String> {
         )?;
         let follower = (cluster.leader().ok_or("there is no leader")? + 1) % MEMBERS;
         let admin = cluster.running(follower).ok_or("a member is down")?.admin;
-        let status = admin.status().await.map_err(chain)?;
-        ensure(
-            (status.nodes.len(), status.untrusted.len()) == (MEMBERS, 4),
-            "the status has them apart",
-        )?;
+        // A member without the log first has to hear who leads.
+        eventually(async || {
+            let status = admin.status().await.map_err(chain)?;
+            let counts = (status.nodes.len(), status.untrusted.len());
+            ensure(counts == (MEMBERS, 4), "the status has them apart")
+        })
+        .await?;
         let promoted = admin.role_wish("rack4-1", RoleRequest::Promote, false).await;
         ensure(
             promoted.is_err_and(|error| error.kind() == ErrorKind::Conflict),

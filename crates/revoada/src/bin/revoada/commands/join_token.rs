@@ -34,7 +34,7 @@ pub struct JoinTokenArguments {
 /// The subcommands of `join-token`.
 #[derive(Debug, Subcommand)]
 pub enum JoinTokenCommand {
-    /// Prints a token with which one machine can join, or many untrusted ones
+    /// Prints a token for one machine, or for many untrusted ones
     #[command(after_help = "\
 Examples:
   revoada join-token create                      one machine, within an hour
