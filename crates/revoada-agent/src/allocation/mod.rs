@@ -36,7 +36,7 @@ pub(crate) use store::StoredAllocation;
 use task_runner::TaskRunner;
 
 use crate::agent::{AgentSettings, AgentShared};
-use crate::checks::{self, ServiceHealth};
+use crate::checks;
 use crate::supervisor::protocol::{LeaseDeadlines, now_ms};
 use crate::task::{AllocationContext, RunningTask, TaskContext};
 use crate::{environment, fingerprint, folders};
@@ -376,7 +376,7 @@ impl AllocationRunner {
         let describe = |spec| self.task_context(context, spec, &StringMap::new()).ok().map(Arc::new);
         let tasks = context.group.tasks.iter().filter_map(describe).collect();
         let running = watch::Sender::new(self.running_tasks(context));
-        let (sender, mut health) = watch::channel(ServiceHealth::default());
+        let (sender, mut health) = watch::channel(self.board.borrow().services.clone());
         let runner = Arc::clone(self);
         let restart =
             move |task: &str, reason: String| runner.change(&mut |board| _ = board.ask_restart(task, &reason, true));

@@ -14,6 +14,9 @@ use crate::{
     Allocation, ClientStatus, DeploymentStatus, JobDeployment, JobEvaluation, JobType, JobVersion, TaskGroup, limits,
 };
 
+/// The shortest life of a replacement after which its stop by its node does not count as a failure.
+const STOPPED_AGAIN_NS_MIN: u64 = 1_000_000_000;
+
 /// The instances of a group, and the plan for them.
 struct GroupReplicas<'a> {
     pass: GroupPass<'a>,
@@ -225,6 +228,12 @@ impl JobPass<'_> {
         let followup = ended.followup_evaluation.map(|id| self.state.get::<JobEvaluation>(&id));
         let planned_ns = followup.map(|evaluation| evaluation.map_or(0, |evaluation| evaluation.wait_until_ns));
         if planned_ns == Some(0) {
+            return true;
+        }
+        // A service completes only when its node stops it, as `revoada down` does. That is no failure, unless it repeats.
+        let was_stopped = self.version.job.kind == JobType::Service && ended.state.status == ClientStatus::Complete;
+        let has_lived = ended.modify_ns.saturating_sub(ended.create_ns) >= STOPPED_AGAIN_NS_MIN;
+        if was_stopped && !may_end(group) && (ended.previous.is_none() || has_lived) {
             return true;
         }
         let is_done = self.version.job.kind == JobType::Batch && ended.state.status == ClientStatus::Complete;

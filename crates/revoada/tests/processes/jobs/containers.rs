@@ -9,7 +9,7 @@ use super::JobsRig;
 use super::rig::{printed, succeeds};
 use crate::support::{Hosts, PATIENCE, missing, not_run, until};
 
-/// Both services listen on port 80, and neither publishes it.
+/// `db` and `web` both listen on port 80, and neither publishes it.
 const COMPOSE: &str = "\
 name: shop
 services:
@@ -18,13 +18,18 @@ services:
     command: sh -c 'test -e /data/index.html || echo stock-$$RANDOM > /data/index.html; exec httpd -f -h /data'
     volumes: [stock:/data]
     stop_signal: SIGKILL
-    deploy: {placement: {constraints: ['node.hostname == HOST']}}
+    deploy: {placement: {constraints: ['node.hostname == node-2']}}
   web:
     image: localhost/bb:1
     command: sh -c 'httpd -h /tmp; until wget -qO- http://db/; do sleep 0.2; done; exec sleep 600'
     depends_on: [db]
     stop_signal: SIGKILL
-    deploy: {mode: global}
+    deploy: {placement: {constraints: ['node.hostname == node-1']}}
+  near:
+    image: localhost/bb:1
+    command: sh -c 'until wget -qO- http://db/; do sleep 0.2; done; exec sleep 600'
+    stop_signal: SIGKILL
+    deploy: {placement: {constraints: ['node.hostname == node-2']}}
 volumes: {stock: {}}
 ";
 
@@ -110,9 +115,9 @@ async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deploymen
     let mut rig = JobsRig::prepare_on(&hosts, "quorum-3m");
     with_podman(&mut rig);
     rig.start().await;
-    rig.file("compose.yaml", &COMPOSE.replace("HOST", "node-2"));
+    rig.file("compose.yaml", COMPOSE);
     rig.revoada(0, &["apply", "-f", "compose.yaml"]);
-    let answers = logged(&rig, "job/shop", "stock-", 3).await;
+    let answers = logged(&rig, "job/shop", "stock-", 2).await;
     assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:?}");
     rig.revoada(0, &["delete", "-f", "compose.yaml"]);
 

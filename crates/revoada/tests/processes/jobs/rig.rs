@@ -26,7 +26,7 @@ pub fn raw_job(id: &str, script: &str) -> Value {
         "Config": {"command": "/bin/sh", "args": ["-c", script]},
         "Resources": {"CPU": 1, "MemoryMB": 32},
     });
-    let group = json!({"Name": "g", "Update": {"MaxParallel": 0}, "EphemeralDisk": {"SizeMB": 10}, "Tasks": [task]});
+    let group = json!({"Name": "g", "Update": {"MaxParallel": 0}, "EphemeralDisk": {"SizeMB": 101}, "Tasks": [task]});
     json!({"ID": id, "Name": id, "TaskGroups": [group]})
 }
 
