@@ -55,9 +55,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-attest",
         ],
     ),
+    ("revoada-jobspec", &["revoada-core"]),
+    ("revoada-agent", &["revoada-supervise", "revoada-net", "revoada-core"]),
+    ("revoada-nomad", &["revoada-jobspec", "revoada-store", "revoada-core"]),
+    (
+        "revoada-jobs",
+        &["revoada-agent", "revoada-nomad", "revoada-jobspec", "revoada-mesh", "revoada-store", "revoada-net", "revoada-core", "revoada-attest"],
+    ),
     (
         "revoada-host",
         &[
+            "revoada-jobs",
             "revoada-kubernetes",
             "revoada-node",
             "revoada-supervise",
@@ -83,6 +91,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "revoada",
         &[
             "revoada-host",
+            "revoada-agent",
+            "revoada-jobspec",
             "revoada-sim",
             "revoada-faces",
             "revoada-client",
