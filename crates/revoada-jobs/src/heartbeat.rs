@@ -15,7 +15,9 @@ use revoada_plan::{AllocationState, DesiredStatus, NodeFingerprint, WorkId};
 use tokio::sync::{Notify, watch};
 
 use crate::assignment::StreamedAssignment;
-use crate::limits::{HEARTBEAT_STATES_MAX, HEARTBEAT_WAIT_MAX, LEADER_LOOK, SILENCE_MIN};
+use crate::limits::{
+    HEARTBEAT_FULL_BYTES, HEARTBEAT_STATES_MAX, HEARTBEAT_WAIT_MAX, LEADER_DOUBT_AFTER, LEADER_LOOK, SILENCE_MIN,
+};
 use crate::links::WorkLinks;
 use crate::message::{Heartbeat, HeartbeatAnswer, NOT_LEADER, encode, path, post, read_json};
 use crate::roster::WorkRoster;
@@ -59,7 +61,7 @@ impl AgentLink {
                 pauses.wait().await;
                 continue;
             };
-            let heartbeat = known.difference(&fingerprint.borrow_and_update(), &states.borrow_and_update());
+            let (heartbeat, is_cut) = known.difference(&fingerprint.borrow_and_update(), &states.borrow_and_update());
             let answer = match self.send(to, encode(&heartbeat)).await {
                 Ok(answer) => answer,
                 Err(redirect) => {
@@ -70,7 +72,7 @@ impl AgentLink {
             };
             (target, attempts) = (Some(to), 0);
             pauses.reset();
-            let mut has_more = heartbeat.states.len() == HEARTBEAT_STATES_MAX || answer.needs_fingerprint;
+            let mut has_more = is_cut && !answer.is_unstored || answer.needs_fingerprint;
             let leader = Some(AnsweringLeader {
                 node: to,
                 epoch: answer.epoch,
@@ -81,11 +83,7 @@ impl AgentLink {
             {
                 (known, has_more) = (AcknowledgedReports::default(), true);
             }
-            known.states.extend(heartbeat.states);
-            known.fingerprint = heartbeat
-                .fingerprint
-                .or(known.fingerprint)
-                .filter(|_| !answer.needs_fingerprint);
+            known.acknowledge(heartbeat, &answer);
             if !has_more {
                 tokio::select! {
                     () = tokio::time::sleep(Duration::from_millis(answer.interval_ms)) => {}
@@ -120,22 +118,9 @@ impl AgentLink {
                 _ => Err(None),
             }
         };
-        let before = self.roster.leader();
-        let is_replaced = async {
-            loop {
-                tokio::time::sleep(LEADER_LOOK).await;
-                if let Some(leader) = self
-                    .roster
-                    .leader()
-                    .filter(|leader| *leader != to && Some(*leader) != before)
-                {
-                    return leader;
-                }
-            }
-        };
         let answer: HeartbeatAnswer = tokio::select! {
             answer = tokio::time::timeout(HEARTBEAT_WAIT_MAX, exchange) => answer.map_err(|_| None)??,
-            leader = is_replaced => return Err(Some(leader)),
+            leader = self.successor_of(to) => return Err(Some(leader)),
         };
         if !answer.leased.is_empty() {
             self.agent.grant(&TaskLease {
@@ -145,6 +130,45 @@ impl AgentLink {
             });
         }
         Ok(answer)
+    }
+
+    /// Waits until another node leads than the one that does not answer. A node that knows no leader, as an untrusted one,
+    /// asks the other members: a machine without power ends no connection, and the leases would run out before the ping.
+    async fn successor_of(&self, silent: NodeId) -> NodeId {
+        let before = self.roster.leader();
+        let is_new = |leader: &NodeId| *leader != silent && Some(*leader) != before;
+        let known = async {
+            loop {
+                tokio::time::sleep(LEADER_LOOK).await;
+                if let Some(leader) = self.roster.leader().filter(is_new) {
+                    return leader;
+                }
+            }
+        };
+        let named = async {
+            let mut turn = usize::from(self.links.me().as_bytes()[0]);
+            loop {
+                tokio::time::sleep(LEADER_DOUBT_AFTER).await;
+                let mut others = self.roster.trusted();
+                others.retain(|other| *other != silent && self.roster.leader().is_none());
+                turn += 1;
+                if let Some(at) = turn.checked_rem(others.len())
+                    && let Ok(named) = tokio::time::timeout(SILENCE_MIN, self.ask_for_leader(others[at])).await
+                    && let Some(leader) = named.filter(is_new)
+                {
+                    return leader;
+                }
+            }
+        };
+        tokio::select! {
+            leader = known => leader,
+            leader = Box::pin(named) => leader,
+        }
+    }
+
+    async fn ask_for_leader(&self, member: NodeId) -> Option<NodeId> {
+        let response = self.links.send(member, post(path::LEADER, Bytes::new())).await.ok()?;
+        read_json(response.into_body()).await.ok()?
     }
 
     /// Receives the assignment from the leader that answers the heartbeats, and from no other.
@@ -196,25 +220,87 @@ impl AgentLink {
 }
 
 impl AcknowledgedReports {
-    /// Returns the heartbeat with what the leader lacks.
+    /// Returns the heartbeat with what the leader lacks, and true if that has no room for all of it. Its contents count as
+    /// unknown until they are acknowledged: the leader may commit a heartbeat whose answer never arrives.
     fn difference(
         &mut self,
         fingerprint: &NodeFingerprint,
         states: &BTreeMap<WorkId, Arc<AllocationState>>,
-    ) -> Heartbeat {
+    ) -> (Heartbeat, bool) {
         self.states.retain(|id, _| states.contains_key(id));
         let is_known = |id, state| {
             self.states
                 .get(id)
                 .is_some_and(|known| Arc::ptr_eq(known, state) || known == state)
         };
-        let changed = states.iter().filter(|(id, state)| !is_known(*id, *state));
-        Heartbeat {
-            fingerprint: (self.fingerprint.as_ref() != Some(fingerprint)).then(|| fingerprint.clone()),
-            states: changed
-                .take(HEARTBEAT_STATES_MAX)
-                .map(|(id, state)| (*id, state.clone()))
-                .collect(),
+        let (mut heartbeat, mut bytes, mut is_cut) = (Heartbeat::default(), 0, false);
+        for (id, state) in states.iter().filter(|(id, state)| !is_known(*id, *state)) {
+            is_cut = heartbeat.states.len() == HEARTBEAT_STATES_MAX || bytes >= HEARTBEAT_FULL_BYTES;
+            if is_cut {
+                break;
+            }
+            bytes += encode(state).len();
+            heartbeat.states.insert(*id, state.clone());
+        }
+        self.states.retain(|id, _| !heartbeat.states.contains_key(id));
+        self.fingerprint.take_if(|known| known != fingerprint);
+        heartbeat.fingerprint = self.fingerprint.is_none().then(|| fingerprint.clone());
+        (heartbeat, is_cut)
+    }
+
+    /// Takes note of what the leader has stored of a heartbeat.
+    fn acknowledge(&mut self, heartbeat: Heartbeat, answer: &HeartbeatAnswer) {
+        if answer.needs_fingerprint {
+            self.fingerprint = None;
+        } else if !answer.is_unstored {
+            self.states.extend(heartbeat.states);
+            self.fingerprint = heartbeat.fingerprint.or(self.fingerprint.take());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn states(count: u128, description: &str) -> BTreeMap<WorkId, Arc<AllocationState>> {
+        let state = Arc::new(AllocationState {
+            description: description.to_owned(),
+            ..AllocationState::default()
+        });
+        (0..count).map(|id| (WorkId(id), state.clone())).collect()
+    }
+
+    #[test]
+    fn a_state_is_sent_until_the_leader_is_known_to_have_it() {
+        let (mut known, stored) = (AcknowledgedReports::default(), HeartbeatAnswer::default());
+        let unstored = HeartbeatAnswer {
+            is_unstored: true,
+            ..HeartbeatAnswer::default()
+        };
+        for (step, (description, answer, sent)) in [
+            ("ready", Some(&unstored), 1),
+            ("ready", Some(&stored), 1),
+            ("ready", Some(&stored), 0),
+            ("not ready", None, 1),
+            ("ready", Some(&stored), 1),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let (heartbeat, _) = known.difference(&NodeFingerprint::default(), &states(1, description));
+            assert_eq!(heartbeat.states.len(), sent, "step {step}");
+            answer.inspect(|answer| known.acknowledge(heartbeat, answer));
+        }
+    }
+
+    #[test]
+    fn large_states_take_several_heartbeats() {
+        let (mut known, states) = (AcknowledgedReports::default(), states(3, &"x".repeat(100_000)));
+        for expected in [(2, true), (1, false), (0, false)] {
+            let (heartbeat, is_cut) = known.difference(&NodeFingerprint::default(), &states);
+            assert_eq!((heartbeat.states.len(), is_cut), expected);
+            known.acknowledge(heartbeat, &HeartbeatAnswer::default());
         }
     }
 }

@@ -12,6 +12,10 @@ pub const FROZEN_AFTER: Duration = Duration::from_secs(5);
 pub const HEARTBEAT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The most states of allocations in one heartbeat.
 pub const HEARTBEAT_STATES_MAX: usize = 128;
+/// The size at which a heartbeat takes no further state.
+pub const HEARTBEAT_FULL_BYTES: usize = 128 << 10;
+/// The wait for the answer to a heartbeat after which a node that knows no leader asks another member for one.
+pub const LEADER_DOUBT_AFTER: Duration = Duration::from_millis(300);
 /// The interval at which a node looks for a new leader while it has none, or while it waits for one.
 pub const LEADER_LOOK: Duration = Duration::from_millis(25);
 /// The longest wait of a request for a leader, as in Nomad.
@@ -24,10 +28,25 @@ pub const CLUSTER_LOOK: Duration = Duration::from_millis(500);
 pub const COMMIT_PAUSE: Duration = Duration::from_millis(200);
 /// The most commands in one commit.
 pub const COMMANDS_PER_COMMIT_MAX: usize = 256;
+/// The largest commit: the keyspace's limit, less room for the prefix of each key.
+pub const COMMIT_BYTES_MAX: usize = revoada_core::limits::REQUEST_BYTES_MAX - (1 << 20);
+/// The least size that a record counts with, so that a commit also keeps to the keyspace's limit of operations.
+pub const RECORD_BYTES_MIN: usize = 1 << 10;
+const _: () = assert!(COMMIT_BYTES_MAX / RECORD_BYTES_MIN < revoada_core::limits::TXN_OPS_TOTAL_MAX);
 /// The most commands that wait for a commit; further callers wait for a place.
 pub const COMMANDS_WAITING_MAX: usize = 2_048;
 /// The longest body of a request that is read as a whole.
 pub const REQUEST_BYTES_MAX: usize = 8 << 20;
+/// The same for the heartbeat of an untrusted node.
+pub const UNTRUSTED_HEARTBEAT_BYTES_MAX: usize = 2 << 20;
+/// The same for a request with only an id.
+pub const ID_BYTES_MAX: usize = 128;
+/// The part of an untrusted node's share of the leader that each heartbeat takes, so that it has 20 in a second.
+pub const UNTRUSTED_REQUEST_COST: Duration = Duration::from_millis(50);
+/// The rate at which the leader takes the reports of an untrusted node.
+pub const UNTRUSTED_BYTES_PER_SECOND: u32 = 512 << 10;
+/// The time by which an untrusted node may be ahead of both rates.
+pub const UNTRUSTED_BURST: Duration = Duration::from_secs(2);
 /// The longest wait for the body of such a request.
 pub const REQUEST_BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The longest change of an assignment.
@@ -42,6 +61,8 @@ pub const UNTRUSTED_STREAMS_MAX: u32 = 512;
 pub const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// The bytes of all streams of a connection that may be on their way. It takes 256 stalled readers to stall the others.
 pub const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
+/// The divisor of both windows for the requests of an untrusted node, whose unread bytes wait in this node's memory.
+pub const UNTRUSTED_WINDOW_DIVISOR: u32 = 8;
 /// The longest frame of the node transport that carries a part of HTTP/2.
 pub const FRAME_BYTES_MAX: usize = 32 << 10;
 /// The silence on a connection in use after which it is pinged, and the wait for the answer.

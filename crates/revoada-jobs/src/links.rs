@@ -1,4 +1,7 @@
-//! HTTP/2 over the connections between nodes: one connection to each node that this one asks, opened when it is needed.
+//! HTTP/2 over the connections between nodes: opened when they are needed, to each node that this one asks.
+//!
+//! Heartbeats and assignments have a connection of their own. On a shared one, many or stalled streams of users would hold them
+//! up, and the node would lose its work.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,9 +27,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::limits::{
     CONNECT_WAIT_MAX, CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, PING_AFTER, STREAM_WINDOW_BYTES, TRUSTED_STREAMS_MAX,
-    UNTRUSTED_STREAMS_MAX,
+    UNTRUSTED_STREAMS_MAX, UNTRUSTED_WINDOW_DIVISOR,
 };
-use crate::message::reroot;
+use crate::message::{path, reroot};
 use crate::roster::WorkRoster;
 
 /// Answers the request of a node, which may be this one.
@@ -56,7 +59,8 @@ pub struct WorkLinks {
     transport: Arc<NodeTransport>,
     roster: Arc<dyn WorkRoster>,
     handler: WorkHandler,
-    senders: Mutex<BTreeMap<NodeId, SharedSender>>,
+    /// By node; with true, the one for heartbeats.
+    senders: Mutex<BTreeMap<(NodeId, bool), SharedSender>>,
     stop: CancellationToken,
 }
 
@@ -85,7 +89,8 @@ impl WorkLinks {
         if to == self.me() {
             return Ok((self.handler)(to, request).await);
         }
-        let mut sender = self.sender(to).await.map_err(WorkLinkError::NotSent)?;
+        let is_vital = matches!(request.uri().path(), path::HEARTBEAT | path::ASSIGNMENT | path::LEADER);
+        let mut sender = self.sender(to, is_vital).await.map_err(WorkLinkError::NotSent)?;
         *request.uri_mut() = reroot(request.uri(), "", "http://node");
         *request.version_mut() = Version::HTTP_2;
         match sender.try_send_request(request).await {
@@ -101,8 +106,8 @@ impl WorkLinks {
         }
     }
 
-    async fn sender(&self, to: NodeId) -> io::Result<SendRequest<Body>> {
-        let shared = self.senders.lock().entry(to).or_default().clone();
+    async fn sender(&self, to: NodeId, is_vital: bool) -> io::Result<SendRequest<Body>> {
+        let shared = self.senders.lock().entry((to, is_vital)).or_default().clone();
         // Callers do not queue up behind one failing attempt after the other.
         let mut slot = tokio::time::timeout(2 * CONNECT_WAIT_MAX, shared.lock()).await?;
         if let Some(sender) = slot.as_ref().filter(|sender| !sender.is_closed()) {
@@ -130,9 +135,9 @@ impl WorkLinks {
     /// Serves the requests of another node until its connection ends.
     pub async fn serve(&self, connection: NodeConnection) {
         let NodeConnection { peer, frames, .. } = connection;
-        let streams_max = match self.roster.standing(&peer) {
-            Some(standing) if standing.trusted => TRUSTED_STREAMS_MAX,
-            _ => UNTRUSTED_STREAMS_MAX,
+        let (streams_max, divisor) = match self.roster.standing(&peer) {
+            Some(standing) if standing.trusted => (TRUSTED_STREAMS_MAX, 1),
+            _ => (UNTRUSTED_STREAMS_MAX, UNTRUSTED_WINDOW_DIVISOR),
         };
         let handler = self.handler.clone();
         let service = hyper::service::service_fn(move |request: Request<hyper::body::Incoming>| {
@@ -145,8 +150,8 @@ impl WorkLinks {
             .keep_alive_timeout(PING_AFTER)
             .max_concurrent_streams(streams_max)
             .max_pending_accept_reset_streams(streams_max as usize)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES / divisor)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES / divisor)
             .serve_connection(
                 self.bytes_of(Box::new(frames), Box::pin(std::future::pending())),
                 service,

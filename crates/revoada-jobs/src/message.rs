@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -22,6 +23,8 @@ pub mod path {
     pub const HEARTBEAT: &str = "/heartbeat";
     /// The stream of the sender's assignment, from the leader.
     pub const ASSIGNMENT: &str = "/assignment";
+    /// Asks any member for the leader that it knows.
+    pub const LEADER: &str = "/leader";
     /// A [`ResourceJob`](super::ResourceJob), to the leader.
     pub const RESOURCE: &str = "/resource";
     /// Asks the leader for the node of the allocation in the body, to which the sender may connect directly.
@@ -50,6 +53,8 @@ pub struct HeartbeatAnswer {
     pub epoch: u64,
     /// The leader does not know this node's machine.
     pub needs_fingerprint: bool,
+    /// The log did not take the contents, so the agent sends them again with its next heartbeat.
+    pub is_unstored: bool,
     /// Time until the next heartbeat.
     pub interval_ms: u64,
     /// The exclusive allocations that may run for `hold_ms` from the sending of the heartbeat.
@@ -90,12 +95,13 @@ pub fn post(path: &'static str, body: Bytes) -> Request {
 
 /// Reads a whole body, within the limits of size and time.
 pub async fn read_body(body: Body) -> io::Result<Bytes> {
-    let read = tokio::time::timeout(REQUEST_BODY_WAIT_MAX, axum::body::to_bytes(body, REQUEST_BYTES_MAX)).await?;
-    read.map_err(|error| {
-        io::Error::other(format!(
-            "the body is incomplete, or over {REQUEST_BYTES_MAX} bytes: {error}"
-        ))
-    })
+    read_within(body, REQUEST_BYTES_MAX, REQUEST_BODY_WAIT_MAX).await
+}
+
+/// Reads a whole body, within these limits.
+pub async fn read_within(body: Body, bytes_max: usize, wait_max: Duration) -> io::Result<Bytes> {
+    let read = tokio::time::timeout(wait_max, axum::body::to_bytes(body, bytes_max)).await?;
+    read.map_err(|error| io::Error::other(format!("the body is incomplete, or over {bytes_max} bytes: {error}")))
 }
 
 pub async fn read_json<T: DeserializeOwned>(body: Body) -> io::Result<T> {

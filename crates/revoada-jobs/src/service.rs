@@ -163,6 +163,9 @@ impl JobsService {
                 false => StatusCode::FORBIDDEN.into_response(),
             };
         }
+        if request.uri().path() == path::LEADER {
+            return encode(&self.roster().leader()).into_response();
+        }
         let term = self.0.term.borrow().clone().filter(|term| term.is_current());
         match (term, standing) {
             (Some(term), Some(standing)) => Box::pin(term.answer(peer, standing, request)).await,

@@ -12,7 +12,7 @@ use revoada_core::error::ErrorKind;
 use revoada_nomad::{JobsCluster as _, WorkFailure};
 use revoada_plan::{
     Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
-    NamespacedName, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused,
+    NamespacedName, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -21,7 +21,12 @@ use super::term::{AgentContact, TermState};
 use super::{DEPOSED_HEADER, LeadingTerm};
 use crate::assignment::StreamedAssignment;
 use crate::forwarding::{ForwardedCaller, nomad_refusal};
-use crate::message::{Heartbeat, HeartbeatAnswer, ResourceJob, encode, not_leader, path, read_json, reroot};
+use crate::limits::{
+    HEARTBEAT_FULL_BYTES, HEARTBEAT_WAIT_MAX, ID_BYTES_MAX, REQUEST_BYTES_MAX, UNTRUSTED_HEARTBEAT_BYTES_MAX,
+};
+use crate::message::{
+    Heartbeat, HeartbeatAnswer, ResourceJob, encode, not_leader, path, read_json, read_within, reroot,
+};
 use crate::roster::WorkStanding;
 
 /// Returns the allocation of the path `/v1/client/allocation/ID/connect`.
@@ -39,18 +44,44 @@ fn invalid(error: &std::io::Error) -> WorkFailure {
     WorkRefused::Invalid(error.to_string()).into()
 }
 
+/// Returns true if a node may send the leader a request with this path. Only a trusted one speaks for users.
+fn may_ask(standing: &WorkStanding, path: &str) -> bool {
+    standing.trusted
+        || matches!(path, path::HEARTBEAT | path::ASSIGNMENT | path::LOCATE)
+        || path.starts_with(path::RELAY)
+}
+
+/// Returns the node of an allocation, if `asking` runs another one of its job and they find each other by name.
+fn node_of_peer(state: &WorkState, asking: WorkId, allocation: Option<WorkId>) -> Result<WorkId, WorkFailure> {
+    let target = allocation.and_then(|id| state.get::<Allocation>(&id)).filter(|target| {
+        let names = state
+            .version_of(target)
+            .and_then(|version| version.job.meta.get(META_GROUP_NAMES));
+        let mut own = state.allocations_of_node(asking);
+        target.desired == DesiredStatus::Run
+            && names.is_some_and(|value| value == "true")
+            && own.any(|own| {
+                (&own.job, own.job_create_index) == (&target.job, target.job_create_index)
+                    && !own.state.status.is_terminal()
+            })
+    });
+    let unknown = || WorkRefused::NotFound("this node runs nothing that may connect to that allocation".to_owned());
+    Ok(target.ok_or_else(unknown)?.node)
+}
+
 impl LeadingTerm {
     /// Answers the request of a node of the cluster.
     pub async fn answer(&self, peer: NodeId, standing: WorkStanding, request: Request) -> Response {
         let (term, node) = (&self.state, WorkId::of_bytes(peer.as_bytes()));
         let uri = request.uri().clone();
         let answered = match uri.path() {
+            other if !may_ask(&standing, other) => return StatusCode::FORBIDDEN.into_response(),
             path::HEARTBEAT => term.heartbeat(peer, standing, request.into_body()).await,
-            path::ASSIGNMENT => term.assignment(node).await,
+            path::ASSIGNMENT => term.assignment(node, &standing).await,
             path::LOCATE => term.locate(node, &standing, request.into_body()).await,
-            path::RESOURCE if standing.trusted => term.run_resource(request.into_body()).await,
+            path::RESOURCE => term.run_resource(request.into_body()).await,
             other if other.starts_with(path::RELAY) => term.relay(node, request).await,
-            other if other.starts_with(path::API) && standing.trusted => return self.answer_user(request).await,
+            other if other.starts_with(path::API) => return self.answer_user(request).await,
             _ => return StatusCode::FORBIDDEN.into_response(),
         };
         answered.unwrap_or_else(|failure| match failure {
@@ -80,9 +111,19 @@ impl LeadingTerm {
 impl TermState {
     async fn heartbeat(&self, key: NodeId, standing: WorkStanding, body: Body) -> Result<Response, WorkFailure> {
         let node = WorkId::of_bytes(key.as_bytes());
-        let Heartbeat { fingerprint, states } = read_json(body).await.map_err(|error| invalid(&error))?;
+        // Before any wait, which is no silence of the node. A lease counts from the sending, which is earlier still.
         let arrived = Instant::now();
         self.contacts.lock().insert(node, AgentContact { key, arrived });
+        let (mut turn, bytes_max) = match standing.trusted {
+            true => (None, REQUEST_BYTES_MAX),
+            false => (Some(self.untrusted.turn(node).await), UNTRUSTED_HEARTBEAT_BYTES_MAX),
+        };
+        let body = read_within(body, bytes_max, HEARTBEAT_WAIT_MAX).await;
+        if let Some(turn) = &mut turn {
+            turn.charge(body.as_ref().map_or(bytes_max, |body| body.len()));
+        }
+        let heartbeat = body.and_then(|body| Ok(serde_json::from_slice(&body)?));
+        let Heartbeat { fingerprint, states } = heartbeat.map_err(|error| invalid(&error))?;
         let known = self.committed().get::<WorkNode>(&node).cloned();
         let is_registered = known.as_ref().is_some_and(|known| {
             known.status == WorkNodeStatus::Ready
@@ -94,6 +135,7 @@ impl TermState {
         let mut answer = HeartbeatAnswer {
             epoch: self.storage.epoch,
             needs_fingerprint: known.is_none() && fingerprint.is_none(),
+            is_unstored: false,
             interval_ms: u64::try_from(self.heartbeats().interval.min(self.timing.renew).as_millis())
                 .unwrap_or(u64::MAX),
             leased: Vec::new(),
@@ -101,26 +143,34 @@ impl TermState {
         };
         if !is_registered && let Some(fingerprint) = fingerprint.or_else(|| Some(known?.fingerprint.clone())) {
             let WorkStanding { name, trusted, .. } = standing;
-            self.execute(WorkCommand::RegisterNode {
+            let command = WorkCommand::RegisterNode {
                 node,
                 name,
                 trusted,
                 fingerprint,
-            })
-            .await?;
+            };
+            answer.is_unstored |= !self.store(command).await?;
         }
         if !states.is_empty() && !answer.needs_fingerprint {
             let states = states
                 .into_iter()
                 .map(|(id, state)| (id, Arc::unwrap_or_clone(state)))
                 .collect();
-            self.execute(WorkCommand::Report { node, states }).await?;
+            answer.is_unstored |= !self.store(WorkCommand::Report { node, states }).await?;
         }
         if self.restored.is_none() && !self.leasable(node).is_empty() {
             self.confirm().await?;
             answer.leased = self.leasable(node);
         }
         Ok(encode(&answer).into_response())
+    }
+
+    /// Executes a command of a heartbeat. Returns false if the log did not take it: a full keyspace must not end leases.
+    async fn store(&self, command: WorkCommand) -> Result<bool, WorkFailure> {
+        match self.execute(command).await {
+            Err(WorkFailure::NotStored(_)) => Ok(false),
+            result => result.map(|_| true),
+        }
     }
 
     /// Returns the exclusive allocations of a node that may run. One that is being stopped keeps its lease for that.
@@ -132,7 +182,10 @@ impl TermState {
     }
 
     /// Opens the stream of a node's assignment, which replaces its former one.
-    async fn assignment(&self, node: WorkId) -> Result<Response, WorkFailure> {
+    async fn assignment(&self, node: WorkId, standing: &WorkStanding) -> Result<Response, WorkFailure> {
+        if !standing.trusted {
+            self.untrusted.turn(node).await.charge(HEARTBEAT_FULL_BYTES);
+        }
         // A former leader would send an older assignment than the node has.
         self.confirm().await?;
         let (wake, mut woken) = watch::channel(());
@@ -151,22 +204,11 @@ impl TermState {
         Ok(Body::from_stream(items).into_response())
     }
 
-    /// Returns the node of an allocation, if `asking` runs another one of its job and they find each other by name.
-    fn node_of_peer(&self, asking: WorkId, allocation: Option<WorkId>) -> Result<WorkId, WorkFailure> {
-        let state = self.committed();
-        let target = allocation.and_then(|id| state.get::<Allocation>(&id)).filter(|target| {
-            let has_names = |version: &Arc<revoada_plan::JobVersion>| version.job.meta.contains_key(META_GROUP_NAMES);
-            let mut own = state.allocations_of_node(asking);
-            target.desired == DesiredStatus::Run
-                && state.version_of(target).is_some_and(has_names)
-                && own.any(|own| own.job == target.job && !own.state.status.is_terminal())
-        });
-        let unknown = || WorkRefused::NotFound("this node runs nothing that may connect to that allocation".to_owned());
-        Ok(target.ok_or_else(unknown)?.node)
-    }
-
     async fn locate(&self, node: WorkId, standing: &WorkStanding, body: Body) -> Result<Response, WorkFailure> {
-        let target = self.node_of_peer(node, read_json(body).await.ok())?;
+        let id = read_within(body, ID_BYTES_MAX, HEARTBEAT_WAIT_MAX)
+            .await
+            .unwrap_or_default();
+        let target = node_of_peer(&self.committed(), node, serde_json::from_slice(&id).ok())?;
         let is_trusted = |key: &NodeId| self.roster.standing(key).is_some_and(|target| target.trusted);
         let direct = self
             .key_of(target)
@@ -176,7 +218,7 @@ impl TermState {
 
     async fn relay(&self, node: WorkId, mut request: Request) -> Result<Response, WorkFailure> {
         *request.uri_mut() = reroot(request.uri(), path::RELAY, "");
-        let target = self.node_of_peer(node, connected_allocation(request.uri().path()))?;
+        let target = node_of_peer(&self.committed(), node, connected_allocation(request.uri().path()))?;
         self.ask_agent(target, request).await.map_err(|error| invalid(&error))
     }
 
@@ -231,5 +273,78 @@ impl TermState {
         };
         self.execute(WorkCommand::Register(registration)).await?;
         Ok(Response::default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixtures::{cluster, register};
+    use super::*;
+
+    #[test]
+    fn an_untrusted_node_speaks_for_no_user() {
+        let standing = WorkStanding {
+            name: "n1".to_owned(),
+            trusted: false,
+            cordoned: false,
+        };
+        for path in [
+            path::RESOURCE,
+            path::API,
+            "/api/v1/vars",
+            "/heartbeat/../api/v1/vars",
+            "/",
+        ] {
+            assert!(!may_ask(&standing, path), "{path}");
+        }
+        assert!(may_ask(&standing, path::HEARTBEAT));
+    }
+
+    #[test]
+    fn the_leader_relays_nothing_but_connections() {
+        let id = WorkId(7);
+        let relayed = |path: String| {
+            let uri = format!("{}{path}", path::RELAY).parse().unwrap();
+            connected_allocation(reroot(&uri, path::RELAY, "").path())
+        };
+        assert_eq!(relayed(format!("/v1/client/allocation/{id}/connect?port=80")), Some(id));
+        for rest in ["exec", "exec?to=/connect", "exec/../connect", "connect/../exec"] {
+            assert_eq!(relayed(format!("/v1/client/allocation/{id}/{rest}")), None, "{rest}");
+        }
+    }
+
+    #[test]
+    fn a_node_reaches_only_the_allocations_of_its_own_jobs_whose_groups_have_names() {
+        let mut state = cluster(3);
+        for job in [
+            ("named", "n1 n2", true),
+            ("plain", "n1 n2", false),
+            ("other", "n2 n3", true),
+        ] {
+            state.execute(register(job.0, 1, job.1, job.2), 1).unwrap();
+        }
+        state.settle(1);
+        let reached = |state: &WorkState| -> Vec<String> {
+            let is_reached = |one: &&Arc<Allocation>| node_of_peer(state, WorkId(1), Some(one.id)).is_ok();
+            state
+                .allocations_of_node(WorkId(2))
+                .filter(is_reached)
+                .map(|one| one.name())
+                .collect()
+        };
+        assert_eq!(state.allocations_of_node(WorkId(2)).count(), 3);
+        assert_eq!(reached(&state), ["named.n2[0]"]);
+        // A job of the same name is another job, whatever the node still claims to run.
+        let purge = WorkCommand::Deregister {
+            job: NamespacedName::new("default", "named"),
+            purge: true,
+            no_shutdown_delay: false,
+            author: String::new(),
+        };
+        for command in [purge, register("named", 1, "n2 n3", true)] {
+            state.execute(command, 1).unwrap();
+            state.settle(1);
+        }
+        assert_eq!(reached(&state), [""; 0]);
     }
 }

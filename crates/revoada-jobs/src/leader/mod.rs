@@ -4,9 +4,13 @@
 //! with the lead, and the next leader loads the records, so no other node keeps a second copy of them.
 
 mod agents;
+mod batch;
+#[cfg(test)]
+mod fixtures;
 mod liveness;
 mod storage;
 mod term;
+mod untrusted;
 mod upkeep;
 
 use std::sync::Arc;
@@ -28,12 +32,15 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 pub(crate) use self::agents::connected_allocation;
+use self::batch::ExecutedBatch;
 use self::storage::WorkStorage;
 pub(crate) use self::term::LeadingTerm;
 use self::term::TermState;
+use self::untrusted::UntrustedShares;
 use self::upkeep::LeaderUpkeep;
 use crate::limits::{
-    COMMANDS_PER_COMMIT_MAX, COMMANDS_WAITING_MAX, COMMIT_PAUSE, LEADER_LOOK, LIVENESS_LOOK, SILENCE_MIN,
+    COMMANDS_PER_COMMIT_MAX, COMMANDS_WAITING_MAX, COMMIT_BYTES_MAX, COMMIT_PAUSE, LEADER_LOOK, LIVENESS_LOOK,
+    SILENCE_MIN,
 };
 use crate::links::WorkLinks;
 use crate::roster::WorkRoster;
@@ -188,6 +195,7 @@ impl TermLoop {
             commands: sender,
             states: states.subscribe(),
             contacts: parking_lot::Mutex::default(),
+            untrusted: UntrustedShares::default(),
             assignments: parking_lot::Mutex::default(),
         });
         let api = NomadApi::start(state.clone(), settings.audit.clone(), settings.access.clone());
@@ -217,8 +225,11 @@ impl TermLoop {
             let own = self.upkeep.commands(&self.working, now_ns).into_iter();
             batch.splice(..0, own.map(|command| QueuedCommand { command, answer: None }));
             let is_due = self.due_ns.is_some_and(|due_ns| due_ns <= now_ns);
-            if (is_due || !batch.is_empty()) && !self.commit(std::mem::take(&mut batch), now_ns).await {
+            if (is_due || !batch.is_empty()) && !self.commit(&mut batch, now_ns).await {
                 break;
+            }
+            if !batch.is_empty() {
+                continue;
             }
             let until_due = self
                 .due_ns
@@ -240,25 +251,33 @@ impl TermLoop {
         waited_for
     }
 
-    /// Executes and commits a batch. Returns false if the term has ended.
-    async fn commit(&mut self, batch: Vec<QueuedCommand>, now_ns: u64) -> bool {
-        let (mut state, before) = (self.working.clone(), self.states.borrow().clone());
+    /// Executes and commits a batch, and leaves in it what has no room. Returns false if the term has ended.
+    async fn commit(&mut self, batch: &mut Vec<QueuedCommand>, now_ns: u64) -> bool {
+        let (state, before, commands) = (
+            self.working.clone(),
+            self.states.borrow().clone(),
+            std::mem::take(batch),
+        );
         // Off the runtime: a large plan must not delay Raft's heartbeats.
-        let (state, results, due_ns, changes, reassigned) = blocking(move || {
-            let execute = |queued: QueuedCommand| (queued.answer, state.execute(queued.command, now_ns));
-            let results: Vec<_> = batch.into_iter().map(execute).collect();
-            let due_ns = state.settle(now_ns);
-            let changes = (state.has_changes() || state.index() != before.index()).then(|| state.take_changes());
-            let reassigned = state.reassigned_since(&before);
-            (state, results, due_ns, changes, reassigned)
+        let (reassigned, executed) = blocking(move || {
+            let executed = ExecutedBatch::of(state, commands, now_ns, COMMIT_BYTES_MAX);
+            (executed.state.reassigned_since(&before), executed)
         })
         .await;
-        let has_changes = changes.is_some();
-        let committed = match changes {
-            Some(changes) => self.term.storage.commit(changes).await,
+        let ExecutedBatch {
+            state,
+            results,
+            deferred,
+            due_ns,
+            changes,
+        } = executed;
+        *batch = deferred;
+        let has_changes = !changes.is_empty();
+        let committed = match has_changes {
+            true => self.term.storage.commit(changes).await,
             // A refusal is a read.
-            None if results.iter().any(|(answer, _)| answer.is_some()) => Ok(self.term.confirm().await.is_ok()),
-            None => Ok(true),
+            false if results.iter().any(|(answer, _)| answer.is_some()) => Ok(self.term.confirm().await.is_ok()),
+            false => Ok(true),
         };
         let failure = match committed {
             Ok(true) => None,
@@ -275,7 +294,7 @@ impl TermLoop {
             (self.working, self.due_ns, self.is_refused) = (state, due_ns, false);
         }
         for (answer, result) in results {
-            let result = failure.clone().map_or_else(|| result.map_err(WorkFailure::from), Err);
+            let result = failure.clone().map_or(result, Err);
             drop(answer.map(|answer| answer.send(result)));
         }
         let Some(WorkFailure::NotStored(why)) = &failure else {

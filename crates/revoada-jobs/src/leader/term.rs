@@ -18,8 +18,9 @@ use revoada_store::Consistency;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::liveness::HeartbeatTiming;
+use super::liveness::{HeartbeatTiming, MachineAnswer, probe};
 use super::storage::WorkStorage;
+use super::untrusted::UntrustedShares;
 use super::{LeaderSettings, QueuedCommand};
 use crate::links::WorkLinks;
 use crate::roster::WorkRoster;
@@ -67,6 +68,7 @@ pub struct TermState {
     pub(super) commands: mpsc::Sender<QueuedCommand>,
     pub states: watch::Receiver<Arc<WorkState>>,
     pub contacts: Mutex<BTreeMap<WorkId, AgentContact>>,
+    pub untrusted: UntrustedShares,
     /// Wakes the stream of each node's assignment. Dropping a sender ends the stream.
     pub assignments: Mutex<BTreeMap<WorkId, watch::Sender<()>>>,
 }
@@ -159,12 +161,19 @@ impl JobsCluster for TermState {
     }
 
     async fn report_dead(&self, node: WorkId) -> Result<WorkOutcome, WorkFailure> {
-        // A wrong report must not start exclusive work a second time, so a node that still listens is not believed dead.
+        // A wrong report must not start exclusive work a second time, so a node that shows life is not believed dead.
         let address = self.key_of(node).and_then(|key| self.roster.address(&key));
-        let limit = self.heartbeats().interval;
-        if address.is_some() && super::liveness::probe(address, limit).await == super::liveness::MachineAnswer::Accepted
-        {
-            let why = "the node still accepts connections, so it is not dead";
+        let (asked, timing) = (Instant::now(), self.heartbeats());
+        let answer = match address {
+            Some(_) => probe(address, timing.interval).await,
+            None => MachineAnswer::Nothing,
+        };
+        if answer == MachineAnswer::Nothing {
+            // A firewall may hide the port of a node whose heartbeats arrive.
+            tokio::time::sleep(timing.silence.saturating_sub(self.silence_of(node))).await;
+        }
+        if answer == MachineAnswer::Accepted || self.silence_of(node) < asked.elapsed() {
+            let why = "the node still accepts connections or sends heartbeats, so it is not dead";
             return Err(revoada_plan::WorkRefused::Invalid(why.to_owned()).into());
         }
         self.execute(WorkCommand::FenceNode(node)).await

@@ -197,7 +197,9 @@ impl LeaderUpkeep {
             .map(|key| (WorkId::of_bytes(key.as_bytes()), key));
         let keys: BTreeMap<_, _> = keys.collect();
         for node in state.all::<WorkNode>() {
-            match keys.get(&node.id).and_then(|key| roster.standing(key)) {
+            // An initial member sends heartbeats before the log lists it.
+            let key = keys.get(&node.id).copied().or_else(|| self.term.key_of(node.id));
+            match key.and_then(|key| roster.standing(&key)) {
                 Some(standing) if standing.cordoned == node.cordoned => {}
                 Some(standing) => commands.push(WorkCommand::Cordon {
                     node: node.id,
@@ -205,6 +207,7 @@ impl LeaderUpkeep {
                 }),
                 None => {
                     self.term.assignments.lock().remove(&node.id);
+                    self.term.untrusted.forget(node.id);
                     if node.status != WorkNodeStatus::Down || self.term.silence_of(node.id) > self.term.fence_silence()
                     {
                         commands.push(WorkCommand::PurgeNode(node.id));

@@ -77,7 +77,12 @@ impl WorkState {
     /// Runs the scheduler for everything that has changed or is due, at the next index if anything changes. Returns the time
     /// at which something is due next without a command; that may be `now_ns` if it has left work for the next commit.
     pub fn settle(&mut self, now_ns: u64) -> Option<u64> {
-        self.settle_up_to(now_ns, self.written() + limits::SETTLE_RECORDS_MAX)
+        self.settle_some(now_ns, limits::SETTLE_RECORDS_MAX)
+    }
+
+    /// Does the same, and leaves the rest once it has changed `records_max` records.
+    pub fn settle_some(&mut self, now_ns: u64, records_max: u64) -> Option<u64> {
+        self.settle_up_to(now_ns, self.written() + records_max)
     }
 
     fn settle_up_to(&mut self, now_ns: u64, written_max: u64) -> Option<u64> {
