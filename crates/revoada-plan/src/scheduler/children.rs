@@ -253,7 +253,12 @@ impl WorkState {
         }
         let mut children = self.jobs_with_prefix(&key.namespace, format!("{}/periodic-", key.name));
         let prohibits_overlap = job.periodic.as_ref().is_some_and(|periodic| periodic.prohibit_overlap);
-        let overlaps = prohibits_overlap && children.any(|child| child.status != JobStatus::Dead);
+        let is_exclusive = job.task_groups.iter().any(|group| job.is_exclusive(group));
+        let overlaps = children.any(|child| {
+            let mut allocations = self.allocations_of_job(&child.key);
+            ((prohibits_overlap || is_exclusive) && child.status != JobStatus::Dead)
+                || (is_exclusive && allocations.any(|one| one.may_run()))
+        });
         !overlaps && self.check_room_for_child(key).is_ok()
     }
 }

@@ -266,3 +266,23 @@ fn the_simulation_finds_a_leader_that_fences_too_early() {
         assert!((0..200).any(|seed| simulate(&start, seed, fault).is_none()));
     }
 }
+
+#[test]
+fn a_schedule_skips_its_launches_while_an_earlier_one_may_run() {
+    let mut bench = SchedulerBench::new(2);
+    let nightly = json!({"Type": "batch", "Periodic": {"Enabled": true}, "Meta": {"exclusive": "true"}});
+    bench.send(run("backup", 1, &nightly));
+    let launches = |bench: &mut SchedulerBench, second: u64| {
+        let launch = WorkCommand::Launch {
+            job: key("backup"),
+            scheduled_ns: Some(second * SECOND),
+        };
+        bench.send(launch).job
+    };
+    let first = launches(&mut bench, 1_060).unwrap();
+    assert_eq!(launches(&mut bench, 1_120), None);
+    bench.send(stop(&first.name, false));
+    assert_eq!(launches(&mut bench, 1_180), None);
+    bench.converge();
+    assert!(launches(&mut bench, 1_240).is_some());
+}
