@@ -27,6 +27,8 @@ const PULL_TIME_MAX: Duration = Duration::from_secs(86_400);
 const PROGRESS_PERIOD: Duration = Duration::from_secs(60);
 /// The longest name of an image.
 const NAME_BYTES_MAX: usize = 512;
+/// The length of an image's id.
+const ID_DIGITS: usize = 64;
 /// The registry of names that have none.
 pub(super) const DOCKER_HUB: &str = "docker.io";
 
@@ -91,6 +93,21 @@ pub(super) struct PresentImage {
     pub stop_signal: String,
 }
 
+/// Returns the image that a job names, if the engine has it.
+///
+/// The engine never gets a short name. podman would answer with an image of that name from any registry, and Docker with one
+/// whose id begins like it; any other job can have pulled those.
+async fn find(engine: &ContainerEngine, image: &ImageName) -> Result<Option<PresentImage>, TaskSetupError> {
+    let digits = image.given.strip_prefix("sha256:").unwrap_or(&image.given);
+    let is_id = digits.len() == ID_DIGITS && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let present = inspect(engine, &if is_id { image.given.clone() } else { image.full() }).await?;
+    if present.is_none() && engine.is_podman && !image.given.starts_with(&format!("{}/", image.registry)) {
+        // podman gives this name to an image that was built on the machine.
+        return inspect(engine, &format!("localhost/{}", image.given)).await;
+    }
+    Ok(present)
+}
+
 /// Returns an image if the engine has it.
 pub(super) async fn inspect(engine: &ContainerEngine, name: &str) -> Result<Option<PresentImage>, TaskSetupError> {
     let question = ["image", "inspect", "--format={{.Id}} {{json .Config}}", name];
@@ -101,6 +118,13 @@ pub(super) async fn inspect(engine: &ContainerEngine, name: &str) -> Result<Opti
     };
     let (id, config) = answer.split_once(' ').unwrap_or((&answer, ""));
     let config: Value = serde_json::from_str(config).unwrap_or_default();
+    // podman would fill in such a variable, or with `*` all of them, from the node's environment.
+    let mut variables = config["Env"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    if let Some(variable) = variables.find(|variable| engine.is_podman && !variable.contains('=')) {
+        return Err(invalid(format!(
+            "the image {name} has the variable {variable:?} without a value; build it with ENV NAME=VALUE"
+        )));
+    }
     let signal = config["StopSignal"].as_str().filter(|signal| !signal.is_empty());
     let mut stop_signal = signal.unwrap_or("SIGTERM").to_uppercase();
     if !stop_signal.starts_with("SIG") && stop_signal.parse::<u8>().is_err() {
@@ -131,7 +155,7 @@ impl ImagePulls {
         // No registry has the images of `localhost`: they were built on this machine.
         let is_local = image.registry == "localhost";
         if (is_local || !options.flag("force_pull").map_err(invalid)?)
-            && let Some(present) = inspect(engine, &image.given).await?
+            && let Some(present) = find(engine, &image).await?
         {
             return Ok(present);
         }
@@ -185,7 +209,7 @@ async fn load(
     let command = engine.command(&["load", &format!("--input={}", archive.display())]);
     let loaded = engine.call(&command, limit).await;
     loaded.map_err(|error| error.during(&format!("load the image from {file:?}")))?;
-    let present = inspect(engine, &image.given).await?;
+    let present = find(engine, image).await?;
     present.ok_or_else(|| invalid(format!("the archive {file:?} has no image {}", image.given)))
 }
 

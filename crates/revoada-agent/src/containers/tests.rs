@@ -19,7 +19,7 @@ const ENGINE_SCRIPT: &str = r#"#!/bin/sh
 cd "$HOME"; echo "$*" >> calls
 case $1 in
 info) echo '{"host": {"cgroupControllers": ["cpu", "memory"]}, "version": {"Version": "4.3.1"}}';;
-image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo 'IMAGE {"StopSignal": "quit"}';;
+image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo 'IMAGE {"StopSignal": "quit"'"$(cat present)}";;
 pull) cat "$DOCKER_CONFIG/config.json" > credentials; [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
 create) for word; do case $word in --env-file=*) cat "${word#*=}" > variables;; esac; done; env > inherited; echo ID;;
 hang) exec tail -f /dev/null;;
@@ -353,6 +353,25 @@ async fn an_image_that_does_not_exist_is_named_after_a_pull_with_and_without_the
     assert!(!error.is_recoverable && !machine.read("calls").contains("hidden"));
     assert_eq!(machine.calls("pull").len(), 2);
     assert_eq!(machine.read("credentials"), r#"{"auths":{"docker.io":{}}}"#);
+}
+
+#[tokio::test]
+async fn an_image_is_not_looked_up_by_a_name_that_fits_those_of_other_registries() {
+    let machine = TestMachine::scripted();
+    std::fs::remove_file(machine.home.path().join("present")).unwrap();
+    machine.prepare(&machine.task(json!({}), 0)).await.unwrap();
+    let calls = machine.calls("image");
+    let names: Vec<_> = calls.iter().filter_map(|call| call.rsplit(' ').next()).collect();
+    let full = "docker.io/library/nginx:1";
+    assert_eq!(names, [full, "localhost/nginx:1", full]);
+}
+
+#[tokio::test]
+async fn an_image_that_asks_for_the_variables_of_the_node_is_refused() {
+    let machine = TestMachine::scripted();
+    machine.write("present", r#", "Env": ["A=b", "AWS_*"]"#);
+    let error = machine.prepare(&machine.task(json!({}), 0)).await.unwrap_err();
+    assert!(error.message.contains("\"AWS_*\" without a value"), "{error}");
 }
 
 #[test]
