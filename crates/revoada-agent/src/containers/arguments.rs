@@ -199,6 +199,11 @@ pub(super) fn container_flags(task: &TaskContext, engine: &ContainerEngine) -> R
     if engine.is_podman && options.flag("readonly_rootfs")? {
         flags.set("read-only-tmpfs", "false");
     }
+    // A device file in the allocation's folder would work for the node and for `exec` tasks, which no engine restricts.
+    let is_mknod = |name: &String| matches!(name.to_uppercase().trim_start_matches("CAP_"), "MKNOD" | "ALL");
+    if !options.flag("privileged")? && !options.list("cap_add")?.iter().any(is_mknod) {
+        flags.set("cap-drop", "MKNOD");
+    }
     if let Some(size) = options.text("shm_size")?.filter(|size| size != "0") {
         flags.set("shm-size", &size);
     }

@@ -87,5 +87,9 @@ pub(super) fn task_flags(task: &TaskContext, engine: &ContainerEngine) -> Engine
     let mut flags = common_flags(&task.of, engine, &container_name(&task.of, &task.spec.name));
     // The agent runs the job's checks, and nothing reads the results of an image's own.
     flags.0.push("--no-healthcheck".to_owned());
+    if engine.is_podman {
+        // Otherwise labels of the job or the image could name a unit of the machine for `podman auto-update` to restart.
+        flags.set("label", "io.containers.autoupdate=disabled");
+    }
     flags
 }

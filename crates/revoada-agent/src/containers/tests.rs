@@ -229,7 +229,8 @@ async fn options_become_flags_and_no_value_becomes_one() {
     let words: Vec<_> = create.split(' ').filter(|word| !is_variable(word)).collect();
     let expected = r#"create --workdir=--pid=host --label=a=b,c --ulimit=nofile=1:2 --init
         --name=web-00000000-0000-0000-0000-000000000000-abcd0000 --pull=never --log-driver=none --http-proxy=false
-        --no-healthcheck --user=7:7 --security-opt=no-new-privileges --device=/dev/fuse:/dev/fuse:rwm
+        --no-healthcheck --label=io.containers.autoupdate=disabled --user=7:7 --cap-drop=MKNOD
+        --security-opt=no-new-privileges --device=/dev/fuse:/dev/fuse:rwm
         --publish=127.0.0.1:0:80/tcp --publish=127.0.0.1:0:80/udp --dns=192.0.2.1
         --memory=128m --memory-reservation=64m --cpu-shares=500
         --volume=~/00000000/web/local/new:/etc/a,b:z,ro --volume=revoada.abcd0000.default.data:/data
