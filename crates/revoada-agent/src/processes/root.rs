@@ -135,15 +135,21 @@ fn step(folder: BorrowedFd<'_>, name: &Path) -> io::Result<OwnedFd> {
 }
 
 fn bind(root: BorrowedFd<'_>, wanted: &RootMount) -> io::Result<()> {
-    let is_folder = wanted.source.metadata()?.is_dir();
+    let source = wanted.source.metadata()?;
     // A descriptor from before a mount still means what is below it.
-    let point = || mount_point(root, &wanted.destination, is_folder);
+    let point = || mount_point(root, &wanted.destination, source.is_dir());
+    let mounted = || {
+        let top = File::from(point()?);
+        let found = top.metadata()?;
+        let is_source = (found.dev(), found.ino()) == (source.dev(), source.ino());
+        is_source.then_some(top).ok_or_else(replaced)
+    };
     mount::mount_bind_recursive(&wanted.source, path_of(point()?.as_fd()))?;
-    if wanted.read_only && system::make_read_only(point()?.as_fd()).is_err() {
+    if wanted.read_only && system::make_read_only(mounted()?.as_fd()).is_err() {
         // An old kernel changes one mount only, so a second one hides those below.
-        mount::mount_bind(&wanted.source, path_of(point()?.as_fd()))?;
+        mount::mount_bind(&wanted.source, path_of(mounted()?.as_fd()))?;
         let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOSUID;
-        mount::mount_remount(path_of(point()?.as_fd()), flags, "")?;
+        mount::mount_remount(path_of(mounted()?.as_fd()), flags, "")?;
     }
     Ok(())
 }
@@ -157,15 +163,25 @@ fn mount_new(
     options: &std::ffi::CStr,
 ) -> io::Result<OwnedFd> {
     let point = || mount_point(root, path.as_ref(), true);
-    mount::mount(kind, path_of(point()?.as_fd()), kind, flags, options)?;
-    point()
+    let below = point()?;
+    mount::mount(kind, path_of(below.as_fd()), kind, flags, options)?;
+    let top = point()?;
+    if fstat(&top)?.st_dev == fstat(&below)?.st_dev {
+        return Err(replaced());
+    }
+    Ok(top)
+}
+
+/// Returns the error for a mount point that another task has renamed, which the kernel allows from another namespace.
+fn replaced() -> io::Error {
+    io::Error::other("another task has replaced the mount point")
 }
 
 fn mount_devices(root: BorrowedFd<'_>) -> io::Result<()> {
     let top = mount_new(root, "dev", "tmpfs", MountFlags::NOSUID, c"size=64k,mode=0755")?;
     let folder = path_of(top.as_fd());
     for name in DEVICES.iter().filter(|name| Path::new("/dev").join(name).exists()) {
-        File::create(folder.join(name))?;
+        File::create_new(folder.join(name))?;
         mount::mount_bind(Path::new("/dev").join(name), folder.join(name))?;
     }
     for (name, target) in DEVICE_LINKS {
