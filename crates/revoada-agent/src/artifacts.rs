@@ -94,7 +94,9 @@ impl Drop for StagingFolder {
 /// The place of an artifact.
 struct ArtifactDestination {
     allocation: PathBuf,
-    /// Its path in that folder.
+    /// The name of its task.
+    task: String,
+    /// Its path in the allocation's folder.
     path: PathBuf,
     /// The path names a file, not a folder.
     is_file: bool,
@@ -108,8 +110,15 @@ impl ArtifactDestination {
             Some((folder, name)) => (folder, Some(name.into())),
             None => (self.path.as_path(), None),
         };
+        // An archive has links, and the container driver relies on no task making any in the folder of another.
+        let (opened, place) = ConfinedFolder::open(&self.allocation)?.make_folder(folder)?;
+        if !place.starts_with(&self.task) && !place.starts_with("alloc") {
+            return Err(ArtifactError::refused(
+                "the destination is outside the task's folder; use one such as local/, or ../alloc/ to share it",
+            ));
+        }
         Ok(ArtifactWriter {
-            folder: ConfinedFolder::open(&self.allocation)?.make_folder(folder)?,
+            folder: opened,
             single,
             part: unpack::plain_name(part.as_ref())?,
             room_bytes,
@@ -179,6 +188,7 @@ async fn fetch(task: &TaskContext, artifact: &TaskArtifact) -> Result<(), Artifa
     let path = Some(artifact.relative_dest.as_str()).filter(|path| !path.is_empty());
     let destination = ArtifactDestination {
         allocation: task.of.folder.clone(),
+        task: task.spec.name.clone(),
         path: task.path_in_allocation(path.unwrap_or("local")),
         is_file,
         abandoned: CancellationToken::new(),

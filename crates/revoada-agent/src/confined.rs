@@ -77,9 +77,11 @@ impl ConfinedFolder {
         self.walk(path, true)
     }
 
-    /// Creates a folder and those above it, unless they exist, and confines paths to it.
-    pub fn make_folder(&self, path: &Path) -> io::Result<Self> {
-        Ok(Self(self.place(&path.join("-"))?.parent))
+    /// Creates a folder and those above it, unless they exist, and confines paths to it. Also returns its path without links.
+    pub fn make_folder(&self, path: &Path) -> io::Result<(Self, PathBuf)> {
+        let mut inside = self.place(&path.join("-"))?;
+        inside.path.pop();
+        Ok((Self(inside.parent), inside.path))
     }
 
     fn walk(&self, path: &Path, for_writing: bool) -> io::Result<ConfinedEntry> {

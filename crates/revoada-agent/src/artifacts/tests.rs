@@ -236,6 +236,14 @@ async fn bad_sources_are_refused_by_name_and_without_their_secrets() {
 }
 
 #[tokio::test]
+async fn an_artifact_stays_out_of_the_folders_of_other_tasks() {
+    for destination in ["..", "../other/local"] {
+        let error = served("a", Vec::new(), json!({"RelativeDest": destination})).await;
+        assert!(error.err().unwrap().contains("outside the task's folder"));
+    }
+}
+
+#[tokio::test]
 async fn a_redirect_to_another_server_gets_no_headers() {
     let echo = web_server(|request| ("200 OK".into(), request.into())).await;
     let first = web_server(move |request| {

@@ -347,19 +347,24 @@ pub(super) fn resolve(task: &TaskContext, path: &Path, creates: bool, pin_name: 
         .ok_or_else(|| format!("the mount source {path:?} is not inside the allocation's folder"))?;
     let opened = open_without_links(&task.of.folder, &below, creates);
     let (file, kind) = opened.map_err(|error| format!("cannot mount {path:?}: {error}"))?;
-    let mut others = task.of.group.tasks.iter().filter(|other| other.name != task.spec.name);
-    let Some(rival) = others.find(|other| may_overlap(&task.spec, other) && can_replace(other, &below)) else {
+    let others = task.of.group.tasks.iter().filter(|other| other.name != task.spec.name);
+    let rivals: Vec<_> = others.filter(|other| can_replace(other, &below)).collect();
+    if rivals.is_empty() {
         return Ok(task.of.folder.join(below));
-    };
+    }
+    // A restart of all tasks runs a prestart task again, so the order of tasks counts only where the node may not mount.
     let place = super::task_files(task).join(PIN_FOLDER).join(pin_name);
-    pin(&file, kind, &place).map_err(|error| {
-        format!(
+    let Err(error) = pin(&file, kind, &place) else {
+        return Ok(place);
+    };
+    match rivals.iter().find(|other| may_overlap(&task.spec, other)) {
+        None => Ok(task.of.folder.join(below)),
+        Some(rival) => Err(format!(
             "cannot mount {path:?} safely, because the task {:?} could replace it with a link and this node may not mount \
              ({error}); use the files under /alloc or a named volume, or run the node as root",
             rival.name
-        )
-    })?;
-    Ok(place)
+        )),
+    }
 }
 
 fn open_without_links(folder: &Path, below: &Path, creates: bool) -> io::Result<(OwnedFd, FileType)> {

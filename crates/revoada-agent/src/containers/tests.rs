@@ -292,7 +292,8 @@ fn a_source_that_another_task_can_replace_is_not_given_to_the_engine_by_its_path
         let (own, shared) = (resolve("local"), resolve("../alloc/data"));
         mounts::unpin(&task_files(&task));
         assert_eq!(own, Ok(task.folder.join("local")));
-        assert_eq!(shared != Ok(task.of.folder.join("alloc/data")), is_exposed);
+        assert!(!is_exposed || shared != Ok(task.of.folder.join("alloc/data")));
+        assert!(is_exposed || shared.is_ok());
     }
 }
 
