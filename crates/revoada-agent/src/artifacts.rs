@@ -196,7 +196,7 @@ async fn fetch(task: &TaskContext, artifact: &TaskArtifact) -> Result<(), Artifa
     let _abandon = destination.abandoned.clone().drop_guard();
     let staging = StagingFolder::create(task).await?;
     let install: Box<dyn FnOnce() -> Result<(), ArtifactError> + Send> = if source.is_git {
-        git::check_out(&source, &headers, &staging.0).await?;
+        git::check_out(&source, &headers, artifact.may_use_loopback(), &staging.0).await?;
         let root = staging.0.clone();
         Box::new(move || destination.writer(&source.folder, DOWNLOAD_BYTES_MAX)?.tree(&root))
     } else {
@@ -205,6 +205,7 @@ async fn fetch(task: &TaskContext, artifact: &TaskArtifact) -> Result<(), Artifa
         http::fetch(
             &source.address,
             &headers,
+            artifact.may_use_loopback(),
             tokio::fs::File::create(&path).await?.into_std().await,
         )
         .await?;

@@ -38,11 +38,19 @@ fn is_link_local(address: IpAddr) -> bool {
     }
 }
 
-/// Returns the addresses of a host. It fails with [`io::ErrorKind::PermissionDenied`] if one is link-local.
-pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+/// Returns the addresses of a host. It fails with [`io::ErrorKind::PermissionDenied`] if one is link-local, or is a loopback
+/// address without `allows_loopback`: the services there trust their callers, and no container reaches them.
+pub(crate) async fn resolve(host: &str, port: u16, allows_loopback: bool) -> io::Result<Vec<SocketAddr>> {
     let found: Vec<SocketAddr> = tokio::net::lookup_host((host.trim_matches(['[', ']']), port))
         .await?
         .collect();
+    let mut addresses = found.iter().map(|address| address.ip().to_canonical());
+    if !allows_loopback && addresses.any(|address| address.is_loopback() || address.is_unspecified()) {
+        let reason = format!(
+            "{host} leads to the node's loopback address; name 127.0.0.1 in the source, which needs the permission for host access"
+        );
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
+    }
     match found.iter().find(|address| is_link_local(address.ip())) {
         Some(address) => {
             let reason = format!("{} is a link-local address, which jobs may not use", address.ip());
@@ -53,9 +61,9 @@ pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
 }
 
 /// Connects to the first address of a host that answers.
-pub(crate) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
+pub(crate) async fn connect(host: &str, port: u16, allows_loopback: bool) -> io::Result<TcpStream> {
     let mut failure = io::Error::other(format!("{host} has no address"));
-    for address in resolve(host, port).await? {
+    for address in resolve(host, port, allows_loopback).await? {
         let connected = tokio::time::timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await;
         match connected.unwrap_or_else(|late| Err(late.into())) {
             Ok(stream) => return Ok(stream),
@@ -69,11 +77,12 @@ pub(crate) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
 pub(crate) async fn send(
     host: &str,
     port: u16,
+    allows_loopback: bool,
     trust: Option<ServerTrust>,
     request: Request<Body>,
 ) -> io::Result<(Response<Incoming>, DropGuard)> {
     let failed = |error: hyper::Error| io::Error::other(ErrorChain(&error).to_string());
-    let socket = connect(host, port).await?;
+    let socket = connect(host, port, allows_loopback).await?;
     let stream: Box<dyn ByteStream> = match trust {
         Some(trust) => Box::new(TlsSocket::start(socket, host, trust).await?),
         None => Box::new(socket),
@@ -217,7 +226,7 @@ mod tests {
                 }
             }
         });
-        let get = |trust| send("127.0.0.1", port, Some(trust), Request::new(Body::empty()));
+        let get = |trust| send("127.0.0.1", port, true, Some(trust), Request::new(Body::empty()));
         assert!(get(ServerTrust::System).await.is_err());
         let (answer, _connection) = get(ServerTrust::Anyone).await.unwrap();
         assert_eq!(answer.collect().await.unwrap().to_bytes().len(), 1_000_000);

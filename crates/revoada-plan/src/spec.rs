@@ -517,6 +517,24 @@ pub struct TaskArtifact {
     pub relative_dest: String,
 }
 
+impl TaskArtifact {
+    /// Returns true if its server is a loopback address, `localhost`, or chosen by `${…}`. That needs host access, and a node
+    /// downloads no other artifact from its loopback addresses.
+    pub fn may_use_loopback(&self) -> bool {
+        let source = self.getter_source.as_str();
+        let rest = source.split_once("://").map_or(source, |(_, rest)| rest);
+        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+        let server = authority.rsplit('@').next().unwrap_or_default();
+        let host = match server.strip_prefix('[') {
+            Some(address) => address.split(']').next(),
+            None => server.split(':').next(),
+        };
+        let host = host.unwrap_or_default();
+        let is_loopback = |address: std::net::IpAddr| address.to_canonical().is_loopback() || address.is_unspecified();
+        host.contains("${") || host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_loopback)
+    }
+}
+
 /// A file that is rendered from a Go template.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

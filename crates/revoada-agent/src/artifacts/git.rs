@@ -18,6 +18,7 @@ use crate::{outbound, subprocess};
 pub(super) async fn check_out(
     source: &ArtifactSource,
     headers: &StringMap,
+    allows_loopback: bool,
     folder: &Path,
 ) -> Result<(), ArtifactError> {
     if source.option("sshkey").is_some() {
@@ -34,7 +35,7 @@ pub(super) async fn check_out(
     if let Some(name) = reference.filter(|name| name.starts_with('-')) {
         return Err(ArtifactError::refused(format!("invalid ref {name:?}")));
     }
-    let env = environment(source, headers).await?;
+    let env = environment(source, headers, allows_loopback).await?;
     let git = |arguments: &[&str]| CommandLine {
         program: "git".into(),
         arguments: arguments.iter().map(|word| (*word).to_owned()).collect(),
@@ -60,9 +61,13 @@ pub(super) async fn check_out(
 }
 
 /// Returns git's whole environment. Its settings are there, since every user of the machine can read its arguments.
-async fn environment(source: &ArtifactSource, headers: &StringMap) -> Result<StringMap, ArtifactError> {
+async fn environment(
+    source: &ArtifactSource,
+    headers: &StringMap,
+    allows_loopback: bool,
+) -> Result<StringMap, ArtifactError> {
     let address = &source.address;
-    let checked = outbound::resolve(&address.host, address.port).await?;
+    let checked = outbound::resolve(&address.host, address.port, allows_loopback).await?;
     let written = |found: &std::net::SocketAddr| match found.ip() {
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => format!("[{ip}]"),

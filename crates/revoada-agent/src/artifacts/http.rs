@@ -22,7 +22,12 @@ use crate::outbound;
 const WRITE_BYTES: usize = 256 << 10;
 
 /// Writes the resource at an address to a file. Only the first server gets the headers and the password.
-pub(super) async fn fetch(first: &WebAddress, headers: &StringMap, file: File) -> Result<(), ArtifactError> {
+pub(super) async fn fetch(
+    first: &WebAddress,
+    headers: &StringMap,
+    allows_loopback: bool,
+    file: File,
+) -> Result<(), ArtifactError> {
     let private = private_headers(first, headers)?;
     let mut address = first.clone();
     for _ in 0..=REDIRECTS_MAX {
@@ -37,7 +42,13 @@ pub(super) async fn fetch(first: &WebAddress, headers: &StringMap, file: File) -
         let trust = address.is_secure.then_some(ServerTrust::System);
         let sent = timeout(
             SILENCE_MAX,
-            Box::pin(outbound::send(&address.host, address.port, trust, request)),
+            Box::pin(outbound::send(
+                &address.host,
+                address.port,
+                allows_loopback,
+                trust,
+                request,
+            )),
         );
         let (response, _connection) = sent.await.map_err(|_| silent())??;
         let status = response.status();

@@ -244,6 +244,15 @@ async fn an_artifact_stays_out_of_the_folders_of_other_tasks() {
 }
 
 #[tokio::test]
+async fn the_loopback_address_is_refused_under_a_name_that_needed_no_host_access() {
+    let port = web_server(|_| ("200 OK".into(), Vec::new())).await;
+    for scheme in ["http", "git::http"] {
+        let error = downloaded(json!({"GetterSource": format!("{scheme}://127.1:{port}/a")})).await;
+        assert!(error.err().unwrap().contains("leads to the node's loopback address"));
+    }
+}
+
+#[tokio::test]
 async fn a_redirect_to_another_server_gets_no_headers() {
     let echo = web_server(|request| ("200 OK".into(), request.into())).await;
     let first = web_server(move |request| {

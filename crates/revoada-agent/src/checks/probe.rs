@@ -17,6 +17,8 @@ use crate::task::RunningTask;
 
 /// The time limit of a check that has none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The node's address may be a loopback one. A check of anything but its allocation's own ports has needed host access.
+const ALLOWS_LOOPBACK: bool = true;
 
 /// A check with its variables replaced, and its target.
 #[derive(Clone)]
@@ -82,7 +84,7 @@ impl CheckProbe {
             ))),
             "http" => self.http().await,
             "tcp" => {
-                outbound::connect(&self.host, self.port).await?;
+                outbound::connect(&self.host, self.port, ALLOWS_LOOPBACK).await?;
                 Ok(ProbeOutcome::new(CheckStatus::Success, "nomad: tcp ok".into(), 0))
             }
             kind => Err(io::Error::other(format!(
@@ -136,7 +138,8 @@ impl CheckProbe {
             ServerTrust::System
         };
         let trust = (self.check.protocol == "https").then_some(trust);
-        let (mut response, _connection) = outbound::send(&self.host, self.port, trust, self.request()?).await?;
+        let (mut response, _connection) =
+            outbound::send(&self.host, self.port, ALLOWS_LOOPBACK, trust, self.request()?).await?;
         let code = response.status().as_u16();
         if code < 400 {
             return Ok(ProbeOutcome::new(CheckStatus::Success, "nomad: http ok".into(), code));

@@ -92,6 +92,9 @@ fn of_files(task: &TaskSpec, options: &mut Vec<String>) {
             "artifact from {shown:?}, which is not plain http, https or git over those"
         ));
     }
+    if task.artifacts.iter().any(|it| is_download(it) && it.may_use_loopback()) {
+        options.push("artifact from a loopback address, or from a server that ${…} chooses".to_owned());
+    }
     for template in &task.templates {
         let destination = &template.dest_path;
         if template.uid.is_some() || template.gid.is_some() {

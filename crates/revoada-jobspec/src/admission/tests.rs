@@ -173,6 +173,9 @@ fn everything_off_the_list_reaches_the_host() {
         task {"Driver": "exec", "Config": {"command": "x", "pid_mode": "host"}}
         task {"Artifacts": [{"GetterSource": "git::file:///srv/x"}]}
         task {"Artifacts": [{"GetterSource": "${NOMAD_META_url}"}]}
+        task {"Artifacts": [{"GetterSource": "http://u:p@127.0.0.2:8000/x"}]}
+        task {"Artifacts": [{"GetterSource": "git::http://[::1]/x"}]}
+        task {"Artifacts": [{"GetterSource": "https://${NOMAD_META_server}/x"}]}
         task {"Templates": [{"Uid": 0}]}
         task {"Templates": [{"Perms": "4755"}]}
         task {"Resources": {"Networks": [{"ReservedPorts": [{"Label": "a", "Value": 22}]}]}}
@@ -202,6 +205,7 @@ fn everything_off_the_list_reaches_the_host() {
 fn harmless_options_need_no_permission() {
     let cases = r#"task {"Driver": "exec", "Config": {"command": "x", "args": ["y"]}, "User": "nobody"}
         task {"User": "root", "Artifacts": [{"GetterSource": "git::https://example.invalid/x"}]}
+        task {"Artifacts": [{"GetterSource": "https://u:${NOMAD_META_p}@example.invalid/${NOMAD_META_x}"}]}
         group {"Volumes": {"v": {"Type": "host", "Source": "data"}}}
         group {"Networks": [{"ReservedPorts": [{"Label": "a", "Value": 8080, "To": 80}]}], "Services": [{"PortLabel": "a"}]}
         config {"image": "redis:${NOMAD_META_tag}", "privileged": false, "network_mode": "bridge", "cap_drop": ["all"]}
