@@ -30,6 +30,9 @@ pub fn host_options(job: &JobSpec) -> Vec<String> {
     for group in &job.task_groups {
         let ports = port_labels(group);
         let mut options = of_networks(group);
+        // A host volume is a path of the machine, such as the engine's socket, and belongs to no namespace.
+        let volumes = group.volumes.values();
+        options.extend(volumes.map(|volume| format!("host volume {:?}", volume.source)));
         of_services(&group.services, &ports, &mut options);
         found.extend(
             options

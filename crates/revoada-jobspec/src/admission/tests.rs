@@ -179,6 +179,7 @@ fn everything_off_the_list_reaches_the_host() {
         task {"Templates": [{"Uid": 0}]}
         task {"Templates": [{"Perms": "4755"}]}
         task {"Resources": {"Networks": [{"ReservedPorts": [{"Label": "a", "Value": 22}]}]}}
+        group {"Volumes": {"v": {"Type": "host", "Source": "data"}}}
         group {"Services": [{"Address": "192.0.2.1"}]}
         group {"Services": [{"Checks": [{"PortLabel": "22"}]}]}
         config {"privileged": "true"}
@@ -206,7 +207,6 @@ fn harmless_options_need_no_permission() {
     let cases = r#"task {"Driver": "exec", "Config": {"command": "x", "args": ["y"]}, "User": "nobody"}
         task {"User": "root", "Artifacts": [{"GetterSource": "git::https://example.invalid/x"}]}
         task {"Artifacts": [{"GetterSource": "https://u:${NOMAD_META_p}@example.invalid/${NOMAD_META_x}"}]}
-        group {"Volumes": {"v": {"Type": "host", "Source": "data"}}}
         group {"Networks": [{"ReservedPorts": [{"Label": "a", "Value": 8080, "To": 80}]}], "Services": [{"PortLabel": "a"}]}
         config {"image": "redis:${NOMAD_META_tag}", "privileged": false, "network_mode": "bridge", "cap_drop": ["all"]}
         config {"volumes": ["local/x:/x:ro", "../alloc/data:/data"]}
