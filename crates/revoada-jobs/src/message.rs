@@ -64,6 +64,8 @@ pub struct ResourceJob {
     pub secrets: StringMap,
     pub resource: JobResource,
     pub author: String,
+    /// The author has host access. It is determined only for a job with host options or with secrets.
+    pub has_host_access: bool,
 }
 
 /// The status with which a node that does not lead answers. The body is the leader's key, or `null`.

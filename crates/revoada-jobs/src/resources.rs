@@ -134,7 +134,9 @@ impl RunningBackend {
         };
         let job = admit_job(job, target).map_err(refused)?.job;
         let options = host_options(&job);
-        if !options.is_empty() && !self.may_reach_hosts(&job.namespace).await? {
+        let matters = !options.is_empty() || !secrets.is_empty();
+        let has_host_access = matters && self.may_reach_hosts(&job.namespace).await?;
+        if !options.is_empty() && !has_host_access {
             return Err(StoreError::denied(format_args!(
                 "{reference} reaches the host ({}), and {:?} may not create {HOST_ACCESS}.{GROUP} in the namespace {:?}",
                 options.join(", "),
@@ -153,6 +155,7 @@ impl RunningBackend {
                 revision: 0,
             },
             author: self.author.to_string(),
+            has_host_access,
         })
     }
 

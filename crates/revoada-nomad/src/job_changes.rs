@@ -4,7 +4,7 @@ use axum::body::Body;
 use base64::Engine as _;
 use revoada_core::access::AccessVerb;
 use revoada_jobspec::host_options;
-use revoada_plan::{JobVersion, NamespacedName, WorkCommand, WorkId, WorkNode, WorkOutcome, WorkState};
+use revoada_plan::{JobSpec, JobVersion, NamespacedName, WorkCommand, WorkId, WorkNode, WorkOutcome, WorkState};
 use serde_json::Value;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall};
@@ -54,6 +54,23 @@ impl NomadCall {
         self.require_host_access(job, &host_options(&version.job)).await
     }
 
+    /// Returns an error unless the caller may run the version to which a failed deployment of `next` would revert.
+    pub(crate) async fn require_fallback(&self, job: &NamespacedName, next: &JobSpec) -> Result<(), NomadRefusal> {
+        let mut updates = next.task_groups.iter().filter_map(|group| group.update.as_ref());
+        if !updates.any(|update| update.auto_revert) {
+            return Ok(());
+        }
+        let state = self.newest().await?;
+        let stable = state.versions_of(job).rev().find(|version| version.stable);
+        let options = stable.map(|version| host_options(&version.job)).unwrap_or_default();
+        self.require_host_access(job, &options).await.map_err(|mut refusal| {
+            refusal
+                .text
+                .push_str(". That is its last stable version, which auto_revert would run again");
+            refusal
+        })
+    }
+
     async fn execute_as_registration(&self, command: WorkCommand) -> NomadAnswer {
         let outcome = self.execute(command).await?;
         self.written(&outcome, registration_fields(&outcome))
@@ -84,6 +101,9 @@ pub(crate) async fn revert(call: &mut NomadCall, body: Body, id: &str) -> NomadA
     let version = fields.number("JobVersion")?.unwrap_or(0);
     let _versions = call.server.versions.write().await;
     call.require_version(&job, version).await?;
+    if let Some(next) = call.newest().await?.get::<JobVersion>(&(job.clone(), version)) {
+        call.require_fallback(&job, &next.job).await?;
+    }
     let command = WorkCommand::Revert {
         job,
         version,

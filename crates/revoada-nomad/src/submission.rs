@@ -148,6 +148,7 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
         author: call.caller.user().to_string(),
     };
     let _versions = call.server.versions.read().await;
+    call.require_fallback(&key, &registration.job).await?;
     let outcome = call.execute(WorkCommand::Register(registration)).await?;
     let changed = match (outcome.job_modify_index == outcome.index, verb) {
         (false, _) => "unchanged",

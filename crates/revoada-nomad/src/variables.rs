@@ -80,7 +80,7 @@ fn live_versions(state: &WorkState, job: &JobRecord) -> BTreeSet<u64> {
 }
 
 /// Returns a job with host options that reads the variable, and those options.
-fn reader_with_host_options(state: &WorkState, variable: &NamespacedName) -> Option<(NamespacedName, Vec<String>)> {
+pub fn reader_with_host_options(state: &WorkState, variable: &NamespacedName) -> Option<(NamespacedName, Vec<String>)> {
     let jobs = state.range::<JobRecord>(NamespacedName::new(&variable.namespace, "")..);
     let mut jobs = jobs.take_while(|job| job.key.namespace == variable.namespace);
     jobs.find_map(|job| {

@@ -9,7 +9,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use revoada_nomad::{JobsCluster as _, WorkFailure};
+use revoada_nomad::{JobsCluster as _, WorkFailure, reader_with_host_options};
 use revoada_plan::{
     Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
     NamespacedName, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused,
@@ -186,6 +186,7 @@ impl TermState {
             secrets,
             resource,
             author,
+            has_host_access,
         } = read_json(body).await.map_err(|error| invalid(&error))?;
         let (state, key) = (self.newest().await?, job.key());
         match state
@@ -208,6 +209,16 @@ impl TermState {
                 .get::<JobVariable>(&variable)
                 .is_none_or(|known| known.items != secrets)
         {
+            // The allocations of earlier versions render the new values, too.
+            if !has_host_access && let Some((reader, options)) = reader_with_host_options(&state, &variable) {
+                let why = format!(
+                    "the job {:?} reaches the host ({}) and would read the new secrets, and {author:?} has no host access: \
+                     delete the resource first",
+                    reader.name,
+                    options.join("; ")
+                );
+                return Err(WorkRefused::Conflict(why).into());
+            }
             if state.get::<JobNamespace>(&key.namespace).is_none() {
                 let namespace = JobNamespace {
                     name: key.namespace,

@@ -87,11 +87,17 @@ async fn every_way_to_run_something_on_the_host_needs_host_access() {
     api.run(job("former", "raw_exec")).await;
     api.run(job("former", "docker")).await;
     let register = json!({"Job": job("new", "raw_exec")}).to_string();
+    let stable = r#"{"JobVersion":0,"Stable":true}"#;
+    api.ask(&api.root, "PUT /v1/job/former/stable", stable).await.json();
+    let mut reverting = job("former", "docker");
+    reverting["Update"] = json!({"AutoRevert": true});
+    let reverting = json!({"Job": reverting}).to_string();
     let exec = format!("GET /v1/client/allocation/{id}/exec");
     let denied = [
         ("PUT /v1/jobs", &*register),
         ("PUT /v1/job/former/revert", r#"{"JobVersion":0}"#),
-        ("PUT /v1/job/former/stable", r#"{"JobVersion":0,"Stable":true}"#),
+        ("PUT /v1/job/former/stable", stable),
+        ("PUT /v1/jobs", &reverting),
         ("PUT /v1/job/host/scale", r#"{"Count":2,"Target":{"Group":"g"}}"#),
         ("PUT /v1/job/host/dispatch", "{}"),
         (&exec, ""),
