@@ -208,13 +208,13 @@ pub(crate) struct TaskRun {
 impl TaskRun {
     /// Returns the run that a plan describes, before it has processes.
     pub fn of(plan: &SupervisorPlan) -> Self {
-        let marker = |name: &str| Some(format!("{name}={}", plan.launch.run.env.get(name)?));
-        let markers = ["NOMAD_ALLOC_ID", "NOMAD_TASK_NAME"].map(marker).into_iter();
+        // Not from the task's environment, in which a job can name the task of another.
+        let id = plan.allocation.file_name().unwrap_or_default().display();
         Self {
             number: plan.number,
             boot: process_table::boot_id(),
             cgroups: plan.confinement.cgroups.clone(),
-            markers: markers.collect::<Option<_>>().unwrap_or_default(),
+            markers: vec![format!("NOMAD_ALLOC_ID={id}"), format!("NOMAD_TASK_NAME={}", plan.task)],
             container: plan.launch.container.clone(),
             lease: plan.terms.lease,
             ..Self::default()
@@ -272,5 +272,26 @@ impl LineConnection {
     /// Sends a line. Returns false if the connection is of no more use.
     pub fn send(&mut self, line: &[u8]) -> bool {
         self.stream.write_all(line).is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_cannot_mark_the_processes_of_another_as_its_own() {
+        let mut plan = SupervisorPlan {
+            allocation: "allocs/own".into(),
+            task: "web".to_owned(),
+            ..SupervisorPlan::default()
+        };
+        for name in ["NOMAD_ALLOC_ID", "NOMAD_TASK_NAME"] {
+            plan.launch.run.env.insert(name.to_owned(), "other".to_owned());
+        }
+        assert_eq!(
+            TaskRun::of(&plan).markers,
+            ["NOMAD_ALLOC_ID=own", "NOMAD_TASK_NAME=web"]
+        );
     }
 }
