@@ -61,7 +61,7 @@ impl NomadCall {
             return Ok(());
         }
         let state = self.newest().await?;
-        let stable = state.versions_of(job).rev().find(|version| version.stable);
+        let stable = state.versions_of(job).rfind(|version| version.stable && !version.stop);
         let options = stable.map(|version| host_options(&version.job)).unwrap_or_default();
         self.require_host_access(job, &options).await.map_err(|mut refusal| {
             refusal
@@ -123,7 +123,7 @@ pub(crate) async fn set_stable(call: &mut NomadCall, body: Body, id: &str) -> No
     if !stable {
         let state = call.newest().await?;
         let mut others = state.versions_of(&job).rev();
-        if let Some(next) = others.find(|other| other.stable && other.version != version) {
+        if let Some(next) = others.find(|other| other.stable && !other.stop && other.version != version) {
             call.require_host_access(&job, &host_options(&next.job)).await?;
         }
     }

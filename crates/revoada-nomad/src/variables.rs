@@ -73,7 +73,9 @@ fn live_versions(state: &WorkState, job: &JobRecord) -> BTreeSet<u64> {
     let running = allocations.filter(|one| !one.state.status.is_terminal());
     let mut numbers: BTreeSet<u64> = running.map(|one| one.job_version).collect();
     if state.newest_version(&job.key).is_some_and(|newest| !newest.stop) {
-        let stable = state.versions_of(&job.key).rev().find(|version| version.stable);
+        let stable = state
+            .versions_of(&job.key)
+            .rfind(|version| version.stable && !version.stop);
         numbers.extend(stable.map(|version| version.version).into_iter().chain([job.version]));
     }
     numbers
