@@ -167,6 +167,7 @@ async fn entries_that_reach_beyond_the_destination_are_refused() {
 fn an_archive_stops_expanding_at_its_limits() {
     let sample = SampleTask::new(json!({}));
     let destination = ArtifactDestination {
+        task: "t".into(),
         allocation: sample.path(""),
         path: "t/local".into(),
         is_file: false,
