@@ -73,14 +73,16 @@ fn live_versions(state: &WorkState, job: &JobRecord) -> BTreeSet<u64> {
     let running = allocations.filter(|one| !one.state.status.is_terminal());
     let mut numbers: BTreeSet<u64> = running.map(|one| one.job_version).collect();
     if state.newest_version(&job.key).is_some_and(|newest| !newest.stop) {
-        let stable = state.versions_of(&job.key).rev().find(|version| version.stable);
+        let stable = state
+            .versions_of(&job.key)
+            .rfind(|version| version.stable && !version.stop);
         numbers.extend(stable.map(|version| version.version).into_iter().chain([job.version]));
     }
     numbers
 }
 
 /// Returns a job with host options that reads the variable, and those options.
-fn reader_with_host_options(state: &WorkState, variable: &NamespacedName) -> Option<(NamespacedName, Vec<String>)> {
+pub fn reader_with_host_options(state: &WorkState, variable: &NamespacedName) -> Option<(NamespacedName, Vec<String>)> {
     let jobs = state.range::<JobRecord>(NamespacedName::new(&variable.namespace, "")..);
     let mut jobs = jobs.take_while(|job| job.key.namespace == variable.namespace);
     jobs.find_map(|job| {

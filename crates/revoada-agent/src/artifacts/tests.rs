@@ -167,6 +167,7 @@ async fn entries_that_reach_beyond_the_destination_are_refused() {
 fn an_archive_stops_expanding_at_its_limits() {
     let sample = SampleTask::new(json!({}));
     let destination = ArtifactDestination {
+        task: "t".into(),
         allocation: sample.path(""),
         path: "t/local".into(),
         is_file: false,
@@ -233,6 +234,23 @@ async fn bad_sources_are_refused_by_name_and_without_their_secrets() {
         ),
         (true, "/o/n.git", "sub", Some("v1"))
     );
+}
+
+#[tokio::test]
+async fn an_artifact_stays_out_of_the_folders_of_other_tasks() {
+    for destination in ["..", "../other/local"] {
+        let error = served("a", Vec::new(), json!({"RelativeDest": destination})).await;
+        assert!(error.err().unwrap().contains("outside the task's folder"));
+    }
+}
+
+#[tokio::test]
+async fn the_loopback_address_is_refused_under_a_name_that_needed_no_host_access() {
+    let port = web_server(|_| ("200 OK".into(), Vec::new())).await;
+    for scheme in ["http", "git::http"] {
+        let error = downloaded(json!({"GetterSource": format!("{scheme}://127.1:{port}/a")})).await;
+        assert!(error.err().unwrap().contains("leads to the node's loopback address"));
+    }
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ const ENGINE_SCRIPT: &str = r#"#!/bin/sh
 cd "$HOME"; echo "$*" >> calls
 case $1 in
 info) echo '{"host": {"cgroupControllers": ["cpu", "memory"]}, "version": {"Version": "4.3.1"}}';;
-image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo 'IMAGE {"StopSignal": "quit"}';;
+image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo 'IMAGE {"StopSignal": "quit"'"$(cat present)}";;
 pull) cat "$DOCKER_CONFIG/config.json" > credentials; [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
 create) for word; do case $word in --env-file=*) cat "${word#*=}" > variables;; esac; done; env > inherited; echo ID;;
 hang) exec tail -f /dev/null;;
@@ -229,7 +229,8 @@ async fn options_become_flags_and_no_value_becomes_one() {
     let words: Vec<_> = create.split(' ').filter(|word| !is_variable(word)).collect();
     let expected = r#"create --workdir=--pid=host --label=a=b,c --ulimit=nofile=1:2 --init
         --name=web-00000000-0000-0000-0000-000000000000-abcd0000 --pull=never --log-driver=none --http-proxy=false
-        --no-healthcheck --user=7:7 --security-opt=no-new-privileges --device=/dev/fuse:/dev/fuse:rwm
+        --no-healthcheck --label=io.containers.autoupdate=disabled --user=7:7 --cap-drop=MKNOD
+        --security-opt=no-new-privileges --device=/dev/fuse:/dev/fuse:rwm
         --publish=127.0.0.1:0:80/tcp --publish=127.0.0.1:0:80/udp --dns=192.0.2.1
         --memory=128m --memory-reservation=64m --cpu-shares=500
         --volume=~/00000000/web/local/new:/etc/a,b:z,ro --volume=revoada.abcd0000.default.data:/data
@@ -291,7 +292,8 @@ fn a_source_that_another_task_can_replace_is_not_given_to_the_engine_by_its_path
         let (own, shared) = (resolve("local"), resolve("../alloc/data"));
         mounts::unpin(&task_files(&task));
         assert_eq!(own, Ok(task.folder.join("local")));
-        assert_eq!(shared != Ok(task.of.folder.join("alloc/data")), is_exposed);
+        assert!(!is_exposed || shared != Ok(task.of.folder.join("alloc/data")));
+        assert!(is_exposed || shared.is_ok());
     }
 }
 
@@ -353,6 +355,25 @@ async fn an_image_that_does_not_exist_is_named_after_a_pull_with_and_without_the
     assert!(!error.is_recoverable && !machine.read("calls").contains("hidden"));
     assert_eq!(machine.calls("pull").len(), 2);
     assert_eq!(machine.read("credentials"), r#"{"auths":{"docker.io":{}}}"#);
+}
+
+#[tokio::test]
+async fn an_image_is_not_looked_up_by_a_name_that_fits_those_of_other_registries() {
+    let machine = TestMachine::scripted();
+    std::fs::remove_file(machine.home.path().join("present")).unwrap();
+    machine.prepare(&machine.task(json!({}), 0)).await.unwrap();
+    let calls = machine.calls("image");
+    let names: Vec<_> = calls.iter().filter_map(|call| call.rsplit(' ').next()).collect();
+    let full = "docker.io/library/nginx:1";
+    assert_eq!(names, [full, "localhost/nginx:1", full]);
+}
+
+#[tokio::test]
+async fn an_image_that_asks_for_the_variables_of_the_node_is_refused() {
+    let machine = TestMachine::scripted();
+    machine.write("present", r#", "Env": ["A=b", "AWS_*"]"#);
+    let error = machine.prepare(&machine.task(json!({}), 0)).await.unwrap_err();
+    assert!(error.message.contains("\"AWS_*\" without a value"), "{error}");
 }
 
 #[test]

@@ -30,6 +30,9 @@ pub fn host_options(job: &JobSpec) -> Vec<String> {
     for group in &job.task_groups {
         let ports = port_labels(group);
         let mut options = of_networks(group);
+        // A host volume is a path of the machine, such as the engine's socket, and belongs to no namespace.
+        let volumes = group.volumes.values();
+        options.extend(volumes.map(|volume| format!("host volume {:?}", volume.source)));
         of_services(&group.services, &ports, &mut options);
         found.extend(
             options
@@ -91,6 +94,9 @@ fn of_files(task: &TaskSpec, options: &mut Vec<String>) {
         options.push(format!(
             "artifact from {shown:?}, which is not plain http, https or git over those"
         ));
+    }
+    if task.artifacts.iter().any(|it| is_download(it) && it.may_use_loopback()) {
+        options.push("artifact from a loopback address, or from a server that ${…} chooses".to_owned());
     }
     for template in &task.templates {
         let destination = &template.dest_path;
