@@ -42,3 +42,6 @@ pub(crate) const PREFIX_MATCHES_MAX: usize = 20;
 pub(crate) const FUZZY_MATCHES_MAX: usize = 100;
 /// The longest reference in a line of the audit log.
 pub(crate) const AUDIT_REFERENCE_CHARS_MAX: usize = 512;
+
+/// The time before a drain moves anything. `nomad node drain` tells only what changes after its first look.
+pub(crate) const DRAIN_PAUSE: Duration = Duration::from_secs(1);

@@ -144,6 +144,7 @@ fn drain_command(node: WorkId, fields: &mut RequestFields) -> Result<WorkCommand
             deadline_ns: spec.signed_number("Deadline")?.unwrap_or(0),
             ignore_system_jobs: spec.flag("IgnoreSystemJobs")?,
             started_ns: 0,
+            pause_ns: crate::limits::DRAIN_PAUSE.as_nanos() as u64,
         }),
         None => None,
     };

@@ -611,6 +611,8 @@ pub struct NodeDrain {
     pub ignore_system_jobs: bool,
     /// Time of its start.
     pub started_ns: u64,
+    /// Time from its start during which nothing moves; 0 once that has passed.
+    pub pause_ns: u64,
 }
 
 /// An event of a node.

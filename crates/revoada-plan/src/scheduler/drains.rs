@@ -16,6 +16,13 @@ impl NodeDrain {
     }
 }
 
+impl WorkNode {
+    /// Returns true if it has a drain whose pause has passed.
+    pub(super) fn sheds_allocations(&self) -> bool {
+        self.drain.as_ref().is_some_and(|drain| drain.pause_ns == 0)
+    }
+}
+
 impl WorkState {
     pub(super) fn is_draining(&self, node: WorkId) -> bool {
         self.memory.draining.contains(&node)
@@ -39,8 +46,11 @@ impl WorkState {
             started_ns: now_ns,
             ..drain
         });
+        let is_paused = node.drain.is_some() && !node.sheds_allocations();
         self.write_node(node);
-        self.mark_jobs_on(id, EvaluationCause::node_drain(id));
+        if !is_paused {
+            self.mark_jobs_on(id, EvaluationCause::node_drain(id));
+        }
         Ok(WorkOutcome::default())
     }
 
@@ -67,10 +77,27 @@ impl WorkState {
         }
     }
 
+    fn end_pause_when_due(&mut self, node: &WorkNode, drain: &NodeDrain) {
+        let due_ns = drain.started_ns.saturating_add(drain.pause_ns);
+        if due_ns > self.now_ns() {
+            self.memory.drain_deadlines.insert((due_ns, node.id));
+            return;
+        }
+        let drain = Some(NodeDrain {
+            pause_ns: 0,
+            ..drain.clone()
+        });
+        self.write_node(WorkNode { drain, ..node.clone() });
+        self.mark_jobs_on(node.id, EvaluationCause::node_drain(node.id));
+    }
+
     fn advance_drain(&mut self, node: &WorkNode) {
         let Some(drain) = &node.drain else {
             return;
         };
+        if drain.pause_ns > 0 {
+            return self.end_pause_when_due(node, drain);
+        }
         let is_over = drain.ends_ns().is_some_and(|ends_ns| ends_ns <= self.now_ns());
         let is_system = |allocation: &Arc<Allocation>| {
             let version = self.version_of(allocation);

@@ -210,8 +210,9 @@ impl WorkState {
             self.note_version(version);
         }
         let draining = records.all::<WorkNode>().filter(|node| node.drain.is_some());
-        self.memory.draining = draining.map(|node| node.id).collect();
-        self.memory.marked_drains = self.memory.draining.clone();
+        self.memory.marked_drains = draining.map(|node| node.id).collect();
+        let shedding = records.all::<WorkNode>().filter(|node| node.sheds_allocations());
+        self.memory.draining = shedding.map(|node| node.id).collect();
     }
 
     /// Marks every job, also the purged ones of which records are left.

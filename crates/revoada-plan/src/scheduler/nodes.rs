@@ -54,7 +54,10 @@ impl WorkState {
 
     /// Writes a node, and marks the jobs that may fit now, or have to tell another reason why they do not.
     pub(super) fn write_node(&mut self, node: WorkNode) {
-        let (id, is_open, is_draining) = (node.id, node.is_open(), node.drain.is_some());
+        let (id, is_open, is_draining) = (node.id, node.is_open(), node.sheds_allocations());
+        if node.drain.is_some() {
+            self.memory.marked_drains.insert(id);
+        }
         let has_moved = self
             .get::<WorkNode>(&id)
             .is_some_and(|old| old.fingerprint.address != node.fingerprint.address);
@@ -71,7 +74,6 @@ impl WorkState {
         }
         if is_draining {
             self.memory.draining.insert(id);
-            self.memory.marked_drains.insert(id);
         } else {
             self.memory.draining.remove(&id);
         }

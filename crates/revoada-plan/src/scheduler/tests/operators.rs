@@ -227,3 +227,30 @@ fn a_job_that_changes_for_ever_keeps_a_bounded_history() {
     );
     assert_eq!(bench.allocations().len(), limits::ENDED_ALLOCATIONS_MAX + 2);
 }
+
+#[test]
+fn a_drain_moves_nothing_during_its_pause_even_under_a_new_leader() {
+    for deadline_ns in [-1, 0] {
+        let mut bench = SchedulerBench::new(1);
+        bench.send(run("web", 1, &json!({})));
+        bench.send(join(2, machine(2)));
+        bench.converge();
+        let drain = NodeDrain {
+            deadline_ns,
+            pause_ns: SECOND,
+            ..NodeDrain::default()
+        };
+        bench.send(WorkCommand::Drain {
+            node: WorkId(1),
+            drain: Some(drain),
+            mark_eligible: false,
+        });
+        bench.change_leader();
+        bench.wait(SECOND - 1);
+        assert_eq!(bench.live()[0].node, WorkId(1));
+        bench.wait(1);
+        bench.converge();
+        assert_eq!(bench.live()[0].node, WorkId(2));
+        assert_eq!(bench.state.get::<WorkNode>(&WorkId(1)).unwrap().drain, None);
+    }
+}
