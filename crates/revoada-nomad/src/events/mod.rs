@@ -101,8 +101,7 @@ fn events_between(older: &WorkState, newer: &WorkState) -> Vec<WorkEvent> {
         if before.map(identity) != after.map(identity)
             && let Some((job, version)) = job.and_then(|job| Some((job, state.newest_version(&job.key)?)))
         {
-            let is_stopped = after.is_none() || version.stop;
-            let kind = if is_stopped { "JobDeregistered" } else { "JobRegistered" };
+            let kind = job_kind(before, after, version.stop);
             add(kind, EventSubject::Job(Arc::clone(job), Arc::clone(version)));
         }
     }
@@ -143,6 +142,16 @@ fn events_between(older: &WorkState, newer: &WorkState) -> Vec<WorkEvent> {
         }
     }
     events
+}
+
+/// Names an event after its cause, as Nomad does: a new status alone is no submission.
+fn job_kind(before: Option<&Arc<JobRecord>>, after: Option<&Arc<JobRecord>>, is_stopped: bool) -> &'static str {
+    let submission = |job: &Arc<JobRecord>| (job.indexes.create, job.version);
+    match after {
+        Some(_) if before.map(submission) == after.map(submission) => "AllocationUpdated",
+        Some(_) if !is_stopped => "JobRegistered",
+        _ => "JobDeregistered",
+    }
 }
 
 fn node_kind(before: Option<&Arc<WorkNode>>, after: Option<&Arc<WorkNode>>) -> &'static str {
