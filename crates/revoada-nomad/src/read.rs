@@ -1,7 +1,8 @@
 //! Reads: check the permission, wait for the index, and render one snapshot on another thread.
 //!
-//! A read is a plain function of a snapshot, so none of them can forget a header or block the runtime. Rejected: waking a
-//! query only for its own records. Nomad's clients have to expect an unchanged answer with a new index anyway.
+//! A read is a plain function of a snapshot, so none of them can forget a header or block the runtime. As in Nomad, a
+//! read of one record has that record's index. Rejected: waking a list only for its own records. Nomad's clients have to
+//! expect an unchanged answer with a new index anyway.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use revoada_core::access::AccessVerb;
 use revoada_plan::{
-    Allocation, JobDeployment, JobEvaluation, NamespacedName, WorkId, WorkRecord, WorkState, WorkTable,
+    Allocation, JobDeployment, JobEvaluation, JobRecord, JobVariable, NamespacedName, WorkId, WorkRecord, WorkState,
+    WorkTable,
 };
 use revoada_store::access::CallerStanding;
 use serde_json::Value;
@@ -122,9 +124,27 @@ pub(crate) fn record_in<'a, R: WorkRecord<Key = WorkId>>(
 }
 
 impl ReadRoute {
-    fn index_in(&self, state: &WorkState) -> u64 {
+    /// Returns the index of the one record that it reads; none for a list, and for a record that does not exist.
+    fn record_index(&self, state: &WorkState, key: &NamespacedName) -> Option<u64> {
+        let id = || key.name.parse::<WorkId>().ok();
+        let indexes = match (self.subject, self.tables) {
+            (ReadSubject::Job(_), [WorkTable::Jobs] | [WorkTable::Jobs, WorkTable::Versions]) => {
+                let versions = state.versions_of(key).map(|version| version.indexes.modify);
+                return Some(versions.fold(state.get::<JobRecord>(key)?.indexes.modify, u64::max));
+            }
+            (ReadSubject::Allocation, _) => state.get::<Allocation>(&id()?)?.indexes,
+            (ReadSubject::Evaluation, [WorkTable::Evaluations]) => state.get::<JobEvaluation>(&id()?)?.indexes,
+            (ReadSubject::Deployment, [WorkTable::Deployments]) => state.get::<JobDeployment>(&id()?)?.indexes,
+            (ReadSubject::Variable, _) => state.get::<JobVariable>(key)?.indexes,
+            _ => return None,
+        };
+        Some(indexes.modify)
+    }
+
+    fn index_in(&self, state: &WorkState, key: &NamespacedName) -> u64 {
         let indexes = self.tables.iter().map(|table| state.index_of(*table));
-        indexes.max().unwrap_or_else(|| state.index())
+        let index = self.record_index(state, key).or_else(|| indexes.max());
+        index.unwrap_or_else(|| state.index())
     }
 
     pub async fn answer(self, call: &NomadCall, name: &str) -> NomadAnswer {
@@ -133,14 +153,15 @@ impl ReadRoute {
             true => call.committed(),
             false => call.newest().await?,
         };
+        let key = NamespacedName::new(call.query.namespace(), name);
         let needed = |state: &WorkState| Vec::from_iter(self.subject.permission(state, &call.query, name));
-        if after > 0 && !self.tables.is_empty() && self.index_in(&state) <= after {
+        if after > 0 && !self.tables.is_empty() && self.index_in(&state, &key) <= after {
             let lost = permission_lost(&call.caller, needed(&state));
             // A query that waits must not keep an old snapshot alive.
             drop(state);
             let wait = wait.unwrap_or(QUERY_WAIT_DEFAULT).min(QUERY_WAIT_MAX);
             let mut states = call.cluster().states();
-            let passed = states.wait_for(|state| self.index_in(state) > after);
+            let passed = states.wait_for(|state| self.index_in(state, &key) > after);
             tokio::select! {
                 biased;
                 error = lost => return Err(error.into()),
@@ -149,7 +170,7 @@ impl ReadRoute {
             }
             state = call.committed();
         }
-        let index = self.index_in(&state);
+        let index = self.index_in(&state, &key);
         let view = ReadView {
             standing: call.require_all(&needed(&state)).await?,
             state,

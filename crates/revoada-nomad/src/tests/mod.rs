@@ -115,6 +115,22 @@ async fn a_blocking_query_waits_for_its_own_table_or_its_time() {
 }
 
 #[tokio::test]
+async fn a_read_of_one_job_keeps_its_index_while_other_jobs_change() {
+    let api = Fixture::start().await;
+    api.run(job("web", "raw_exec")).await;
+    let index = async |request| api.ask(&api.root, request, "").await.header("x-nomad-index");
+    let before = index("GET /v1/job/web").await;
+    api.run(job("other", "raw_exec")).await;
+    assert_eq!(index("GET /v1/job/web").await, before);
+    assert_eq!(
+        api.get("GET /v1/job/web/evaluations").await[0]["WaitUntil"],
+        Value::Null
+    );
+    index("DELETE /v1/job/web?purge=true").await;
+    assert!(index("GET /v1/job/web").await.parse::<u64>().unwrap() > before.parse().unwrap());
+}
+
+#[tokio::test]
 async fn pages_follow_each_other_in_both_directions_behind_the_filter() {
     let api = Fixture::start().await;
     for (id, driver) in [("a", "docker"), ("b", "raw_exec"), ("é%41", "docker"), ("d", "docker")] {
