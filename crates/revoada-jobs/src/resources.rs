@@ -127,7 +127,7 @@ impl RunningBackend {
             ))
         };
         let referenced = self.referenced_by(resource, beside).await?;
-        let PodJob { job, secrets, .. } = job_of_resource(&resource.content, &referenced).map_err(refused)?;
+        let PodJob { job, secrets } = job_of_resource(&resource.content, &referenced).map_err(refused)?;
         let target = JobTarget {
             region: &self.settings.region,
             namespace: Some(reference.namespace.as_str()).filter(|namespace| !namespace.is_empty()),

@@ -110,6 +110,11 @@ impl JobFindings {
         self.place.truncate(length);
     }
 
+    /// Returns the warnings, even if there are problems.
+    pub(crate) fn into_warnings(self) -> Vec<String> {
+        self.warnings
+    }
+
     /// Returns the warnings if there is no problem.
     pub(crate) fn finish(self) -> Result<Vec<String>, InvalidJob> {
         if self.problems.is_empty() {

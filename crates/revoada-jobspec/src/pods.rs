@@ -47,11 +47,18 @@ pub struct PodJob {
     pub job: Value,
     /// Values from Secrets, which its templates read from the variable `nomad/jobs/ID`.
     pub secrets: revoada_plan::StringMap,
-    /// Fields that have no effect.
-    pub warnings: Vec<String>,
 }
 
 impl PodJob {
+    /// Returns the fields of a resource that have no effect in its job. It needs no ConfigMap and no Secret.
+    pub fn warnings(resource: &Value) -> Vec<String> {
+        let referenced = ReferencedDocuments::new();
+        let mut reader = PodReader::new(resource, template_of(resource), &referenced);
+        let mut group = reader.group();
+        reader.add_rollout(&mut group);
+        reader.found.into_warnings()
+    }
+
     /// Returns the kinds and names of the ConfigMaps and Secrets that a resource refers to.
     pub fn references(resource: &Value) -> Vec<(String, String)> {
         let pod = &template_of(resource)["spec"];
@@ -119,10 +126,10 @@ pub fn job_of_resource(resource: &Value, referenced: &ReferencedDocuments) -> Re
         format_args!("the values from Secrets have {bytes} bytes, and the limit is {VARIABLE_BYTES_MAX}"),
     );
     let job = json!({"ID": reader.job_id, "Namespace": resource["metadata"]["namespace"], "Type": "service", "TaskGroups": [group]});
+    reader.found.finish()?;
     Ok(PodJob {
         job,
         secrets: reader.secrets,
-        warnings: reader.found.finish()?,
     })
 }
 

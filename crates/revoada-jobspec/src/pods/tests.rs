@@ -102,7 +102,7 @@ fn a_stateful_set_becomes_a_job_that_needs_no_host_access() {
     assert_eq!(main.services[0].checks[1].check_restart.as_ref().unwrap().limit, 3);
     assert_eq!(host_options(&job), [""; 0]);
     assert_eq!(
-        translate(&yaml(DATABASE)).unwrap().warnings,
+        PodJob::warnings(&yaml(DATABASE)),
         ["spec.template.spec.tolerations has no effect"]
     );
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use revoada::client::message::AppliedResource;
 use revoada_core::resource::Resource;
-use revoada_jobspec::{PodJob, job_of_resource};
+use revoada_jobspec::PodJob;
 
 use super::input::{ComposeDocument, MERGE, PreparedJob, is_job_file, prepare_job_file};
 use super::runners::{WorkRunners, is_work};
@@ -55,7 +55,9 @@ impl AppliedWork {
             .iter()
             .filter(|one| runners.has_jobs() && is_work(one) && !runners.leave_idle(one))
         {
-            warn_of_unused_fields(pod, &resources);
+            for warning in PodJob::warnings(&pod.content) {
+                note(printable(&format!("warning: {}: {warning}", pod.reference)));
+            }
             work.has_pods = true;
         }
         let mut projects = compose.iter().peekable();
@@ -105,24 +107,4 @@ fn refuse_shared_projects(compose: &[(usize, ComposeDocument)], arguments: &Appl
         }
     }
     Ok(())
-}
-
-/// Prints the fields of a resource that have no effect in its job. The node reports the errors, since only it has every
-/// ConfigMap and Secret.
-fn warn_of_unused_fields(resource: &Resource, beside: &[Resource]) {
-    let find = |(kind, name): (String, String)| {
-        let is_it = |other: &&Resource| other.reference.kind == kind && other.reference.name == name;
-        let content = beside.iter().rfind(is_it)?.content.clone();
-        Some(((kind, name), content))
-    };
-    let referenced = PodJob::references(&resource.content)
-        .into_iter()
-        .filter_map(find)
-        .collect();
-    for warning in job_of_resource(&resource.content, &referenced)
-        .iter()
-        .flat_map(|job| &job.warnings)
-    {
-        note(printable(&format!("warning: {}: {warning}", resource.reference)));
-    }
 }
