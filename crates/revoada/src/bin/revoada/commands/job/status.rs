@@ -68,10 +68,12 @@ async fn ports(context: &CommandContext, named: &NamedJob, stub: &Value) -> Resu
 fn group(group: &Value, summary: &Value, deployment: &Value) -> Value {
     let name = text(&group["Name"]);
     let count = |field: &str| number(&summary["Summary"][name][field]);
+    // A deployment keeps its count after the allocations have ended.
+    let healthy = deployment["TaskGroups"][name]["HealthyAllocs"].as_u64();
     json!({
         "name": name, "count": group["Count"], "queued": count("Queued"), "starting": count("Starting"),
         "running": count("Running"), "failed": count("Failed"), "complete": count("Complete"), "lost": count("Lost"),
-        "healthy": deployment["TaskGroups"][name]["HealthyAllocs"],
+        "healthy": healthy.map(|healthy| healthy.min(count("Running"))),
     })
 }
 
@@ -126,10 +128,40 @@ fn render(status: &Value, state: &str, failed: &Value, colour: bool) -> String {
     if !items(&status["allocations"]).is_empty() {
         parts.push(allocations_table(status).render(colour));
     }
-    parts.extend([placement::explain(failed), waiting.collect()]);
-    parts.extend(failing_tasks(status, colour));
+    parts.extend([placement::explain(&beyond_waiting(failed, status)), waiting.collect()]);
+    let mut failing = failing_tasks(status, colour);
+    if !failing.is_empty() {
+        let more = failing.len().saturating_sub(TASKS_SHOWN_MAX);
+        failing.truncate(TASKS_SHOWN_MAX);
+        failing.push(advice(name, namespace, more));
+    }
+    parts.extend(failing);
     parts.retain(|part| !part.is_empty());
     parts.join("\n")
+}
+
+/// Returns the failures of the groups that have another reason than the one that they wait for.
+fn beyond_waiting(failed: &Value, status: &Value) -> Value {
+    let has_other = |(group, metrics): &(&String, &Value)| {
+        let why = status["waiting"][group.as_str()].as_str();
+        why.is_none()
+            || fields(&metrics["DimensionExhausted"]).next().is_some()
+            || fields(&metrics["ConstraintFiltered"]).any(|(constraint, _)| why != Some(constraint.as_str()))
+    };
+    fields(failed)
+        .filter(has_other)
+        .map(|(group, metrics)| (group.clone(), metrics.clone()))
+        .collect()
+}
+
+/// Returns the lines after the failing tasks, of which `more` are not shown.
+fn advice(name: &str, namespace: &str, more: usize) -> String {
+    let job = NamedJob::new(name, Some(namespace)).as_arguments();
+    let logs = printable(&format!("`revoada logs job/{job}` prints the output of the tasks"));
+    match more {
+        0 => format!("{logs}\n"),
+        _ => format!("-o json has the events of {more} more\n{logs}\n"),
+    }
 }
 
 fn groups_table(status: &Value) -> TextTable {
@@ -184,11 +216,7 @@ fn failing_tasks(status: &Value, colour: bool) -> Vec<String> {
             let is_unwell = task["failed"] == true || number(&task["restarts"]) > 0 || one["healthy"] == false;
             (is_unwell || task["state"] == "pending") && !items(&task["events"]).is_empty()
         };
-        for task in items(&one["tasks"])
-            .iter()
-            .filter(is_failing)
-            .take(TASKS_SHOWN_MAX - parts.len())
-        {
+        for task in items(&one["tasks"]).iter().filter(is_failing) {
             let mut table = TextTable::new(&["TIME", "EVENT", "MESSAGE"]).wrapped();
             for event in items(&task["events"]).iter().take(EVENTS_SHOWN_MAX) {
                 table.row(["time", "type", "message"].map(|field| text(&event[field]).into()));
