@@ -20,6 +20,7 @@ mod options;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -32,6 +33,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_net::backoff::Backoff;
 use revoada_plan::{AllocatedPort, DriverHealth, NodeAssignment, StringMap, WorkId};
@@ -39,7 +41,7 @@ use rustix::fs::Mode;
 use rustix::io::Errno;
 use tokio::sync::{OnceCell, watch};
 
-use self::engine::{CHANGE_TIME, ContainerEngine};
+use self::engine::{CHANGE_TIME, ContainerEngine, EngineCallError};
 use self::environment::EngineVariables;
 use self::images::ImagePulls;
 use self::network::SharedNetwork;
@@ -420,16 +422,26 @@ pub(crate) fn remove_all(folder: &Path) -> io::Result<()> {
         return Ok(());
     };
     let label = identity::agent_label(folder);
-    // The caller's thread may have a runtime already.
-    let removing = std::thread::Builder::new().spawn(move || {
+    run_apart(Box::pin(async move { engine.remove_labelled(&label).await }))
+}
+
+/// Deletes the named volumes of the agent with this folder, without a runtime: for [`crate::delete_volumes`].
+pub(crate) fn remove_volumes(folder: &Path) -> io::Result<()> {
+    match ContainerEngine::recorded(folder).zip(volumes::recorded_prefix(folder)) {
+        Some((engine, prefix)) => run_apart(Box::pin(async move { volumes::remove(&engine, &prefix).await })),
+        None => Ok(()),
+    }
+}
+
+/// Waits for calls of the engine in a thread of their own, because the caller's may have a runtime already.
+fn run_apart(calls: BoxFuture<'static, Result<(), EngineCallError>>) -> io::Result<()> {
+    let calling = std::thread::Builder::new().spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime
-            .block_on(engine.remove_labelled(&label))
-            .map_err(io::Error::other)
+        runtime.block_on(calls).map_err(io::Error::other)
     });
-    removing?
+    calling?
         .join()
-        .map_err(|_| io::Error::other("the removal of containers panicked"))?
+        .map_err(|_| io::Error::other("a call of the container engine panicked"))?
 }
 
 /// Runs `revoada task network SOCKET`, the holder of an allocation's network.

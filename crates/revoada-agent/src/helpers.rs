@@ -44,3 +44,12 @@ pub fn kill_tasks(folder: &Path, gently: bool) -> io::Result<usize> {
     let count = halt::halt(folder, &folders::allocation_ids(folder), gently);
     containers::remove_all(folder).and(count)
 }
+
+/// Deletes the named volumes of the agent with this folder from the container engine, after [`kill_tasks`] and before
+/// the folder is deleted.
+///
+/// # Errors
+/// The engine does not answer, or a container uses one of them.
+pub fn delete_volumes(folder: &Path) -> io::Result<()> {
+    containers::remove_volumes(folder)
+}

@@ -40,4 +40,4 @@ mod templates;
 
 pub use agent::{AgentSettings, NodeAgent, PeerDialer, TaskLease};
 pub use duplex::{body_of, stream_of};
-pub use helpers::{helper_main, kill_tasks};
+pub use helpers::{delete_volumes, helper_main, kill_tasks};

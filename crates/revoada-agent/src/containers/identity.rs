@@ -49,7 +49,12 @@ pub(super) fn container_name(of: &AllocationContext, task: &str) -> String {
 /// Returns the engine's name for a named volume, which belongs to one namespace on one node.
 pub(super) fn volume_name(of: &AllocationContext, name: &str) -> String {
     let namespace = plain(&of.allocation.job.namespace);
-    format!("revoada.{}.{namespace}.{}", of.settings.node.short(), plain(name))
+    format!("{}{namespace}.{}", volume_prefix(of), plain(name))
+}
+
+/// Returns the beginning of the names of all named volumes of an allocation's node.
+pub(super) fn volume_prefix(of: &AllocationContext) -> String {
+    format!("revoada.{}.", of.settings.node.short())
 }
 
 /// Returns a part of a name that the engines accept. Different names give different parts: only a digest has `--` before it.

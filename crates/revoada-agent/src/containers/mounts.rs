@@ -15,8 +15,8 @@ use rustix::fs::{FileType, Mode, OFlags};
 use rustix::mount::UnmountFlags;
 
 use super::arguments::{EngineFlags, submitted};
-use super::identity;
 use super::options::ContainerOptions;
+use super::{identity, volumes};
 use crate::task::TaskContext;
 
 /// The most mounts that a task may ask for.
@@ -309,7 +309,10 @@ pub(super) fn add_flags(task: &TaskContext, hosts: Option<PathBuf>, flags: &mut 
                 mount.options.push("z".to_owned());
                 resolve(task, path, mount.creates, &index.to_string())?
             }
-            MountSource::Volume(Some(name)) => identity::volume_name(&task.of, name).into(),
+            MountSource::Volume(Some(name)) => {
+                volumes::record(&task.of).map_err(|error| format!("cannot record the volume {name:?}: {error}"))?;
+                identity::volume_name(&task.of, name).into()
+            }
             MountSource::Volume(None) | MountSource::Memory => PathBuf::new(),
         };
         mount.add_flag(&source.to_string_lossy(), flags)?;

@@ -22,6 +22,7 @@ info) echo '{"host": {"cgroupControllers": ["cpu", "memory"]}, "version": {"Vers
 image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo 'IMAGE {"StopSignal": "quit"}';;
 pull) cat "$DOCKER_CONFIG/config.json" > credentials; [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
 create) for word; do case $word in --env-file=*) cat "${word#*=}" > variables;; esac; done; env > inherited; echo ID;;
+volume) [ "$2" = rm ] || cat volumes;;
 hang) exec tail -f /dev/null;;
 esac
 "#;
@@ -388,6 +389,28 @@ async fn a_port_that_another_program_has_is_named() {
         "{error}"
     );
     assert!(error.is_recoverable);
+}
+
+#[tokio::test]
+async fn only_the_named_volumes_of_the_node_are_deleted_and_not_by_a_copy_of_its_folder() {
+    let machine = TestMachine::scripted();
+    machine.write(
+        "volumes",
+        "data\nrevoada.abcd0000.default.data\nrevoada.abcd0001.default.data\n",
+    );
+    let mount = json!({"type": "volume", "source": "data", "target": "/data"});
+    let task = machine.task(json!({"Config": {"mount": [mount]}}), 0);
+    machine.prepare(&task).await.unwrap();
+    let copy = tempfile::tempdir().unwrap();
+    for name in ["engine.json", "volume-prefix"] {
+        std::fs::copy(machine.home.path().join(name), copy.path().join(name)).unwrap();
+    }
+    remove_volumes(copy.path()).unwrap();
+    remove_volumes(machine.home.path()).unwrap();
+    assert_eq!(
+        machine.calls("volume"),
+        ["volume ls --quiet", "volume rm revoada.abcd0000.default.data"]
+    );
 }
 
 #[tokio::test]

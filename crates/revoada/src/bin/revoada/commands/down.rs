@@ -49,6 +49,9 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
     }
     jobs::stop_tasks(&folder, &names).await?;
     if arguments.purge {
+        for name in &names {
+            jobs::delete_volumes(&folder.node(name)).await?;
+        }
         purge(&folder)?;
     }
     tell(context, &running, arguments.purge)

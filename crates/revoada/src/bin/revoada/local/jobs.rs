@@ -68,6 +68,16 @@ pub async fn end_tasks(node: &Path, gently: bool) -> Result<(), CliError> {
     }
 }
 
+/// Deletes the named volumes of the node with this folder, whose tasks have ended.
+pub async fn delete_volumes(node: &Path) -> Result<(), CliError> {
+    let folder = node.join(JobsConfig::FOLDER);
+    let message = format!("cannot delete the named volumes of the node in {}", node.display());
+    let deleted = tokio::task::spawn_blocking(move || revoada_agent::delete_volumes(&folder)).await;
+    deleted
+        .unwrap_or_else(|error| Err(error.into()))
+        .map_err(|error| CliError::because(ErrorKind::Unavailable, message, &error))
+}
+
 /// Ends the tasks of these nodes gently, all at once.
 pub async fn stop_tasks(folder: &LocalClusterFolder, names: &[&str]) -> Result<(), CliError> {
     let stopping = names.iter().map(async |name| end_tasks(&folder.node(name), true).await);
