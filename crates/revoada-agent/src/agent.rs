@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::{BootTime, FenceTiming};
-use revoada_plan::{
+use revoada_core::jobs::{
     Allocation, AllocationState, ClientStatus, DesiredStatus, HostVolume, JobVersion, NodeAssignment, NodeFingerprint,
     StringMap, WorkId,
 };
@@ -170,7 +170,7 @@ fn state_without_runner(allocation: &Allocation) -> Option<AllocationState> {
     state
         .tasks
         .values_mut()
-        .for_each(|task| task.phase = revoada_plan::TaskPhase::Dead);
+        .for_each(|task| task.phase = revoada_core::jobs::TaskPhase::Dead);
     Some(state)
 }
 
@@ -319,7 +319,7 @@ impl NodeAgent {
         self.0.states.subscribe()
     }
 
-    /// Ends the agent's own tasks. The supervisors keep their tasks for [`revoada_plan::limits::TASKS_OUTLIVE_NODE`].
+    /// Ends the agent's own tasks. The supervisors keep their tasks for [`revoada_core::jobs::limits::TASKS_OUTLIVE_NODE`].
     pub async fn detach(&self) {
         self.0.leaving.cancel();
         self.0.detached.cancel();

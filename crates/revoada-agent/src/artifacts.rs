@@ -16,7 +16,7 @@ use std::io::{self, Seek as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
-use revoada_plan::{StringMap, TaskArtifact};
+use revoada_core::jobs::{StringMap, TaskArtifact};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 

@@ -35,13 +35,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use revoada_core::jobs::{AllocatedPort, DriverHealth, NodeAssignment, StringMap, WorkId};
 use revoada_net::backoff::Backoff;
-use revoada_plan::{AllocatedPort, DriverHealth, NodeAssignment, StringMap, WorkId};
 use rustix::fs::Mode;
 use rustix::io::Errno;
 use tokio::sync::{OnceCell, watch};
 
-use self::engine::{CHANGE_TIME, ContainerEngine, EngineCallError};
+use self::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use self::environment::EngineVariables;
 use self::images::ImagePulls;
 use self::network::SharedNetwork;
@@ -68,7 +68,7 @@ pub(crate) struct ContainerDrivers {
     /// The environment of the engine's command.
     env: StringMap,
     /// The first engine that answers stays, because it has the containers.
-    engine: OnceCell<Arc<ContainerEngine>>,
+    engine: OnceCell<Arc<EngineClient>>,
     pulls: ImagePulls,
     networks: Mutex<BTreeMap<WorkId, Arc<SharedNetwork>>>,
 }
@@ -105,15 +105,15 @@ impl ContainerDrivers {
     }
 
     /// Returns the engine. The error has the reason why none answers, and nothing if none is installed.
-    async fn find_engine(&self) -> Result<&Arc<ContainerEngine>, Option<String>> {
+    async fn find_engine(&self) -> Result<&Arc<EngineClient>, Option<String>> {
         let finding = || async {
-            let found = ContainerEngine::find(self.settings.engine.as_deref(), &self.settings.folder, &self.env);
+            let found = EngineClient::find(self.settings.engine.as_deref(), &self.settings.folder, &self.env);
             Box::pin(found).await?.map(Arc::new).ok_or(None)
         };
         self.engine.get_or_try_init(finding).await
     }
 
-    async fn engine(&self) -> Result<Arc<ContainerEngine>, TaskSetupError> {
+    async fn engine(&self) -> Result<Arc<EngineClient>, TaskSetupError> {
         self.find_engine().await.cloned().map_err(|reason| {
             let reason = reason.as_deref().unwrap_or("install podman or docker");
             recoverable(format!("No container engine answers on this node: {reason}"))
@@ -147,7 +147,7 @@ impl ContainerDrivers {
         fingerprint
     }
 
-    async fn problem_of(&self, engine: &ContainerEngine) -> Option<String> {
+    async fn problem_of(&self, engine: &EngineClient) -> Option<String> {
         // The label is one that no container has, so the answer is short however many there are.
         let answer = engine.ask(&["ps", "--quiet", "--filter=label=dev.revoada.none"]).await;
         let has_hung = engine.has_hung.swap(false, Ordering::Relaxed);
@@ -293,7 +293,7 @@ impl TaskDriver for ContainerDrivers {
 }
 
 /// Records that the engine is about to have a container of this task. It blocks.
-fn begin_files(engine: &ContainerEngine, task: &TaskContext) -> io::Result<()> {
+fn begin_files(engine: &EngineClient, task: &TaskContext) -> io::Result<()> {
     let files = task_files(task);
     mounts::unpin(&files);
     drop(std::fs::remove_file(files.join(PROCESS_FILE)));
@@ -303,7 +303,7 @@ fn begin_files(engine: &ContainerEngine, task: &TaskContext) -> io::Result<()> {
 
 /// Returns the command that creates a task's container, and prepares its mounts and its environment. It blocks.
 fn creation(
-    engine: &ContainerEngine,
+    engine: &EngineClient,
     task: &TaskContext,
     mut flags: arguments::EngineFlags,
     variables: EngineVariables,
@@ -324,7 +324,7 @@ fn creation(
 }
 
 /// Returns the command that starts a container, and has its output and its exit code.
-fn attachment(engine: &ContainerEngine, task: &TaskContext, id: &str) -> Result<CommandLine, TaskSetupError> {
+fn attachment(engine: &EngineClient, task: &TaskContext, id: &str) -> Result<CommandLine, TaskSetupError> {
     let options = ContainerOptions(&task.spec.config);
     let has_pipe = options.flag("interactive").map_err(invalid)? && !options.flag("tty").map_err(invalid)?;
     if !(engine.is_podman && has_pipe) {
@@ -347,7 +347,7 @@ fn attachment(engine: &ContainerEngine, task: &TaskContext, id: &str) -> Result<
 /// Runs a command that creates a container with these published ports, and returns its id. A container that a crash has left
 /// with this name is deleted.
 async fn create(
-    engine: &ContainerEngine,
+    engine: &EngineClient,
     command: &CommandLine,
     name: &str,
     ports: &[AllocatedPort],
@@ -418,7 +418,7 @@ fn unwritable(error: io::Error) -> TaskSetupError {
 
 /// Deletes all containers of the agent with this folder, without a runtime: for [`crate::kill_tasks`].
 pub(crate) fn remove_all(folder: &Path) -> io::Result<()> {
-    let Some(engine) = ContainerEngine::recorded(folder) else {
+    let Some(engine) = EngineClient::recorded(folder) else {
         return Ok(());
     };
     let label = identity::agent_label(folder);
@@ -427,7 +427,7 @@ pub(crate) fn remove_all(folder: &Path) -> io::Result<()> {
 
 /// Deletes the named volumes of the agent with this folder, without a runtime: for [`crate::delete_volumes`].
 pub(crate) fn remove_volumes(folder: &Path) -> io::Result<()> {
-    match ContainerEngine::recorded(folder).zip(volumes::recorded_prefix(folder)) {
+    match EngineClient::recorded(folder).zip(volumes::recorded_prefix(folder)) {
         Some((engine, prefix)) => run_apart(Box::pin(async move { volumes::remove(&engine, &prefix).await })),
         None => Ok(()),
     }

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use async_trait::async_trait;
-use revoada_plan::StringMap;
+use revoada_core::jobs::StringMap;
 use serde::{Deserialize, Serialize};
 
 use crate::processes::TaskConfinement;

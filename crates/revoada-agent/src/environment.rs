@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
-use revoada_plan::{StringMap, TaskSpec};
+use revoada_core::jobs::{StringMap, TaskSpec};
 use serde_json::Value;
 
 use crate::processes::DEFAULT_PATH;

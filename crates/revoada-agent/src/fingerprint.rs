@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_plan::{DriverHealth, NodeFingerprint, StringMap};
+use revoada_core::jobs::{DriverHealth, NodeFingerprint, StringMap};
 use tokio::sync::oneshot;
 
 use crate::agent::{AgentSettings, AgentShared};

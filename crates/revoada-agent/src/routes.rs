@@ -21,7 +21,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use hyper::{Method, StatusCode};
-use revoada_plan::{NodeFingerprint, TaskState, WorkId};
+use revoada_core::jobs::{NodeFingerprint, TaskState, WorkId};
 use serde_json::{Map, Value, json};
 
 use self::request::{ClientAnswer, ClientQuery, ClientRefusal, json_answer, json_body};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use revoada_plan::{Allocation, JobVersion, StringMap, TaskGroup, TaskSpec};
+use revoada_core::jobs::{Allocation, JobVersion, StringMap, TaskGroup, TaskSpec};
 
 use crate::agent::AgentSettings;
 use crate::driver::TaskDriver;

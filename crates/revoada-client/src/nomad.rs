@@ -83,7 +83,7 @@ impl NomadRequest {
 
 /// An answer of Nomad's API.
 #[derive(Debug, Clone)]
-pub struct NomadAnswer {
+pub struct NomadReply {
     /// Its JSON; null for an empty body.
     pub body: Value,
     /// Its `X-Nomad-Index`, from which a blocking query continues.
@@ -146,7 +146,7 @@ impl Client {
     }
 
     /// Calls Nomad's API.
-    pub async fn nomad(&self, request: &NomadRequest) -> Result<NomadAnswer, ClientError> {
+    pub async fn nomad(&self, request: &NomadRequest) -> Result<NomadReply, ClientError> {
         let (mutation, timeout) = (request.mutation, self.options().answer_timeout);
         let answered = self.send(self.outgoing(request)).await?;
         let (status, headers, bytes) = self.whole(answered, mutation, timeout).await?;
@@ -156,7 +156,7 @@ impl Client {
         let index = headers
             .get("x-nomad-index")
             .and_then(|index| index.to_str().ok()?.parse().ok());
-        Ok(NomadAnswer {
+        Ok(NomadReply {
             body: if bytes.is_empty() {
                 Value::Null
             } else {

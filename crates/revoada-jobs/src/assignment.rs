@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use revoada_plan::{
+use revoada_core::jobs::{
     Allocation, JobVariable, JobVersion, NamespaceService, NamespacedName, NodeAssignment, PeerAllocation, WorkId,
 };
 use serde::{Deserialize, Serialize};

@@ -17,7 +17,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use revoada_core::Digest;
 use revoada_core::error::ErrorKind;
-use revoada_plan::WorkId;
+use revoada_core::jobs::WorkId;
 use revoada_store::StoreError;
 use revoada_store::access::{AccessControl, AuthenticatedCaller, CallerApi, Credential};
 use serde::{Deserialize, Serialize};

@@ -21,7 +21,7 @@ mod service;
 pub use forwarding::{NOMAD_PATH, nomad_refusal};
 pub use leader::LeaderSettings;
 pub use revoada_agent::AgentSettings;
+pub use revoada_core::jobs::{HostVolume, WorkId};
 pub use revoada_nomad::JobsMember;
-pub use revoada_plan::{HostVolume, WorkId};
 pub use roster::{WorkRoster, WorkStanding};
 pub use service::{JobsService, JobsSettings};

@@ -11,7 +11,7 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use revoada_attest::NodeId;
-use revoada_plan::{AllocationState, JobResource, NodeFingerprint, StringMap, WorkId};
+use revoada_core::jobs::{AllocationState, JobResource, NodeFingerprint, StringMap, WorkId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -65,7 +65,7 @@ pub struct HeartbeatAnswer {
 /// The job of a resource that a user has applied. The sender has checked the user's permissions.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ResourceJob {
-    pub job: revoada_plan::JobDocument,
+    pub job: revoada_core::jobs::JobDocument,
     pub secrets: StringMap,
     pub resource: JobResource,
     pub author: String,

@@ -15,8 +15,8 @@ mod validate;
 
 use std::fmt;
 
-use revoada_plan::JobDocument;
-use revoada_plan::limits::JOB_BYTES_MAX;
+use revoada_core::jobs::JobDocument;
+use revoada_core::jobs::limits::JOB_BYTES_MAX;
 use serde_json::Value;
 
 pub use host::host_options;

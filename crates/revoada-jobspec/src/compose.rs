@@ -21,7 +21,7 @@ mod yaml;
 use crate::interpolation::{DOLLAR_KEY, literal};
 use std::collections::BTreeMap;
 
-use revoada_plan::StringMap;
+use revoada_core::jobs::StringMap;
 use serde_json::Value;
 
 use crate::InvalidJob;

@@ -7,7 +7,7 @@ use croner::Cron;
 use croner::parser::CronParser;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use revoada_plan::PeriodicSpec;
+use revoada_core::jobs::PeriodicSpec;
 
 /// The longest cron expression.
 const CRON_BYTES_MAX: usize = 1_024;

@@ -13,8 +13,8 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use revoada_plan::limits::VARIABLE_BYTES_MAX;
-use revoada_plan::{META_ORDERED_INIT, META_RESTART};
+use revoada_core::jobs::limits::VARIABLE_BYTES_MAX;
+use revoada_core::jobs::{META_ORDERED_INIT, META_RESTART};
 use serde_json::{Value, json};
 
 use crate::InvalidJob;
@@ -46,7 +46,7 @@ pub struct PodJob {
     /// The job in Nomad's JSON, for [`crate::admit_job`].
     pub job: Value,
     /// Values from Secrets, which its templates read from the variable `nomad/jobs/ID`.
-    pub secrets: revoada_plan::StringMap,
+    pub secrets: revoada_core::jobs::StringMap,
 }
 
 impl PodJob {

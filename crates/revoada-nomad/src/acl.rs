@@ -6,7 +6,7 @@
 use axum::http::{StatusCode, header};
 use revoada_core::access::{AccessKind, AccessObject, ReadyRole, TokenSpec};
 use revoada_core::error::ErrorKind;
-use revoada_plan::WorkId;
+use revoada_core::jobs::WorkId;
 use revoada_store::access::users::TokenCreation;
 use revoada_store::access::{AccessState, Credential};
 use serde_json::Value;
@@ -14,7 +14,7 @@ use serde_json::Value::Null;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, with_index};
 use crate::json::{null_if_empty, time_of};
-use crate::permission::NeededPermission;
+use crate::permission::NomadPermission;
 use crate::read::with_read_headers;
 use crate::refusal::NomadRefusal;
 
@@ -80,7 +80,7 @@ fn has_bootstrap_token(state: &AccessState) -> bool {
 /// Creates a token with the role `admin`, for a caller who is an administrator already.
 pub(crate) async fn bootstrap(call: &mut NomadCall, body: axum::body::Body) -> NomadAnswer {
     let change = AuditedChange::of_cluster("create", &format!("Token of {BOOTSTRAP_USER}"));
-    call.authorize(change, NeededPermission::everything()).await?;
+    call.authorize(change, NomadPermission::everything()).await?;
     if !call.fields(body).await?.text("BootstrapSecret")?.is_empty() {
         return Err(NomadRefusal::bad_request(
             "a bootstrap token cannot be chosen: run the command without one",

@@ -8,13 +8,13 @@ use axum::http::StatusCode;
 use revoada_core::access::AccessVerb;
 use revoada_core::access::cluster_resource::NODES;
 use revoada_core::error::ErrorKind;
-use revoada_plan::{WorkCommand, WorkNode};
+use revoada_core::jobs::{WorkCommand, WorkNode};
 use serde_json::Value;
 use serde_json::Value::Null;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, empty_response, with_index};
 use crate::json::{empty_list, object_of, time_of};
-use crate::permission::NeededPermission;
+use crate::permission::NomadPermission;
 use crate::read::ReadView;
 use crate::refusal::{NomadRefusal, response_of};
 use crate::render::NOMAD_VERSION;
@@ -141,7 +141,7 @@ pub(crate) fn scheduler_configuration(view: &ReadView) -> NomadAnswer {
 
 /// Accepts the settings that are in force, and refuses others.
 pub(crate) async fn configure_scheduler(call: &mut NomadCall, body: Body) -> NomadAnswer {
-    call.require(NeededPermission::on_cluster(AccessVerb::Update, NODES))
+    call.require(NomadPermission::on_cluster(AccessVerb::Update, NODES))
         .await?;
     let (mut fields, settings) = (call.fields(body).await?, scheduler_settings());
     for (name, fixed) in settings.as_object().into_iter().flatten() {
@@ -165,7 +165,7 @@ pub(crate) enum MembershipRequest {
 }
 
 pub(crate) async fn change_membership(call: &mut NomadCall, request: MembershipRequest) -> NomadAnswer {
-    call.require(NeededPermission::on_cluster(AccessVerb::Update, NODES))
+    call.require(NomadPermission::on_cluster(AccessVerb::Update, NODES))
         .await?;
     let (index, region) = (call.committed().index(), call.cluster().region());
     let is_named = |member: &JobsMember| {
@@ -190,14 +190,14 @@ pub(crate) async fn change_membership(call: &mut NomadCall, request: MembershipR
 
 pub(crate) async fn collect_garbage(call: &mut NomadCall) -> NomadAnswer {
     let change = AuditedChange::of_cluster("collect-garbage", "NomadJob");
-    call.authorize(change, NeededPermission::everything()).await?;
+    call.authorize(change, NomadPermission::everything()).await?;
     let outcome = call.execute(WorkCommand::CollectGarbage).await?;
     Ok(empty_response(StatusCode::OK, outcome.index))
 }
 
 /// Does nothing: the scheduler writes a job's summary together with its allocations.
 pub(crate) async fn reconcile_summaries(call: &mut NomadCall) -> NomadAnswer {
-    call.require(NeededPermission::everything()).await?;
+    call.require(NomadPermission::everything()).await?;
     Ok(empty_response(StatusCode::OK, call.newest().await?.index()))
 }
 

@@ -5,13 +5,13 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use revoada_core::access::AccessVerb;
-use revoada_plan::{Allocation, JobEvaluation, NamespaceService, WorkCommand};
+use revoada_core::jobs::{Allocation, JobEvaluation, NamespaceService, WorkCommand};
 use serde_json::Value;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id};
 use crate::job_changes::evaluation_fields;
 use crate::listing::{ItemForm, by_age};
-use crate::permission::{JOBS, NeededPermission};
+use crate::permission::{JOBS, NomadPermission};
 use crate::query::ALL_NAMESPACES;
 use crate::read::{ReadView, record_in};
 use crate::refusal::NomadRefusal;
@@ -41,7 +41,7 @@ pub(crate) fn get(view: &ReadView) -> NomadAnswer {
 
 pub(crate) async fn stop(call: &mut NomadCall, id: &str) -> NomadAnswer {
     let allocation = Arc::clone(record_in::<Allocation>(&*call.newest().await?, "alloc", id)?);
-    let needed = NeededPermission::on_job(AccessVerb::Update, JOBS, &allocation.job);
+    let needed = NomadPermission::on_job(AccessVerb::Update, JOBS, &allocation.job);
     call.authorize(audited("stop", &allocation), needed).await?;
     let command = WorkCommand::StopAllocation {
         allocation: allocation.id,

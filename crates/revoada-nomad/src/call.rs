@@ -8,7 +8,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use revoada_core::error::ErrorKind;
-use revoada_plan::{NamespacedName, WorkCommand, WorkId, WorkOutcome, WorkState};
+use revoada_core::jobs::{NamespacedName, WorkCommand, WorkId, WorkOutcome, WorkState};
 use revoada_store::access::{AccessControl, AuthenticatedCaller, CallerStanding};
 use revoada_store::audit::AuditTrail;
 use serde_json::Value;
@@ -17,7 +17,7 @@ use tokio::sync::{RwLock, Semaphore};
 use crate::events::EventBuffer;
 use crate::json::RequestFields;
 use crate::limits::{AUDIT_REFERENCE_CHARS_MAX, BODY_BYTES_INLINE_MAX, BODY_BYTES_MAX, BODY_WAIT_MAX};
-use crate::permission::{NeededPermission, require_all};
+use crate::permission::{NomadPermission, require_all};
 use crate::query::NomadQuery;
 use crate::refusal::{JSON, NomadRefusal, response_of};
 use crate::{JobsCluster, JobsUnavailable, WorkFailure};
@@ -129,12 +129,12 @@ impl NomadCall {
     }
 
     /// Returns the caller's permissions if they include all of `needed`.
-    pub async fn require_all(&self, needed: &[NeededPermission]) -> Result<CallerStanding, NomadRefusal> {
+    pub async fn require_all(&self, needed: &[NomadPermission]) -> Result<CallerStanding, NomadRefusal> {
         let decide = |standing: &CallerStanding| require_all(standing, needed).map(|()| standing.clone());
         Ok(Box::pin(self.caller.check(decide)).await?)
     }
 
-    pub async fn require(&self, needed: NeededPermission) -> Result<CallerStanding, NomadRefusal> {
+    pub async fn require(&self, needed: NomadPermission) -> Result<CallerStanding, NomadRefusal> {
         self.require_all(&[needed]).await
     }
 
@@ -142,7 +142,7 @@ impl NomadCall {
     pub async fn authorize(
         &mut self,
         change: AuditedChange,
-        needed: NeededPermission,
+        needed: NomadPermission,
     ) -> Result<CallerStanding, NomadRefusal> {
         self.change = Some(change);
         self.require(needed).await
@@ -153,7 +153,7 @@ impl NomadCall {
         if options.is_empty() {
             return Ok(());
         }
-        let needed = NeededPermission::host_access(&job.namespace);
+        let needed = NomadPermission::host_access(&job.namespace);
         match self.require(needed.clone()).await {
             Err(refusal) if refusal.kind == ErrorKind::Denied => Err(NomadRefusal::denied(format_args!(
                 "the job {:?} reaches the host of its node ({}), and {:?} may not {}; the role admin includes that \

@@ -12,11 +12,11 @@ use axum::response::Response;
 use revoada_core::access::AccessVerb;
 use revoada_core::access::cluster_resource::NODES;
 use revoada_core::error::{ErrorChain, ErrorKind};
-use revoada_plan::{Allocation, WorkId, WorkNode, WorkNodeStatus};
+use revoada_core::jobs::{Allocation, WorkId, WorkNode, WorkNodeStatus};
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id, read_body};
 use crate::limits::{AGENT_WAIT_MAX, BODY_BYTES_INLINE_MAX};
-use crate::permission::{JOB_EXEC, JOB_FILES, JOB_LOGS, JOBS, NeededPermission};
+use crate::permission::{JOB_EXEC, JOB_FILES, JOB_LOGS, JOBS, NomadPermission};
 use crate::read::with_read_headers;
 use crate::refusal::{ERROR_HEADER, JSON, NomadRefusal, PLAIN_TEXT, response_of};
 use crate::streams::{permission_lost, until_lost};
@@ -64,7 +64,7 @@ impl<'a> AgentRoute<'a> {
 struct AgentTarget {
     node: Arc<WorkNode>,
     allocation: Option<WorkId>,
-    needed: Vec<NeededPermission>,
+    needed: Vec<NomadPermission>,
 }
 
 async fn authorize_node(call: &mut NomadCall, route: AgentRoute<'_>) -> Result<AgentTarget, NomadRefusal> {
@@ -72,7 +72,7 @@ async fn authorize_node(call: &mut NomadCall, route: AgentRoute<'_>) -> Result<A
     let node = nodes::addressed(&state, call.query.get("node_id"), call.called_node()).cloned();
     let reference = format!("Node {}", node.as_ref().map_or("", |node| &node.name));
     call.change = route.audited.map(|verb| AuditedChange::of_cluster(verb, &reference));
-    let needed = vec![NeededPermission::on_cluster(route.verb, route.resource)];
+    let needed = vec![NomadPermission::on_cluster(route.verb, route.resource)];
     call.require_all(&needed).await?;
     Ok(AgentTarget {
         node: node?,
@@ -90,7 +90,7 @@ async fn authorize_allocation(
     let unknown = || NomadRefusal::not_found(format_args!("Unknown allocation \"{id}\""));
     let allocation = state.get::<Allocation>(&id).ok_or_else(unknown)?;
     call.change = route.audited.map(|verb| allocations::audited(verb, allocation));
-    let mut needed = vec![NeededPermission::on_job(route.verb, route.resource, &allocation.job)];
+    let mut needed = vec![NomadPermission::on_job(route.verb, route.resource, &allocation.job)];
     call.require_all(&needed).await?;
     if route.resource == JOB_EXEC {
         let options = match state.version_of(allocation) {
@@ -98,7 +98,7 @@ async fn authorize_allocation(
             None => vec!["the job was purged, so its options are unknown".to_owned()],
         };
         call.require_host_access(&allocation.job, &options).await?;
-        needed.extend((!options.is_empty()).then(|| NeededPermission::host_access(&allocation.job.namespace)));
+        needed.extend((!options.is_empty()).then(|| NomadPermission::host_access(&allocation.job.namespace)));
     }
     let removed = || NomadRefusal::not_found(format_args!("Unknown node {:?}: it was removed", allocation.node_name));
     Ok(AgentTarget {

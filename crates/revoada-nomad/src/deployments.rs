@@ -5,13 +5,13 @@ use std::sync::Arc;
 use axum::body::Body;
 use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
-use revoada_plan::{JobDeployment, WorkCommand, WorkId};
+use revoada_core::jobs::{JobDeployment, WorkCommand, WorkId};
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id};
 use crate::job_changes::evaluation_fields;
 use crate::json::{RequestFields, merged};
 use crate::listing::by_age;
-use crate::permission::{JOBS, NeededPermission};
+use crate::permission::{JOBS, NomadPermission};
 use crate::read::{ReadView, record_in};
 use crate::refusal::NomadRefusal;
 use crate::{allocations, render};
@@ -77,7 +77,7 @@ impl DeploymentAction {
     }
 
     fn command(self, subject: &JobDeployment, fields: &mut RequestFields) -> Result<WorkCommand, NomadRefusal> {
-        use revoada_plan::DeploymentStatus::{Paused, Running};
+        use revoada_core::jobs::DeploymentStatus::{Paused, Running};
         let deployment = subject.id;
         let invalid = |text| Err(NomadRefusal::of_server(ErrorKind::Invalid, text));
         Ok(match self {
@@ -109,7 +109,7 @@ impl DeploymentAction {
 
 pub(crate) async fn change(call: &mut NomadCall, body: Body, id: &str, action: DeploymentAction) -> NomadAnswer {
     let deployment = Arc::clone(record_in::<JobDeployment>(&*call.newest().await?, "deployment", id)?);
-    let needed = NeededPermission::on_job(AccessVerb::Update, JOBS, &deployment.job);
+    let needed = NomadPermission::on_job(AccessVerb::Update, JOBS, &deployment.job);
     let change = AuditedChange::of_job(action.verb(), &deployment.job);
     call.authorize(change, needed).await?;
     let mut fields = call.fields(body).await?;

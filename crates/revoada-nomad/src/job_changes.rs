@@ -3,14 +3,14 @@
 use axum::body::Body;
 use base64::Engine as _;
 use revoada_core::access::AccessVerb;
+use revoada_core::jobs::{JobSpec, JobVersion, NamespacedName, WorkCommand, WorkId, WorkNode, WorkOutcome, WorkState};
 use revoada_jobspec::host_options;
-use revoada_plan::{JobSpec, JobVersion, NamespacedName, WorkCommand, WorkId, WorkNode, WorkOutcome, WorkState};
 use serde_json::Value;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall};
 use crate::jobs::job_not_found;
 use crate::json::{RequestFields, id_of, merged};
-use crate::permission::{JOB_DISPATCH, JOB_SCALE, JOBS, NeededPermission};
+use crate::permission::{JOB_DISPATCH, JOB_SCALE, JOBS, NomadPermission};
 use crate::refusal::NomadRefusal;
 
 /// Returns `EvalID` and `EvalCreateIndex`.
@@ -28,7 +28,7 @@ impl NomadCall {
     /// Checks that the caller may update a job of the request's namespace, and returns its key.
     async fn authorize_update(&mut self, verb: &'static str, id: &str) -> Result<NamespacedName, NomadRefusal> {
         let job = self.key(id);
-        let needed = NeededPermission::on_job(AccessVerb::Update, JOBS, &job);
+        let needed = NomadPermission::on_job(AccessVerb::Update, JOBS, &job);
         self.authorize(AuditedChange::of_job(verb, &job), needed).await?;
         Ok(job)
     }
@@ -84,7 +84,7 @@ impl NomadCall {
 pub(crate) async fn deregister(call: &mut NomadCall, id: &str) -> NomadAnswer {
     let (job, purge) = (call.key(id), call.query.flag("purge")?);
     let change = AuditedChange::of_job(if purge { "purge" } else { "stop" }, &job);
-    let needed = NeededPermission::on_job(AccessVerb::Delete, JOBS, &job);
+    let needed = NomadPermission::on_job(AccessVerb::Delete, JOBS, &job);
     call.authorize(change, needed).await?;
     let command = WorkCommand::Deregister {
         job,
@@ -141,7 +141,7 @@ pub(crate) async fn evaluate(call: &mut NomadCall, body: Body, id: &str) -> Noma
 
 pub(crate) async fn scale(call: &mut NomadCall, body: Body, id: &str) -> NomadAnswer {
     let job = call.key(id);
-    let needed = NeededPermission::on_job(AccessVerb::Update, JOB_SCALE, &job);
+    let needed = NomadPermission::on_job(AccessVerb::Update, JOB_SCALE, &job);
     let standing = call.authorize(AuditedChange::of_job("scale", &job), needed).await?;
     let mut fields = call.fields_about(&job, body).await?;
     let mut target = fields.object("Target")?.unwrap_or_default();
@@ -154,7 +154,7 @@ pub(crate) async fn scale(call: &mut NomadCall, body: Body, id: &str) -> NomadAn
         count => count.map(|count| u32::try_from(count).unwrap_or(u32::MAX)),
     };
 
-    let _versions = match NeededPermission::host_access(&job.namespace).is_granted(&standing) {
+    let _versions = match NomadPermission::host_access(&job.namespace).is_granted(&standing) {
         true => None,
         false => {
             let versions = call.server.versions.write().await;
@@ -180,7 +180,7 @@ pub(crate) async fn scale(call: &mut NomadCall, body: Body, id: &str) -> NomadAn
 
 pub(crate) async fn dispatch(call: &mut NomadCall, body: Body, id: &str) -> NomadAnswer {
     let job = call.key(id);
-    let needed = NeededPermission::on_job(AccessVerb::Create, JOB_DISPATCH, &job);
+    let needed = NomadPermission::on_job(AccessVerb::Create, JOB_DISPATCH, &job);
     let standing = call.authorize(AuditedChange::of_job("dispatch", &job), needed).await?;
     let mut fields = call.fields_about(&job, body).await?;
     let payload = fields.text("Payload")?;
@@ -188,7 +188,7 @@ pub(crate) async fn dispatch(call: &mut NomadCall, body: Body, id: &str) -> Noma
         return Err(NomadRefusal::bad_request("the field Payload must be in base64"));
     }
     // The parameters end up in its command lines and its environment.
-    let _versions = match NeededPermission::host_access(&job.namespace).is_granted(&standing) {
+    let _versions = match NomadPermission::host_access(&job.namespace).is_granted(&standing) {
         true => None,
         false => {
             let versions = call.server.versions.write().await;
@@ -225,7 +225,7 @@ pub(crate) async fn force_launch(call: &mut NomadCall, id: &str) -> NomadAnswer 
 /// Finds a node by its id or its name. One that was purged is still in the claims of its data.
 fn node_with_data(state: &WorkState, text: &str) -> Result<WorkId, NomadRefusal> {
     let claims = state
-        .all::<revoada_plan::DataClaim>()
+        .all::<revoada_core::jobs::DataClaim>()
         .map(|one| (one.node, &one.node_name));
     let mut known = claims.chain(state.all::<WorkNode>().map(|node| (node.id, &node.name)));
     let named = known.find(|(_, name)| *name == text).map(|(id, _)| id);

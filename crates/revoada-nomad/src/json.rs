@@ -5,7 +5,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use revoada_plan::{StringMap, WorkId};
+use revoada_core::jobs::{StringMap, WorkId};
 use serde_json::Value;
 
 use crate::refusal::NomadRefusal;

@@ -3,13 +3,13 @@
 use axum::body::Body;
 use axum::http::StatusCode;
 use revoada_core::access::AccessVerb;
-use revoada_plan::{JobNamespace, NamespacedName, WorkCommand};
+use revoada_core::jobs::{JobNamespace, NamespacedName, WorkCommand};
 use serde_json::Value;
 use serde_json::Value::Null;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, empty_response};
 use crate::json::{null_if_empty, strings_of};
-use crate::permission::NeededPermission;
+use crate::permission::NomadPermission;
 use crate::read::ReadView;
 use crate::refusal::NomadRefusal;
 use crate::render::with_indexes;
@@ -24,7 +24,7 @@ fn render(namespace: &JobNamespace) -> Value {
 
 /// Returns the namespaces that the caller may read, or whose jobs it may list.
 pub(crate) fn visible(view: &ReadView) -> impl Iterator<Item = &JobNamespace> {
-    let may_get = |name: &str| NeededPermission::on_own_namespace(AccessVerb::Get, name).is_granted(&view.standing);
+    let may_get = |name: &str| NomadPermission::on_own_namespace(AccessVerb::Get, name).is_granted(&view.standing);
     let all = view.state.all::<JobNamespace>().map(AsRef::as_ref);
     all.filter(move |one: &&JobNamespace| may_get(&one.name) || view.may_list_jobs(&one.name))
 }
@@ -44,7 +44,7 @@ pub(crate) fn get(view: &ReadView) -> NomadAnswer {
 
 async fn change(call: &mut NomadCall, verb: AccessVerb, name: &str, command: WorkCommand) -> NomadAnswer {
     let change = AuditedChange::of_data(verb.name(), "NomadNamespace", &NamespacedName::new("", name));
-    let needed = NeededPermission::on_namespace(verb, name);
+    let needed = NomadPermission::on_namespace(verb, name);
     call.authorize(change, needed).await?;
     Ok(empty_response(StatusCode::OK, call.execute(command).await?.index))
 }

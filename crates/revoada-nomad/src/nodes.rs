@@ -6,14 +6,14 @@ use std::sync::Arc;
 use axum::body::Body;
 use revoada_core::access::AccessVerb;
 use revoada_core::access::cluster_resource::NODES;
-use revoada_plan::{JobRecord, NodeDrain, WorkCommand, WorkId, WorkNode, WorkState};
+use revoada_core::jobs::{JobRecord, NodeDrain, WorkCommand, WorkId, WorkNode, WorkState};
 use serde_json::Value;
 use serde_json::Value::Null;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, parse_id};
 use crate::json::{RequestFields, null_if_empty, strings_of};
 use crate::listing::{ItemForm, by_age, by_name};
-use crate::permission::NeededPermission;
+use crate::permission::NomadPermission;
 use crate::read::{ReadView, record_in};
 use crate::refusal::NomadRefusal;
 use crate::render;
@@ -179,7 +179,7 @@ pub(crate) async fn change(call: &mut NomadCall, body: Body, id: &str, action: W
     let found = record_in::<WorkNode>(&*call.newest().await?, "node", id).cloned();
     let name = found.as_ref().map_or(id, |node| &node.name);
     let change = AuditedChange::of_cluster(verb, &format!("Node {name}"));
-    let needed = NeededPermission::on_cluster(access, NODES);
+    let needed = NomadPermission::on_cluster(access, NODES);
     call.authorize(change, needed).await?;
     let (node, mut fields) = (found?.id, call.fields(body).await?);
     let cluster = call.cluster();

@@ -4,7 +4,7 @@
 //! the role `view` does not read them. Rejected: Nomad's policies, a second language for the same users.
 
 use revoada_core::access::{AccessRequest, AccessVerb, GROUP, HOST_ACCESS};
-use revoada_plan::NamespacedName;
+use revoada_core::jobs::NamespacedName;
 use revoada_store::StoreError;
 use revoada_store::access::CallerStanding;
 
@@ -18,14 +18,14 @@ pub(crate) const JOB_DISPATCH: &str = "jobs/dispatch";
 
 /// An [`AccessRequest`] that owns its names, so that a stream can keep it.
 #[derive(Debug, Clone)]
-pub(crate) struct NeededPermission {
+pub(crate) struct NomadPermission {
     verb: AccessVerb,
     group: &'static str,
     resource: &'static str,
     key: NamespacedName,
 }
 
-impl NeededPermission {
+impl NomadPermission {
     fn new(verb: AccessVerb, group: &'static str, resource: &'static str, namespace: &str, name: &str) -> Self {
         // As in Kubernetes, a rule with names grants no creation.
         let is_creation = verb == AccessVerb::Create && !resource.contains('/');
@@ -89,6 +89,6 @@ impl NeededPermission {
 }
 
 /// Returns an error unless the caller has all these permissions.
-pub(crate) fn require_all(standing: &CallerStanding, needed: &[NeededPermission]) -> Result<(), StoreError> {
+pub(crate) fn require_all(standing: &CallerStanding, needed: &[NomadPermission]) -> Result<(), StoreError> {
     needed.iter().try_for_each(|one| standing.require(&one.request()))
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
-use revoada_plan::{DEFAULT_NAMESPACE, WorkId};
+use revoada_core::jobs::{DEFAULT_NAMESPACE, WorkId};
 
 use crate::refusal::NomadRefusal;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use revoada_core::access::AccessVerb;
-use revoada_plan::{
+use revoada_core::jobs::{
     Allocation, JobDeployment, JobEvaluation, JobRecord, JobVariable, NamespacedName, WorkId, WorkRecord, WorkState,
     WorkTable,
 };
@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::call::{NomadAnswer, NomadCall, encode, parse_id, with_index};
 use crate::limits::{QUERY_WAIT_DEFAULT, QUERY_WAIT_MAX};
-use crate::permission::{JOBS, NeededPermission};
+use crate::permission::{JOBS, NomadPermission};
 use crate::query::{ALL_NAMESPACES, NomadQuery};
 use crate::refusal::{JSON, NomadRefusal, response_of};
 use crate::streams::permission_lost;
@@ -48,23 +48,23 @@ pub(crate) enum ReadSubject {
 
 impl ReadSubject {
     /// Returns none if every caller may ask: for a record that does not exist, and for a list that is filtered.
-    fn permission(self, state: &WorkState, query: &NomadQuery, name: &str) -> Option<NeededPermission> {
+    fn permission(self, state: &WorkState, query: &NomadQuery, name: &str) -> Option<NomadPermission> {
         let namespace = query.namespace();
-        let of_job = |job: &NamespacedName| NeededPermission::on_job(AccessVerb::Get, JOBS, job);
+        let of_job = |job: &NamespacedName| NomadPermission::on_job(AccessVerb::Get, JOBS, job);
         Some(match self {
             Self::Jobs | Self::Variables if namespace == ALL_NAMESPACES => return None,
             Self::Visible => return None,
             Self::Job(resource) => {
-                NeededPermission::on_job(AccessVerb::Get, resource, &NamespacedName::new(namespace, name))
+                NomadPermission::on_job(AccessVerb::Get, resource, &NamespacedName::new(namespace, name))
             }
-            Self::Jobs => NeededPermission::list_jobs(namespace),
+            Self::Jobs => NomadPermission::list_jobs(namespace),
             Self::Allocation => of_job(&state.get::<Allocation>(&name.parse().ok()?)?.job),
             Self::Evaluation => of_job(&state.get::<JobEvaluation>(&name.parse().ok()?)?.job),
             Self::Deployment => of_job(&state.get::<JobDeployment>(&name.parse().ok()?)?.job),
-            Self::Variable => NeededPermission::on_variable(AccessVerb::Get, namespace, name),
-            Self::Variables => NeededPermission::on_variable(AccessVerb::List, namespace, ""),
-            Self::Namespace => NeededPermission::on_own_namespace(AccessVerb::Get, name),
-            Self::Cluster(resource) => NeededPermission::on_cluster(AccessVerb::Get, resource),
+            Self::Variable => NomadPermission::on_variable(AccessVerb::Get, namespace, name),
+            Self::Variables => NomadPermission::on_variable(AccessVerb::List, namespace, ""),
+            Self::Namespace => NomadPermission::on_own_namespace(AccessVerb::Get, name),
+            Self::Cluster(resource) => NomadPermission::on_cluster(AccessVerb::Get, resource),
         })
     }
 }
@@ -100,7 +100,7 @@ impl ReadView {
     }
 
     pub fn may_list_jobs(&self, namespace: &str) -> bool {
-        NeededPermission::list_jobs(namespace).is_granted(&self.standing)
+        NomadPermission::list_jobs(namespace).is_granted(&self.standing)
     }
 
     /// Returns true if a list shows what belongs to this job.

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use revoada_core::access::cluster_resource::{METRICS, NODES};
 use revoada_core::error::ErrorKind;
-use revoada_plan::WorkTable::{
+use revoada_core::jobs::WorkTable::{
     self, Allocations, Deployments, Evaluations, Jobs, Namespaces, Nodes, Variables, Versions,
 };
 use revoada_store::access::{AccessControl, AuthenticatedCaller};

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use axum::body::Body;
 use revoada_core::access::AccessVerb;
 use revoada_core::access::cluster_resource::NODES;
-use revoada_plan::{Allocation, JobDeployment, JobEvaluation, JobRecord, JobSpec, WorkId, WorkNode};
+use revoada_core::jobs::{Allocation, JobDeployment, JobEvaluation, JobRecord, JobSpec, WorkId, WorkNode};
 use serde_json::Value;
 
 use crate::call::{NomadAnswer, NomadCall};
 use crate::json::{null_if_empty, object_of};
 use crate::limits::{FUZZY_MATCHES_MAX, PREFIX_MATCHES_MAX};
-use crate::permission::NeededPermission;
+use crate::permission::NomadPermission;
 use crate::read::{ReadView, with_read_headers};
 use crate::refusal::NomadRefusal;
 use crate::{namespaces, nodes, variables};
@@ -81,7 +81,7 @@ fn answer(view: &ReadView, matches: MatchesByContext, count_max: usize) -> Nomad
 }
 
 fn may_read_nodes(view: &ReadView) -> bool {
-    NeededPermission::on_cluster(AccessVerb::Get, NODES).is_granted(&view.standing)
+    NomadPermission::on_cluster(AccessVerb::Get, NODES).is_granted(&view.standing)
 }
 
 fn prefix_matches(view: &ReadView, context: &str) -> Vec<Value> {

@@ -8,12 +8,12 @@ use futures::{StreamExt as _, stream};
 use revoada_store::StoreError;
 use revoada_store::access::AuthenticatedCaller;
 
-use crate::permission::{NeededPermission, require_all};
+use crate::permission::{NomadPermission, require_all};
 
 /// Resolves as soon as the caller lacks one of the permissions, or its credential is revoked.
 pub(crate) fn permission_lost(
     caller: &AuthenticatedCaller,
-    needed: Vec<NeededPermission>,
+    needed: Vec<NomadPermission>,
 ) -> BoxFuture<'static, StoreError> {
     let caller = caller.clone();
     Box::pin(async move { caller.lost(|standing| require_all(standing, &needed)).await })

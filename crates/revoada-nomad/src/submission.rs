@@ -5,12 +5,12 @@ use std::sync::Arc;
 use axum::body::Body;
 use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
-use revoada_jobspec::{AdmittedJob, InvalidJob, JobFileVariables, JobTarget};
-use revoada_plan::limits::JOB_BYTES_MAX;
-use revoada_plan::{
+use revoada_core::jobs::limits::JOB_BYTES_MAX;
+use revoada_core::jobs::{
     DEFAULT_NAMESPACE, JobDocument, JobNamespace, JobRecord, JobRegistration, JobSource, JobVersion, NamespacedName,
     WorkCommand, WorkState,
 };
+use revoada_jobspec::{AdmittedJob, InvalidJob, JobFileVariables, JobTarget};
 use serde_json::Value;
 use serde_json::Value::Null;
 
@@ -18,7 +18,7 @@ use crate::call::{AuditedChange, NomadAnswer, NomadCall, read_body, with_index};
 use crate::job_changes::registration_fields;
 use crate::json::{RequestFields, map_of, merged, null_if_empty, time_of};
 use crate::limits::JOB_BODY_BYTES_MAX;
-use crate::permission::{JOBS, NeededPermission};
+use crate::permission::{JOBS, NomadPermission};
 use crate::refusal::NomadRefusal;
 use crate::render;
 
@@ -115,24 +115,24 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
     let submitted = SubmittedJob::read(call, body, path_id).await?;
     let (key, mut fields, before) = (submitted.key, submitted.fields, call.committed());
     let verb = verb_of(&before, &key);
-    let needed = NeededPermission::on_job(verb, JOBS, &key);
+    let needed = NomadPermission::on_job(verb, JOBS, &key);
     let standing = call.authorize(AuditedChange::of_job(verb.name(), &key), needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     call.require_host_access(&key, &submitted.host_options).await?;
     let create_namespace = fields.flag("CreateNamespace")? && before.get::<JobNamespace>(&key.namespace).is_none();
     if create_namespace {
-        let needed = NeededPermission::on_own_namespace(AccessVerb::Create, &key.namespace);
+        let needed = NomadPermission::on_own_namespace(AccessVerb::Create, &key.namespace);
         call.require(needed).await?;
     }
 
     let asked_index = fields.number("JobModifyIndex")?.unwrap_or(0);
     let present_index = before.newest_version(&key).map_or(0, |version| version.indexes.create);
     drop(before);
-    let may = |verb| NeededPermission::on_job(verb, JOBS, &key).is_granted(&standing);
+    let may = |verb| NomadPermission::on_job(verb, JOBS, &key).is_granted(&standing);
     let enforce_index = match fields.flag("EnforceIndex")? {
         true => {
             let verb = [AccessVerb::Update, AccessVerb::Create][usize::from(asked_index == 0)];
-            call.require(NeededPermission::on_job(verb, JOBS, &key)).await?;
+            call.require(NomadPermission::on_job(verb, JOBS, &key)).await?;
             Some(asked_index)
         }
         // A caller who may only create, or only update, must not do the other because the job came or went meanwhile.
@@ -164,7 +164,7 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     let mut submitted = SubmittedJob::read(call, body, Some(path_id)).await?;
     let state = call.newest().await?;
     let verbs = [verb_of(&state, &submitted.key), AccessVerb::Get];
-    let needed = verbs.map(|verb| NeededPermission::on_job(verb, JOBS, &submitted.key));
+    let needed = verbs.map(|verb| NomadPermission::on_job(verb, JOBS, &submitted.key));
     call.require_all(&needed).await?;
     let AdmittedJob { job, warnings } = submitted.admitted?;
     let (with_diff, now_ns, index) = (submitted.fields.flag("Diff")?, call.cluster().now_ns(), state.index());
@@ -200,7 +200,7 @@ fn plan_of(state: &WorkState, job: JobDocument, with_diff: bool, now_ns: u64) ->
 
 pub(crate) async fn validate(call: &mut NomadCall, body: Body) -> NomadAnswer {
     let submitted = SubmittedJob::read(call, body, None).await?;
-    call.require(NeededPermission::on_job(AccessVerb::Get, JOBS, &submitted.key))
+    call.require(NomadPermission::on_job(AccessVerb::Get, JOBS, &submitted.key))
         .await?;
     let (invalid, warnings) = match submitted.admitted {
         Ok(admitted) => (None, admitted.warnings),
@@ -216,11 +216,11 @@ pub(crate) async fn validate(call: &mut NomadCall, body: Body) -> NomadAnswer {
 
 /// Returns an error unless the caller may list the jobs of some namespace: tools name none when they send a file.
 async fn require_any_jobs(call: &NomadCall) -> Result<(), NomadRefusal> {
-    match call.require(NeededPermission::list_jobs(call.query.namespace())).await {
+    match call.require(NomadPermission::list_jobs(call.query.namespace())).await {
         Err(refusal) if refusal.kind == ErrorKind::Denied => {
             let (standing, state) = (call.require_all(&[]).await?, call.committed());
             let mut namespaces = state.all::<JobNamespace>();
-            let has_one = namespaces.any(|one| NeededPermission::list_jobs(&one.name).is_granted(&standing));
+            let has_one = namespaces.any(|one| NomadPermission::list_jobs(&one.name).is_granted(&standing));
             has_one.then_some(()).ok_or(refusal)
         }
         checked => checked.map(drop),

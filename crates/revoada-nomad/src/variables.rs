@@ -9,13 +9,13 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use revoada_core::access::AccessVerb;
 use revoada_core::error::ErrorKind;
-use revoada_plan::{JobRecord, JobSpec, JobVariable, JobVersion, NamespacedName, WorkCommand, WorkState};
+use revoada_core::jobs::{JobRecord, JobSpec, JobVariable, JobVersion, NamespacedName, WorkCommand, WorkState};
 use serde_json::Value;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall, empty_response, with_index};
 use crate::json::{merged, strings_of};
 use crate::listing::by_name;
-use crate::permission::NeededPermission;
+use crate::permission::NomadPermission;
 use crate::query::ALL_NAMESPACES;
 use crate::read::ReadView;
 use crate::refusal::NomadRefusal;
@@ -40,8 +40,7 @@ fn render(variable: &JobVariable) -> Value {
 
 /// Returns the variables that a list shows.
 pub(crate) fn visible<'a>(view: &'a ReadView) -> impl Iterator<Item = &'a JobVariable> {
-    let may_list =
-        |namespace| NeededPermission::on_variable(AccessVerb::List, namespace, "").is_granted(&view.standing);
+    let may_list = |namespace| NomadPermission::on_variable(AccessVerb::List, namespace, "").is_granted(&view.standing);
     let all = view.state.all::<JobVariable>().map(AsRef::as_ref);
     all.filter(move |one: &&'a JobVariable| view.query.covers(&one.key.namespace) && may_list(&one.key.namespace))
 }
@@ -107,7 +106,7 @@ pub(crate) async fn change(call: &mut NomadCall, body: Option<Body>, path: &str)
         (Some(_), None | Some(0)) => AccessVerb::Create,
         (Some(_), Some(_)) => AccessVerb::Update,
     };
-    let needed = |verb| NeededPermission::on_variable(verb, &key.namespace, path);
+    let needed = |verb| NomadPermission::on_variable(verb, &key.namespace, path);
     let change = AuditedChange::of_data(verb.name(), AUDITED_KIND, &key);
     let standing = call.authorize(change, needed(verb)).await?;
     let may = |verb| needed(verb).is_granted(&standing);
@@ -131,7 +130,7 @@ pub(crate) async fn change(call: &mut NomadCall, body: Option<Body>, path: &str)
         },
     };
 
-    let has_host_access = NeededPermission::host_access(&key.namespace).is_granted(&standing);
+    let has_host_access = NomadPermission::host_access(&key.namespace).is_granted(&standing);
     let _versions = match path.starts_with(JOBS_PATH) && !has_host_access {
         true => Some(require_harmless_readers(call, &key).await?),
         false => None,

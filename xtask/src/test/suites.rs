@@ -72,6 +72,14 @@ impl CargoSuites {
         // The one example that has tests: what `cargo xtask sim` runs.
         let units = ["--lib", "--bins", "--example", "simulate"];
         suite(report, "unit tests", self.command(&units))?;
+        if self.length == TestRunLength::Long {
+            let long = report.outcomes.take_ignored_with_met_needs(true, |_| false);
+            let mut arguments = vec!["--lib", "--", "--ignored", "--exact"];
+            arguments.extend(long.iter().map(String::as_str));
+            if !long.is_empty() {
+                suite(report, "unit tests, ignored", self.command(&arguments))?;
+            }
+        }
         suite(report, "documentation tests", self.command(&["--doc"]))
     }
 

@@ -60,7 +60,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("revoada-nomad", &["revoada-jobspec", "revoada-store", "revoada-core"]),
     (
         "revoada-jobs",
-        &["revoada-agent", "revoada-nomad", "revoada-jobspec", "revoada-mesh", "revoada-store", "revoada-net", "revoada-core", "revoada-attest"],
+        &[
+            "revoada-agent",
+            "revoada-nomad",
+            "revoada-jobspec",
+            "revoada-mesh",
+            "revoada-store",
+            "revoada-net",
+            "revoada-core",
+            "revoada-attest",
+        ],
     ),
     (
         "revoada-host",

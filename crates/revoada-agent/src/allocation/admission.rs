@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use revoada_plan::{ClientStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation, WorkId};
+use revoada_core::jobs::{ClientStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation, WorkId};
 use tokio::net::TcpSocket;
 
 use super::events::event;

@@ -7,9 +7,9 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use revoada_core::jobs::StringMap;
+use revoada_core::jobs::limits::TASKS_OUTLIVE_NODE;
 use revoada_net::backoff::Backoff;
-use revoada_plan::StringMap;
-use revoada_plan::limits::TASKS_OUTLIVE_NODE;
 use rustix::process::Signal;
 use tokio::sync::oneshot;
 use tokio::time::timeout;

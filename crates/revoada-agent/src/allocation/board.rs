@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use revoada_plan::limits::TASK_EVENTS_KEPT;
-use revoada_plan::{
+use revoada_core::jobs::limits::TASK_EVENTS_KEPT;
+use revoada_core::jobs::{
     AllocationHealth, AllocationState, ClientStatus, StringMap, TaskEvent, TaskPhase, TaskSpec, TaskState,
 };
 use serde::{Deserialize, Serialize};

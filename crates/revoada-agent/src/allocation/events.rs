@@ -4,8 +4,8 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use revoada_plan::TaskEvent;
-use revoada_plan::limits::TASK_MESSAGE_BYTES_MAX;
+use revoada_core::jobs::TaskEvent;
+use revoada_core::jobs::limits::TASK_MESSAGE_BYTES_MAX;
 
 use crate::supervisor::protocol::TaskExit;
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
-use revoada_plan::{Allocation, ClientStatus, DesiredStatus, JobVersion, StringMap, TaskSpec, WorkId};
+use revoada_core::jobs::{Allocation, ClientStatus, DesiredStatus, JobVersion, StringMap, TaskSpec, WorkId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

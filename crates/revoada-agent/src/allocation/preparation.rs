@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_plan::{NodeAssignment, StringMap, TaskTemplate};
+use revoada_core::jobs::{NodeAssignment, StringMap, TaskTemplate};
 use tokio::time::{sleep, timeout};
 
 use super::board::AllocationBoard;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use revoada_plan::{DesiredStatus, TaskPhase};
+use revoada_core::jobs::{DesiredStatus, TaskPhase};
 
 use super::board::AllocationBoard;
 use super::events::event;

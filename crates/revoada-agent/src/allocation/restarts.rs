@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use revoada_plan::{JobType, META_RESTART, RestartPolicy, TaskGroup, TaskSpec};
+use revoada_core::jobs::{JobType, META_RESTART, RestartPolicy, TaskGroup, TaskSpec};
 use serde::{Deserialize, Serialize};
 
 use super::events::duration_text;

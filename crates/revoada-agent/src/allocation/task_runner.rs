@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_plan::{TaskEvent, TaskPhase, TaskSpec};
+use revoada_core::jobs::{TaskEvent, TaskPhase, TaskSpec};
 
 use super::AllocationRunner;
 use super::board::{AllocationBoard, AllocationEnding};

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use revoada_plan::StringMap;
+use revoada_core::jobs::StringMap;
 
 use super::ArtifactError;
 use super::limits::{DOWNLOAD_BYTES_MAX, ENTRIES_MAX, MEASURE_EVERY, SILENCE_MAX};

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use hyper::Uri;
 use md5::Digest as _;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use revoada_plan::StringMap;
+use revoada_core::jobs::StringMap;
 use ring::digest;
 
 use super::ArtifactError;

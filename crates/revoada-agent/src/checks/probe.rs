@@ -7,9 +7,9 @@ use axum::body::Body;
 use http_body_util::BodyExt as _;
 use hyper::Request;
 use hyper::header::{HOST, USER_AGENT};
+use revoada_core::jobs::ServiceCheck;
+use revoada_core::jobs::limits::TASK_MESSAGE_BYTES_MAX;
 use revoada_net::tls::ServerTrust;
-use revoada_plan::ServiceCheck;
-use revoada_plan::limits::TASK_MESSAGE_BYTES_MAX;
 
 use super::{CheckStatus, run_script};
 use crate::outbound;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use revoada_plan::{ServiceCheck, ServiceInstance, ServiceSpec};
+use revoada_core::jobs::{ServiceCheck, ServiceInstance, ServiceSpec};
 
 use super::CheckResult;
 use super::probe::CheckProbe;

@@ -6,9 +6,9 @@
 
 use std::net::IpAddr;
 
-use revoada_plan::{AllocatedPort, NetworkDns};
+use revoada_core::jobs::{AllocatedPort, NetworkDns};
 
-use super::engine::ContainerEngine;
+use super::engine::EngineClient;
 use super::options::ContainerOptions;
 use super::{identity, network};
 use crate::task::TaskContext;
@@ -187,7 +187,7 @@ pub(super) fn own_ports(task: &TaskContext) -> Result<Vec<AllocatedPort>, String
 }
 
 /// Returns the flags for everything but the task's mounts and environment.
-pub(super) fn container_flags(task: &TaskContext, engine: &ContainerEngine) -> Result<EngineFlags, String> {
+pub(super) fn container_flags(task: &TaskContext, engine: &EngineClient) -> Result<EngineFlags, String> {
     let options = ContainerOptions(&task.spec.config);
     let mut flags = EngineFlags::default();
     plain_flags(options, &mut flags)?;
@@ -275,7 +275,7 @@ fn host_flags(options: ContainerOptions<'_>, flags: &mut EngineFlags) -> Result<
     Ok(())
 }
 
-fn network_flags(task: &TaskContext, engine: &ContainerEngine, flags: &mut EngineFlags) -> Result<(), String> {
+fn network_flags(task: &TaskContext, engine: &EngineClient, flags: &mut EngineFlags) -> Result<(), String> {
     let options = ContainerOptions(&task.spec.config);
     if joins_group(task)? {
         let holder = format!("container:{}", identity::holder_name(&task.of));
@@ -333,7 +333,7 @@ pub(super) fn extra_hosts(options: ContainerOptions<'_>) -> Result<Vec<(String, 
 }
 
 /// Adds the limits that the machine can enforce.
-fn limit_flags(task: &TaskContext, engine: &ContainerEngine, flags: &mut EngineFlags) -> Result<(), String> {
+fn limit_flags(task: &TaskContext, engine: &EngineClient, flags: &mut EngineFlags) -> Result<(), String> {
     let (options, resources) = (ContainerOptions(&task.spec.config), &task.spec.resources);
     let higher = u64::try_from(resources.memory_max_mb).ok();
     let limit_mb = higher.max(options.number("memory_hard_limit")?);

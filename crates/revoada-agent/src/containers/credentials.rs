@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use revoada_plan::StringMap;
+use revoada_core::jobs::StringMap;
 use serde_json::{Value, json};
 
-use super::engine::ContainerEngine;
+use super::engine::EngineClient;
 use super::images::{DOCKER_HUB, ImageName};
 use super::options::ContainerOptions;
 use super::{invalid, unwritable, write_private};
@@ -32,7 +32,7 @@ impl PullCredentials {
     /// Writes the credentials for an image, or with `is_anonymous` a file without any. Returns none if nothing is known about
     /// its registry. It blocks.
     pub fn write(
-        engine: &ContainerEngine,
+        engine: &EngineClient,
         task: &TaskContext,
         image: &ImageName,
         is_anonymous: bool,
@@ -70,7 +70,7 @@ impl PullCredentials {
     }
 
     /// Makes a command use them.
-    pub fn apply(&self, engine: &ContainerEngine, command: &mut CommandLine) {
+    pub fn apply(&self, engine: &EngineClient, command: &mut CommandLine) {
         if engine.is_podman {
             let file = self.folder.join(CONFIG_FILE);
             command.arguments.insert(1, format!("--authfile={}", file.display()));

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use revoada_core::jobs::StringMap;
 use revoada_net::durable_file::{self, FileReaders};
-use revoada_plan::StringMap;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -59,7 +59,7 @@ pub(super) fn inherited_environment() -> StringMap {
 /// An engine that has answered.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct ContainerEngine {
+pub(super) struct EngineClient {
     /// Its command.
     pub program: PathBuf,
     /// The environment of its command.
@@ -98,7 +98,7 @@ impl EngineCallError {
     }
 }
 
-impl ContainerEngine {
+impl EngineClient {
     /// Returns the first engine that answers; without an error if none is installed.
     pub async fn find(configured: Option<&Path>, folder: &Path, env: &StringMap) -> Result<Option<Self>, String> {
         let mut programs = Vec::new();

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use super::arguments::EngineFlags;
-use super::engine::ContainerEngine;
+use super::engine::EngineClient;
 use crate::task::{AllocationContext, TaskContext};
 
 /// Returns sixteen hex digits that stand for these bytes.
@@ -72,7 +72,7 @@ fn plain(name: &str) -> String {
 }
 
 /// Returns the flags that every container of an allocation has.
-pub(super) fn common_flags(of: &AllocationContext, engine: &ContainerEngine, name: &str) -> EngineFlags {
+pub(super) fn common_flags(of: &AllocationContext, engine: &EngineClient, name: &str) -> EngineFlags {
     let mut flags = EngineFlags::default();
     flags.set("name", name);
     flags.set("label", &agent_label(&of.settings.folder));
@@ -88,7 +88,7 @@ pub(super) fn common_flags(of: &AllocationContext, engine: &ContainerEngine, nam
 }
 
 /// Returns the flags that every task's container has.
-pub(super) fn task_flags(task: &TaskContext, engine: &ContainerEngine) -> EngineFlags {
+pub(super) fn task_flags(task: &TaskContext, engine: &EngineClient) -> EngineFlags {
     let mut flags = common_flags(&task.of, engine, &container_name(&task.of, &task.spec.name));
     // The agent runs the job's checks, and nothing reads the results of an image's own.
     flags.0.push("--no-healthcheck".to_owned());

@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::credentials::PullCredentials;
-use super::engine::{CallOutput, ContainerEngine, EngineCallError};
+use super::engine::{CallOutput, EngineCallError, EngineClient};
 use super::options::ContainerOptions;
 use super::{blocking, invalid, recoverable};
 use crate::driver::{TaskProgress, TaskSetupError};
@@ -97,7 +97,7 @@ pub(super) struct PresentImage {
 ///
 /// The engine never gets a short name. podman would answer with an image of that name from any registry, and Docker with one
 /// whose id begins like it; any other job can have pulled those.
-async fn find(engine: &ContainerEngine, image: &ImageName) -> Result<Option<PresentImage>, TaskSetupError> {
+async fn find(engine: &EngineClient, image: &ImageName) -> Result<Option<PresentImage>, TaskSetupError> {
     let digits = image.given.strip_prefix("sha256:").unwrap_or(&image.given);
     let is_id = digits.len() == ID_DIGITS && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     let present = inspect(engine, &if is_id { image.given.clone() } else { image.full() }).await?;
@@ -109,7 +109,7 @@ async fn find(engine: &ContainerEngine, image: &ImageName) -> Result<Option<Pres
 }
 
 /// Returns an image if the engine has it.
-pub(super) async fn inspect(engine: &ContainerEngine, name: &str) -> Result<Option<PresentImage>, TaskSetupError> {
+pub(super) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<PresentImage>, TaskSetupError> {
     let question = ["image", "inspect", "--format={{.Id}} {{json .Config}}", name];
     let answer = match engine.ask(&question).await {
         Ok(answer) => answer,
@@ -144,7 +144,7 @@ impl ImagePulls {
     /// Returns a task's image, after a pull if that is needed.
     pub async fn ensure(
         &self,
-        engine: &Arc<ContainerEngine>,
+        engine: &Arc<EngineClient>,
         task: &TaskContext,
         progress: TaskProgress<'_>,
     ) -> Result<PresentImage, TaskSetupError> {
@@ -198,7 +198,7 @@ impl ImagePulls {
 
 /// Loads an image from an archive in the task's `local` folder.
 async fn load(
-    engine: &ContainerEngine,
+    engine: &EngineClient,
     task: &TaskContext,
     file: &str,
     image: &ImageName,
@@ -245,7 +245,7 @@ async fn report(output: &CallOutput, progress: TaskProgress<'_>) {
 }
 
 async fn pull(
-    engine: &Arc<ContainerEngine>,
+    engine: &Arc<EngineClient>,
     task: &TaskContext,
     image: &ImageName,
     output: &CallOutput,

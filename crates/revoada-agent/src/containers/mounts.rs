@@ -10,7 +10,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
-use revoada_plan::TaskSpec;
+use revoada_core::jobs::TaskSpec;
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::mount::UnmountFlags;
 

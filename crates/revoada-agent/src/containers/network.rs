@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use revoada_core::jobs::{AllocatedPort, META_GROUP_NAMES};
 use revoada_net::backoff::Backoff;
-use revoada_plan::{AllocatedPort, META_GROUP_NAMES};
 use tokio::sync::watch;
 
 use super::arguments::{self, EngineFlags, HOST_GATEWAY};
-use super::engine::{CHANGE_TIME, ContainerEngine, QUESTION_TIME};
+use super::engine::{CHANGE_TIME, EngineClient, QUESTION_TIME};
 use super::forward::PeerConnections;
 use super::holder::{HolderAnswer, HolderRequest};
 use super::names::GroupDirectory;
@@ -108,7 +108,7 @@ impl SharedNetwork {
     pub async fn join(
         &self,
         drivers: &ContainerDrivers,
-        engine: &Arc<ContainerEngine>,
+        engine: &Arc<EngineClient>,
         task: &TaskContext,
     ) -> Result<PathBuf, TaskSetupError> {
         let extra = arguments::extra_hosts(ContainerOptions(&task.spec.config)).map_err(invalid)?;
@@ -136,7 +136,7 @@ impl SharedNetwork {
     }
 
     /// Starts the holder, and returns its description of the network.
-    async fn start_holder(&self, engine: &Arc<ContainerEngine>, task: &TaskContext) -> Result<String, TaskSetupError> {
+    async fn start_holder(&self, engine: &Arc<EngineClient>, task: &TaskContext) -> Result<String, TaskSetupError> {
         let failed = "start the group's network";
         if self.socket.exists() {
             self.remove_members(engine, &task.of).await?;
@@ -172,7 +172,7 @@ impl SharedNetwork {
     }
 
     /// Deletes a holder that has ended, and the containers that have lost their network with it. Their tasks restart.
-    async fn remove_members(&self, engine: &ContainerEngine, of: &AllocationContext) -> Result<(), TaskSetupError> {
+    async fn remove_members(&self, engine: &EngineClient, of: &AllocationContext) -> Result<(), TaskSetupError> {
         let removed = engine.remove_labelled(&identity::member_label(of)).await;
         removed.map_err(|error| error.during("delete the group's old network"))?;
         drop(tokio::fs::remove_file(&self.socket).await);
@@ -326,7 +326,7 @@ fn write_names(folder: &Path, names: &str) -> io::Result<()> {
 }
 
 /// Returns the command that starts the holder, and creates its folders. It blocks.
-fn holder_command(engine: &ContainerEngine, task: &TaskContext) -> Result<CommandLine, TaskSetupError> {
+fn holder_command(engine: &EngineClient, task: &TaskContext) -> Result<CommandLine, TaskSetupError> {
     let of = &task.of;
     let (folder, root) = (of.runtime.join("network"), of.runtime.join("network-root"));
     let made = std::fs::create_dir_all(&folder).and_then(|()| std::fs::create_dir_all(&root));

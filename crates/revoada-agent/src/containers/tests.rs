@@ -5,7 +5,9 @@ mod real;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
-use revoada_plan::{Allocation, ClientStatus, HostVolume, JobDocument, JobVersion, NamespacedName, PeerAllocation};
+use revoada_core::jobs::{
+    Allocation, ClientStatus, HostVolume, JobDocument, JobVersion, NamespacedName, PeerAllocation,
+};
 use serde_json::{Value, json};
 
 use super::images::ImageName;
@@ -136,7 +138,7 @@ impl TestMachine {
             folder: self.home.path().join(id.short()),
             runtime: self.home.path().join(format!("runtime-{}", id.short())),
         });
-        let context = |spec: &revoada_plan::TaskSpec| {
+        let context = |spec: &revoada_core::jobs::TaskSpec| {
             let mut task = TaskContext {
                 of: Arc::clone(&of),
                 spec: spec.clone(),
@@ -262,7 +264,7 @@ async fn options_that_would_reach_the_machine_unasked_fail_the_task_at_once() {
         (json!({"tmpfs": ["/x:bind"]}), "not supported"),
         (json!({"network_mode": "${MODE}"}), "only by ${…}"),
         (
-            json!({"image": "oci-archive:/root/image.tar"}),
+            json!({"image": "oci-archive:/srv/image.tar"}),
             "not the name of an image",
         ),
         (json!({"image": "--help"}), "not the name of an image"),

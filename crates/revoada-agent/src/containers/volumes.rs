@@ -9,7 +9,7 @@ use std::path::Path;
 
 use revoada_net::durable_file::{self, FileReaders};
 
-use super::engine::{CHANGE_TIME, ContainerEngine, EngineCallError};
+use super::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use super::identity;
 use crate::task::AllocationContext;
 
@@ -34,7 +34,7 @@ pub(super) fn recorded_prefix(folder: &Path) -> Option<String> {
 }
 
 /// Deletes the volumes whose names begin with a prefix. It fails for one that a container uses.
-pub(super) async fn remove(engine: &ContainerEngine, prefix: &str) -> Result<(), EngineCallError> {
+pub(super) async fn remove(engine: &EngineClient, prefix: &str) -> Result<(), EngineCallError> {
     let listed = engine.ask(&["volume", "ls", "--quiet"]).await?;
     let own: Vec<&str> = listed.lines().filter(|name| name.starts_with(prefix)).collect();
     if own.is_empty() {

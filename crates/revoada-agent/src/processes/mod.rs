@@ -12,7 +12,7 @@ use std::os::fd::AsFd as _;
 use std::path::{Component, Path, PathBuf};
 
 use async_trait::async_trait;
-use revoada_plan::StringMap;
+use revoada_core::jobs::StringMap;
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 use rustix::thread::CapabilitySet;
 use serde_json::Value;

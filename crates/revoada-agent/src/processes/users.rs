@@ -74,7 +74,7 @@ mod tests {
         let find = |user| {
             TaskUser::find_in(
                 user,
-                "ana:x:1000:100::/home/ana:/bin/sh\n",
+                "ana:x:1000:100::/srv/ana:/bin/sh\n",
                 "video:x:44:bo,ana\nadm:x:4:\n",
             )
         };

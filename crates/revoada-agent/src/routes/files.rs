@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use hyper::StatusCode;
-use revoada_plan::TaskPhase;
+use revoada_core::jobs::TaskPhase;
 use rustix::fs::{FileType, Stat};
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use axum::response::Response;
 use futures::future::join_all;
-use revoada_plan::NodeFingerprint;
+use revoada_core::jobs::NodeFingerprint;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, timeout};
 

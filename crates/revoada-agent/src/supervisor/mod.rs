@@ -21,7 +21,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use revoada_plan::limits::{TASK_MESSAGE_BYTES_MAX, TASKS_OUTLIVE_NODE};
+use revoada_core::jobs::limits::{TASK_MESSAGE_BYTES_MAX, TASKS_OUTLIVE_NODE};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
 use rustix::time::{self, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};

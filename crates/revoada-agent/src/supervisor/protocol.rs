@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revoada_core::fencing::{BootTime, FenceTiming};
-use revoada_plan::StringMap;
+use revoada_core::jobs::StringMap;
 use serde::{Deserialize, Serialize};
 
 use crate::cgroups;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use revoada_plan::{JobVariable, NamespaceService, NodeAssignment};
+use revoada_core::jobs::{JobVariable, NamespaceService, NodeAssignment};
 
 use super::limits::RENDER_TIME_MAX;
 use super::value::{Evaluated, GoMap, GoValue};

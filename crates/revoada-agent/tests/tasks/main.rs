@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bench::{AgentBench, MS, eventually, is_alive, kinds, says, send, task};
 use futures::future::LocalBoxFuture;
-use revoada_plan::ClientStatus::{Complete, Failed, Lost, Pending, Running};
-use revoada_plan::{AllocatedPort, DesiredStatus, JobVariable, NamespacedName, PeerAllocation, WorkId};
+use revoada_core::jobs::ClientStatus::{Complete, Failed, Lost, Pending, Running};
+use revoada_core::jobs::{AllocatedPort, DesiredStatus, JobVariable, NamespacedName, PeerAllocation, WorkId};
 use rustix::process::Signal;
 use serde_json::json;
 

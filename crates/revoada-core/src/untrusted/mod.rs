@@ -10,8 +10,8 @@ mod range;
 #[cfg(test)]
 mod tests;
 
+use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use revoada_attest::{Block, NodeId};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! Ranges of IP addresses in CIDR notation (RFC 4632 §3.1, RFC 4291 §2.3).
 
+use core::net::IpAddr;
 use std::fmt;
-use std::net::IpAddr;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};

@@ -9,11 +9,11 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
-use revoada_nomad::{JobsCluster as _, WorkFailure, reader_with_host_options};
-use revoada_plan::{
+use revoada_core::jobs::{
     Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
     NamespacedName, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState,
 };
+use revoada_nomad::{JobsCluster as _, WorkFailure, reader_with_host_options};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

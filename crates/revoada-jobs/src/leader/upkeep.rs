@@ -6,10 +6,10 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use revoada_core::resource::{ResourceRef, key};
-use revoada_plan::{
+use revoada_core::jobs::{
     ClientStatus, JobRecord, JobResource, NamespacedName, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkState,
 };
+use revoada_core::resource::{ResourceRef, key};
 use tokio::time::Instant;
 
 use super::agents::secrets_of;

@@ -1,6 +1,6 @@
 //! Reads a job's JSON as Go does: keys match in any case, unknown ones are ignored, and `null` is the same as no key.
 
-use revoada_plan::limits::JOB_BYTES_MAX;
+use revoada_core::jobs::limits::JOB_BYTES_MAX;
 use serde_json::{Map, Value};
 
 use super::{InvalidJob, JobFindings, is_zero};

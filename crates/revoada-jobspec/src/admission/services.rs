@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use revoada_plan::{GroupNetwork, ServiceCheck, ServiceSpec, TaskGroup};
+use revoada_core::jobs::{GroupNetwork, ServiceCheck, ServiceSpec, TaskGroup};
 use serde_json::Value;
 
 use super::validate::refuse_block;

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use revoada_plan::limits::JOB_ALLOCATIONS_MAX;
-use revoada_plan::{
+use revoada_core::jobs::limits::JOB_ALLOCATIONS_MAX;
+use revoada_core::jobs::{
     DispatchSpec, GroupSpread, JobSpec, JobType, NodeAffinity, NodeConstraint, PeriodicSpec, ReschedulePolicy,
     RestartPolicy, TaskGroup, UpdateStrategy,
 };

@@ -1,6 +1,6 @@
 //! The container of a service, as a task of the driver `docker`.
 
-use revoada_plan::StringMap;
+use revoada_core::jobs::StringMap;
 use serde_json::{Map, Value, json};
 
 use super::fields::{ComposeField, ComposeSection, SECOND_NS};

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use revoada_plan::StringMap;
-use revoada_plan::limits::VARIABLE_BYTES_MAX;
+use revoada_core::jobs::StringMap;
+use revoada_core::jobs::limits::VARIABLE_BYTES_MAX;
 use serde_json::{Value, json};
 
 use super::fields::{ComposeField, ComposeSection};

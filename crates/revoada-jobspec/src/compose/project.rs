@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use revoada_plan::{META_ALIASES, META_DEPENDS_ON, META_GROUP_NAMES, StringMap};
+use revoada_core::jobs::{META_ALIASES, META_DEPENDS_ON, META_GROUP_NAMES, StringMap};
 use serde_json::{Value, json};
 
 use super::fields::{ComposeField, ComposeSection};

@@ -3,7 +3,7 @@
 //! Compose files seldom state what a service needs, and their limits may add up to more than a machine has. So a service
 //! reserves little unless it asks for a reservation. Rejected: Nomad's default of 300 MB, at which databases are killed.
 
-use revoada_plan::META_RESTART;
+use revoada_core::jobs::META_RESTART;
 use serde_json::{Value, json};
 
 use super::fields::{ComposeField, ComposeSection, SECOND_NS};

@@ -1,7 +1,7 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
-use revoada_plan::{JobDocument, JobType, META_ALIASES, META_DEPENDS_ON, META_RESTART, TaskSpec};
+use revoada_core::jobs::{JobDocument, JobType, META_ALIASES, META_DEPENDS_ON, META_RESTART, TaskSpec};
 use serde_json::json;
 
 use super::*;
@@ -247,7 +247,7 @@ fn every_key_that_reaches_the_host_needs_host_access() {
         "sysctls: [a.b=1]",
         "ulimits: {nofile: {soft: 1, hard: 2}}",
     ] {
-        let admitted = ComposeProject::new(&[], &[("HOME", "/home/a")]).admit(&service(keys));
+        let admitted = ComposeProject::new(&[], &[("HOME", "/srv/a")]).admit(&service(keys));
         assert_eq!(host_options(&admitted.job).len(), 1, "{keys}");
     }
     let harmless = "user: '1:1', working_dir: /w, hostname: h, labels: [a=b], dns: 1.1.1.1, extra_hosts: [h=::1], init: true, \

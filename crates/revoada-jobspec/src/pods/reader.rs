@@ -5,8 +5,8 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use revoada_plan::StringMap;
-use revoada_plan::limits::JOB_BYTES_MAX;
+use revoada_core::jobs::StringMap;
+use revoada_core::jobs::limits::JOB_BYTES_MAX;
 use serde_json::Value;
 
 use super::ReferencedDocuments;

@@ -1,4 +1,4 @@
-use revoada_plan::JobDocument;
+use revoada_core::jobs::JobDocument;
 
 use super::*;
 use crate::admission::tests::TARGET;

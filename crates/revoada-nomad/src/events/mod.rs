@@ -10,7 +10,7 @@ mod stream;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use revoada_plan::{
+use revoada_core::jobs::{
     Allocation, ClientStatus, DesiredStatus, JobDeployment, JobEvaluation, JobRecord, JobVersion, NamespaceService,
     RecordChange, RecordIndexes, ServiceInstance, WorkNode, WorkState,
 };

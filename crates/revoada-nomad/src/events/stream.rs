@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use revoada_core::access::AccessVerb;
 use revoada_core::access::cluster_resource::{NODE_LOGS, NODES};
-use revoada_plan::{WorkId, WorkState};
+use revoada_core::jobs::{WorkId, WorkState};
 use revoada_store::access::CallerStanding;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -20,7 +20,7 @@ use super::{EventBatch, KeptEvents, WorkEvent};
 use crate::call::{NomadAnswer, NomadCall, parse_id};
 use crate::json::{merged, object_of, time_of};
 use crate::limits::{EVENT_TOPICS_MAX, EVENTS_PER_LINE_MAX, STREAM_HEARTBEAT};
-use crate::permission::NeededPermission;
+use crate::permission::NomadPermission;
 use crate::query::{ALL_NAMESPACES, NomadQuery};
 use crate::read::with_read_headers;
 use crate::refusal::{JSON, NomadRefusal, PLAIN_TEXT, response_of};
@@ -58,8 +58,8 @@ impl EventSelection {
             }
         };
         let needed = || match event.job() {
-            Some(job) => NeededPermission::list_jobs(&job.namespace),
-            None => NeededPermission::on_cluster(AccessVerb::Get, NODES),
+            Some(job) => NomadPermission::list_jobs(&job.namespace),
+            None => NomadPermission::on_cluster(AccessVerb::Get, NODES),
         };
         is_selected && needed().is_granted(standing)
     }
@@ -169,7 +169,7 @@ impl EventListener {
     }
 }
 
-async fn listen(call: &NomadCall, selection: EventSelection, index: u64, needed: Vec<NeededPermission>) -> NomadAnswer {
+async fn listen(call: &NomadCall, selection: EventSelection, index: u64, needed: Vec<NomadPermission>) -> NomadAnswer {
     call.require_all(&needed).await?;
     let content_type = if selection.heartbeat().is_empty() {
         PLAIN_TEXT
@@ -221,10 +221,10 @@ pub(crate) async fn stream(call: &mut NomadCall) -> NomadAnswer {
     let names = |wanted: &[&str]| topics.iter().any(|(topic, _)| wanted.contains(&topic.as_str()));
     let mut needed = Vec::new();
     if names(&[NODE_TOPIC]) {
-        needed.push(NeededPermission::on_cluster(AccessVerb::Get, NODES));
+        needed.push(NomadPermission::on_cluster(AccessVerb::Get, NODES));
     }
     if (names(&JOB_TOPICS) || names(&[ANY])) && query.namespace() != ALL_NAMESPACES {
-        needed.push(NeededPermission::list_jobs(query.namespace()));
+        needed.push(NomadPermission::list_jobs(query.namespace()));
     }
     let index = query.number("index")?.unwrap_or(0);
     listen(call, EventSelection::Topics { topics, query }, index, needed).await
@@ -243,6 +243,6 @@ pub(crate) async fn monitor(call: &mut NomadCall) -> NomadAnswer {
         is_json: query.flag("log_json")?,
         is_plain: query.flag("plain")?,
     };
-    let needed = vec![NeededPermission::on_cluster(AccessVerb::Get, NODE_LOGS)];
+    let needed = vec![NomadPermission::on_cluster(AccessVerb::Get, NODE_LOGS)];
     listen(call, selection, call.committed().index() + 1, needed).await
 }

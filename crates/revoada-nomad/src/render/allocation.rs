@@ -1,6 +1,6 @@
 //! Allocations and their services.
 
-use revoada_plan::{
+use revoada_core::jobs::{
     AllocatedPort, Allocation, ClientStatus, JobRecord, JobType, NamespaceService, PlacementMetrics, RecordIndexes,
     TaskEvent, TaskGroup, TaskState, WorkState,
 };

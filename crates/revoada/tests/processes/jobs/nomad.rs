@@ -98,7 +98,11 @@ async fn the_nomad_command_runs_a_job_through_any_node_as_far_as_its_token_allow
     }
 
     rig.revoada(0, &["user", "add", "eve", "--role", "edit"]);
-    let token = rig.command(0, &["token", "create", "--as", "eve"]).output().unwrap().stdout;
+    let token = rig
+        .command(0, &["token", "create", "--as", "eve"])
+        .output()
+        .unwrap()
+        .stdout;
     let eve = |arguments: &[&str]| as_user(String::from_utf8_lossy(&token).trim(), arguments);
     assert!(succeeds(eve(&["job", "status", "greeter"])).contains("running"));
     let id = allocations[0]["ID"].as_str().unwrap();

@@ -7,7 +7,7 @@ use revoada::client::nomad::NomadRequest;
 use revoada::client::{Client, Endpoint};
 use revoada::node::config::JobsConfig;
 use revoada_core::error::ErrorKind;
-use revoada_plan::WorkId;
+use revoada_core::jobs::WorkId;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::Instant;

@@ -1,9 +1,9 @@
 //! Calls of Nomad's API, and the fields of its answers.
 
 use clap::Args;
-use revoada::client::nomad::{NomadAnswer, NomadRequest};
+use revoada::client::nomad::{NomadReply, NomadRequest};
 use revoada_core::error::ErrorKind;
-use revoada_plan::DEFAULT_NAMESPACE;
+use revoada_core::jobs::DEFAULT_NAMESPACE;
 use serde_json::Value;
 
 use super::environment::shell_word;
@@ -76,7 +76,7 @@ impl NamedJob {
 }
 
 /// Sends a request to some node.
-pub async fn call(context: &CommandContext, request: &NomadRequest) -> Result<NomadAnswer, CliError> {
+pub async fn call(context: &CommandContext, request: &NomadRequest) -> Result<NomadReply, CliError> {
     Box::pin(context.call(async |client| client.nomad(request).await)).await
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A job is shown as the document that the backend `nomad-http` has for it, so `apply` accepts what `get` prints.
 
-use revoada::client::nomad::{NomadAnswer, NomadRequest};
+use revoada::client::nomad::{NomadReply, NomadRequest};
 use revoada_core::resource::{KindSelector, ResourceFormat};
 use serde_json::{Value, json};
 
@@ -57,7 +57,7 @@ async fn job_file(context: &CommandContext, named: &NamedJob, job: &Value) -> Re
 }
 
 /// Lists the stubs of jobs.
-pub async fn stubs(context: &CommandContext, namespaces: &NamespaceFilterArguments) -> Result<NomadAnswer, CliError> {
+pub async fn stubs(context: &CommandContext, namespaces: &NamespaceFilterArguments) -> Result<NomadReply, CliError> {
     let namespace = match namespaces.all_namespaces {
         true => "*".to_owned(),
         false => NamedJob::new("", namespaces.namespace.as_deref()).namespace,

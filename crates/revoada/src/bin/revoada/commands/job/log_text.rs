@@ -11,14 +11,14 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// The end of the part of a log that was read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LogPosition {
+pub struct TaskLogPosition {
     /// The number of the file.
     pub file: u64,
     /// The offset in it.
     pub offset: u64,
 }
 
-impl LogPosition {
+impl TaskLogPosition {
     /// Moves behind a frame, whose `Offset` is that of its end, and returns its bytes that were not read before.
     pub fn advance(&mut self, frame: &Value) -> Vec<u8> {
         let mut bytes = frame_bytes(&frame["Data"]);
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_stream_that_is_read_again_repeats_no_byte() {
-        let (mut position, mut lines) = (LogPosition::default(), LogLines::default());
+        let (mut position, mut lines) = (TaskLogPosition::default(), LogLines::default());
         let mut read = Vec::new();
         for (data, file, offset) in [
             ("a\nb", 0, 3),

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use revoada::client::nomad::{NomadAnswer, NomadFrames, NomadRequest};
+use revoada::client::nomad::{NomadFrames, NomadReply, NomadRequest};
 use revoada_core::error::ErrorKind;
 use revoada_net::backoff::Backoff;
 use serde_json::{Value, json};
 
 use super::api::{self, items, number, text};
-use super::log_text::{LogLines, LogPosition, for_terminal};
+use super::log_text::{LogLines, TaskLogPosition, for_terminal};
 use super::tasks::ChosenTasks;
 use crate::commands::pods::LogsArguments;
 use crate::connect::CommandContext;
@@ -111,7 +111,7 @@ impl LogSession<'_> {
     }
 
     /// Prints until the job is dead and all its logs are read.
-    async fn follow(&self, request: &NomadRequest, first: NomadAnswer, mut tail: Option<usize>) -> CommandOutcome {
+    async fn follow(&self, request: &NomadRequest, first: NomadReply, mut tail: Option<usize>) -> CommandOutcome {
         let (mut started, mut readers) = (BTreeSet::new(), FuturesUnordered::new());
         let (since, mut answer) = (first.index, first);
         loop {
@@ -150,7 +150,7 @@ impl LogSession<'_> {
     }
 
     /// Waits for the allocations after `index`; none if the job has ended. It outlasts the loss of a leader.
-    async fn next_change(&self, request: &NomadRequest, index: u64) -> Result<Option<NomadAnswer>, CliError> {
+    async fn next_change(&self, request: &NomadRequest, index: u64) -> Result<Option<NomadReply>, CliError> {
         let request = request
             .clone()
             .with("index", &index.max(1).to_string())
@@ -189,7 +189,7 @@ struct LogReader<'a> {
     prefix: String,
     /// The fields of each line in JSON.
     origin: Value,
-    position: LogPosition,
+    position: TaskLogPosition,
     lines: LogLines,
 }
 
@@ -209,7 +209,7 @@ impl<'a> LogReader<'a> {
             stream,
             prefix: printable(&prefix),
             origin: json!({"allocation": id, "name": instance, "group": group, "task": task, "node": node, "stream": stream}),
-            position: LogPosition::default(),
+            position: TaskLogPosition::default(),
             lines: LogLines::default(),
         }
     }
@@ -259,7 +259,7 @@ impl<'a> LogReader<'a> {
             .saturating_mul(TAIL_BYTES_PER_LINE)
             .clamp(TAIL_BYTES.0, TAIL_BYTES.1);
         let mut frames = self.open("end", window as u64, false).await?;
-        let (mut position, mut bytes) = (LogPosition::default(), Vec::new());
+        let (mut position, mut bytes) = (TaskLogPosition::default(), Vec::new());
         while let Some(frame) = Self::next(&mut frames).await? {
             bytes.extend(position.advance(&frame));
         }

@@ -276,7 +276,7 @@ async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>) 
 
 /// Returns the id of a node. One that is no longer listed can be named by its whole id.
 async fn node_id(context: &CommandContext, node: &str) -> Result<String, CliError> {
-    if node.parse::<revoada_plan::WorkId>().is_ok() {
+    if node.parse::<revoada_core::jobs::WorkId>().is_ok() {
         return Ok(node.to_owned());
     }
     let nodes = api::call(context, &NomadRequest::get(&["nodes"])).await?.body;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use revoada::client::message::AppliedResource;
 use revoada::client::nomad::NomadRequest;
 use revoada_core::error::ErrorKind;
+use revoada_core::jobs::META_GROUP_NAMES;
 use revoada_jobspec::compose::secrets_path;
-use revoada_plan::META_GROUP_NAMES;
 use revoada_store::ApplyAction;
 use serde_json::{Value, json};
 
