@@ -133,6 +133,19 @@ fn effect(path: &str) -> Option<FieldChange> {
     found.max_by_key(|(prefix, _)| prefix.len()).map(|(_, change)| *change)
 }
 
+impl DeclaredDifference {
+    /// Returns the effect of this change. The native API stays beside Nomad's, so a cluster can switch that on. It cannot
+    /// switch it off, which would abandon its jobs and its untrusted nodes.
+    fn effect(&self) -> Option<FieldChange> {
+        let is = |value: &Option<Value>, kind: &str| value.as_ref().is_some_and(|value| value == kind);
+        match self.path.as_str() {
+            "face.kind" if is(&self.from, "pure-raft") && is(&self.to, "nomad") => Some(FieldChange::Restarts),
+            "face.region" if self.from.is_none() => Some(FieldChange::Restarts),
+            path => effect(path),
+        }
+    }
+}
+
 /// Returns the fields in which two declarations differ, in the order of their paths.
 pub fn differences(from: &ClusterDeclaration, to: &ClusterDeclaration) -> Vec<DeclaredDifference> {
     let (mut before, after) = (fields(from), fields(to));
@@ -159,19 +172,17 @@ pub fn differences(from: &ClusterDeclaration, to: &ClusterDeclaration) -> Vec<De
 
 /// Returns the reason for each difference with which a running cluster cannot go on.
 pub fn refusals(differences: &[DeclaredDifference]) -> Vec<String> {
-    let refused = differences
-        .iter()
-        .filter_map(|difference| match effect(&difference.path) {
-            Some(FieldChange::Followed | FieldChange::Restarts) => None,
-            Some(FieldChange::Refused(why)) => Some(format!("{difference}: {why}")),
-            None => Some(format!("{difference}: this version does not know how to change it")),
-        });
+    let refused = differences.iter().filter_map(|difference| match difference.effect() {
+        Some(FieldChange::Followed | FieldChange::Restarts) => None,
+        Some(FieldChange::Refused(why)) => Some(format!("{difference}: {why}")),
+        None => Some(format!("{difference}: this version does not know how to change it")),
+    });
     refused.collect()
 }
 
 /// Returns true if nodes act on a difference only after they have restarted their services.
 pub fn needs_restart(differences: &[DeclaredDifference]) -> bool {
-    let mut effects = differences.iter().map(|difference| effect(&difference.path));
+    let mut effects = differences.iter().map(DeclaredDifference::effect);
     effects.any(|effect| matches!(effect, Some(FieldChange::Restarts)))
 }
 
@@ -237,6 +248,22 @@ mod tests {
         assert!(needs_restart(&differences(&before, &slower)));
         let audited = differences(&before, &declared(|draft| draft.backend.audit = true));
         assert!(needs_restart(&audited) && refusals(&audited).is_empty());
+    }
+
+    #[test]
+    fn the_nomad_api_can_be_switched_on_but_not_off() {
+        use super::super::{FabricFace, FaceSpec};
+        let nomad = |region: &str| {
+            let region = region.to_owned();
+            declared(|draft| draft.face = FabricFace::new(FaceSpec::Nomad { region }))
+        };
+        let (native, global) = (declared(|_| {}), nomad("global"));
+        let on = differences(&native, &global);
+        assert!(needs_restart(&on) && refusals(&on).is_empty());
+        let etcd = declared(|draft| draft.face = FabricFace::etcd());
+        for (from, to) in [(&global, &native), (&etcd, &global), (&global, &nomad("eu"))] {
+            assert!(!refusals(&differences(from, to)).is_empty());
+        }
     }
 
     /// A field that is added later cannot be forgotten in the table.

@@ -4,6 +4,7 @@ mod containers;
 mod exclusive;
 mod nomad;
 mod rig;
+mod switching;
 mod untrusted;
 
 pub use rig::{JobsRig, raw_job};

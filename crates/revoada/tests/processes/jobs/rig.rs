@@ -38,6 +38,11 @@ fn declare(draft: &mut DraftDeclaration) {
 impl JobsRig {
     /// Prepares nodes on loopback, whose roles a busy machine does not change.
     pub fn prepare(topology: &str, count: usize) -> Self {
+        Self::prepare_as(topology, count, declare)
+    }
+
+    /// As [`Self::prepare`], with the API that `declare` sets.
+    pub fn prepare_as(topology: &str, count: usize, declare: fn(&mut DraftDeclaration)) -> Self {
         let host = own_loopback();
         let mut cluster = TestCluster::prepare_as_at(topology, &vec![host; count], |draft| {
             declare(draft);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use revoada::client::Client;
 use revoada::node::joining::{JoinProgress, JoiningMachine, join_cluster};
-use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
+use revoada_core::declaration::{ClusterDeclaration, FaceKind, prescribed_for};
 use revoada_core::error::ErrorKind;
 use revoada_core::policy::PlannedNodes;
 use revoada_core::roles::MemberLiveness;
@@ -20,7 +20,7 @@ use tokio::process::Child;
 use tokio::time::Instant;
 
 use super::confirm::confirm;
-use super::up::{SHAPES, UpArguments};
+use super::up::{SHAPES, UpArguments, face_named};
 use super::{api_token, declaration_file, declare};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
@@ -96,7 +96,12 @@ impl ReshapedCluster<'_> {
 
     /// Compares the arguments with the running cluster. Returns none if it is so already.
     async fn requested(&mut self, arguments: &UpArguments) -> Result<Option<RequestedChange>, CliError> {
-        if arguments.nodes.is_none() && arguments.topology.is_none() && arguments.declaration.is_none() {
+        let asks_for_jobs = arguments.api.as_deref() == Some(FaceKind::Nomad.name());
+        if arguments.nodes.is_none()
+            && arguments.topology.is_none()
+            && arguments.declaration.is_none()
+            && !asks_for_jobs
+        {
             return Ok(None);
         }
         let status = self.status().await?;
@@ -267,18 +272,22 @@ fn next_declaration(
     if let Some(file) = &arguments.declaration {
         return declare::declaration_of(file, in_force).map(Some);
     }
-    let Some(topology) = &arguments.topology else {
-        return Ok(None);
-    };
-    if topology == in_force.topology().name() {
-        return Ok(None);
-    }
-    let prescribed = prescribed_for(topology, nodes).map_err(|error| {
-        CliError::because(error.kind(), "the cluster cannot have this topology", &error).hint(SHAPES)
-    })?;
     let mut draft = in_force.draft();
-    draft.topology = prescribed.topology;
-    draft.strategy.consensus.size = prescribed.strategy.consensus.size;
+    let topology = arguments.topology.as_ref();
+    let topology = topology.filter(|topology| *topology != in_force.topology().name());
+    if let Some(topology) = topology {
+        let prescribed = prescribed_for(topology, nodes).map_err(|error| {
+            CliError::because(error.kind(), "the cluster cannot have this topology", &error).hint(SHAPES)
+        })?;
+        draft.topology = prescribed.topology;
+        draft.strategy.consensus.size = prescribed.strategy.consensus.size;
+    }
+    let face = arguments.api.as_deref().map(face_named).transpose()?;
+    match face.filter(|face| face.kind() != in_force.face().kind()) {
+        Some(face) => draft.face = face,
+        None if topology.is_none() => return Ok(None),
+        None => {}
+    }
     declaration_file::validate(draft).map(Some)
 }
 

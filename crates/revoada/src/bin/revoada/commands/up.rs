@@ -250,7 +250,7 @@ pub fn set_api(draft: &mut DraftDeclaration, name: &str) -> Result<(), CliError>
 }
 
 /// Returns the API called `name`, with its defaults.
-fn face_named(name: &str) -> Result<FabricFace, CliError> {
+pub fn face_named(name: &str) -> Result<FabricFace, CliError> {
     let face = match FaceKind::ALL.iter().find(|kind| kind.name() == name) {
         Some(FaceKind::PureRaft) => FabricFace::prescribed_native(),
         Some(FaceKind::Etcd) => FabricFace::etcd(),
@@ -296,9 +296,9 @@ fn resume(
     if let Some(face) = &arguments.api {
         let asked = face_named(face)?.kind();
         let has = declared_face(folder)?;
-        // The cluster file does not know of a later switch to jobs.
-        let has_switched = asked == FaceKind::Nomad && record.nodes.iter().any(has_jobs);
-        if asked != has && !has_switched {
+        // The running cluster switches to it, unless it has done so before.
+        let can_switch = (has, asked) == (FaceKind::PureRaft, FaceKind::Nomad);
+        if asked != has && !can_switch {
             let message = format!(
                 "{} contains a cluster that serves the API {has}",
                 folder.root().display()

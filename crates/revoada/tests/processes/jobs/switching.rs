@@ -1,0 +1,34 @@
+//! A cluster that switches the Nomad API on.
+
+use serde_json::{Value, json};
+
+use super::JobsRig;
+
+const POD: &str =
+    "{apiVersion: v1, kind: Pod, metadata: {name: old}, spec: {containers: [{name: a, image: localhost/a}]}}";
+
+#[tokio::test]
+async fn a_pod_from_before_the_switch_runs_only_when_it_is_applied_again() {
+    let mut rig = JobsRig::prepare_as("solo", 1, |_| {});
+    rig.cluster.start_all();
+    rig.cluster.settled().await;
+    rig.file("pod.yaml", POD);
+    let apply = |rig: &JobsRig| -> Value {
+        let applied = rig.command(0, &["apply", "-f", "pod.yaml", "-o", "json"]).output();
+        serde_json::from_slice::<Value>(&applied.unwrap().stdout).unwrap()["results"][0].take()
+    };
+    let stored = apply(&rig);
+    assert_eq!((&stored["action"], &stored["runs"]), (&json!("created"), &json!(false)));
+
+    let mut declared: Value = serde_json::from_str(&rig.revoada(0, &["get", "Cluster", "-o", "json"])).unwrap();
+    declared["face"] = json!({"kind": "nomad"});
+    rig.file("cluster.json", &declared.to_string());
+    rig.revoada(0, &["apply", "--yes", "-f", "cluster.json"]);
+    rig.all_are_ready().await;
+    assert_eq!(rig.call(0, "GET", "/v1/jobs", &Value::Null).unwrap(), json!([]));
+    assert_ne!(apply(&rig)["runs"], false);
+    assert_eq!(
+        rig.call(0, "GET", "/v1/jobs", &Value::Null).unwrap()[0]["ID"],
+        "pod-old"
+    );
+}
