@@ -6,8 +6,8 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// A program, and the Debian package that brings it.
-const TOOLS: [(&str, &str); 18] = [
+/// A program or the path of a file, and the Debian package that brings it.
+const TOOLS: [(&str, &str); 22] = [
     ("strace", "strace"),
     ("nft", "nftables"),
     ("ip", "iproute2"),
@@ -26,6 +26,10 @@ const TOOLS: [(&str, &str); 18] = [
     ("zstd", "zstd"),
     ("jq", "jq"),
     ("python3", "python3"),
+    ("nsenter", "util-linux"),
+    ("flock", "util-linux"),
+    ("git", "git"),
+    ("/usr/share/zoneinfo/Asia/Tokyo", "tzdata"),
 ];
 
 /// Installs what is missing, as root on a machine with apt; says what it does and what it could not do.

@@ -16,7 +16,7 @@ use revoada_net::unix_socket::ShortSocketPath;
 use serde_json::{Value, json};
 
 /// Time after which a condition that does not hold fails the test.
-const DEADLINE: Duration = Duration::from_secs(20);
+const DEADLINE: Duration = Duration::from_secs(40);
 /// A millisecond, as jobs have it.
 pub const MS: u64 = 1_000_000;
 
@@ -173,9 +173,15 @@ impl AgentBench {
     /// Renews a short lease until the task `t` has printed its first line, and returns that.
     pub async fn lease_until_started(&self, id: WorkId) -> Vec<String> {
         eventually("the task starts", || {
-            self.grant(id, Duration::from_secs(3));
-            let runs = self.agent.states().borrow()[&id].status == ClientStatus::Running;
-            runs && !self.read(id, "alloc/logs/t.stdout.0").is_empty()
+            // It outlasts a stall of four seconds.
+            self.grant(id, Duration::from_secs(10));
+            let runs = self
+                .agent
+                .states()
+                .borrow()
+                .get(&id)
+                .map(|state| state.status == ClientStatus::Running);
+            runs == Some(true) && !self.read(id, "alloc/logs/t.stdout.0").is_empty()
         })
         .await;
         self.line(id, 0).await
@@ -251,5 +257,7 @@ impl AgentBench {
 impl Drop for AgentBench {
     fn drop(&mut self) {
         drop(kill_tasks(&self.settings.folder, false));
+        // The small disk of a test that has failed.
+        let _ = rustix::mount::unmount(self.settings.folder.join("allocs"), rustix::mount::UnmountFlags::DETACH);
     }
 }

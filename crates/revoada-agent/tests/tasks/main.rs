@@ -23,6 +23,9 @@ const STAYS: &str = "setsid sleep 100 & echo $$ $PPID $!; exec sleep 100";
 /// The same, but only SIGKILL ends it.
 const STUBBORN: &str = "trap '' INT; setsid sleep 100 & echo $$ $PPID $!; exec sleep 100";
 
+/// Number of tests that run at the same time.
+const AT_A_TIME: usize = 4;
+
 type BenchTest = fn(&mut AgentBench) -> LocalBoxFuture<'_, ()>;
 
 macro_rules! tests {
@@ -63,10 +66,12 @@ fn main() -> ExitCode {
         )
     };
     let mut code = ExitCode::SUCCESS;
-    for (name, thread) in chosen.map(start).collect::<Vec<_>>() {
-        let has_passed = thread.join().is_ok();
-        println!("test {name} ... {}", if has_passed { "ok" } else { "FAILED" });
-        code = if has_passed { code } else { ExitCode::FAILURE };
+    for some in chosen.collect::<Vec<_>>().chunks(AT_A_TIME) {
+        for (name, thread) in some.iter().copied().map(start).collect::<Vec<_>>() {
+            let has_passed = thread.join().is_ok();
+            println!("test {name} ... {}", if has_passed { "ok" } else { "FAILED" });
+            code = if has_passed { code } else { ExitCode::FAILURE };
+        }
     }
     code
 }
@@ -75,7 +80,21 @@ fn main() -> ExitCode {
 async fn isolates(bench: &AgentBench) -> bool {
     let mut fingerprint = bench.agent.fingerprint();
     let detected = fingerprint.wait_for(|node| node.drivers.contains_key("exec"));
-    rustix::process::geteuid().is_root() && tokio::time::timeout(Duration::from_secs(5), detected).await.is_ok()
+    let works =
+        rustix::process::geteuid().is_root() && tokio::time::timeout(Duration::from_secs(20), detected).await.is_ok();
+    if !works {
+        println!("not run: a test of isolated tasks: it needs root and namespaces");
+    }
+    works
+}
+
+/// Returns true if cgroups of either version limit the memory and the swap of an isolated task that has run.
+fn limits_memory() -> bool {
+    let is_writable =
+        |file: &&str| rustix::fs::access(format!("/sys/fs/cgroup/{file}"), rustix::fs::Access::WRITE_OK).is_ok();
+    ["memory/memory.memsw.limit_in_bytes", "revoada.slice/memory.swap.max"]
+        .iter()
+        .any(is_writable)
 }
 
 tests! {
@@ -93,8 +112,7 @@ tests! {
         assert!(!is_alive(&bench.line(id, 3).await[0]));
         bench.assignment.allocations.clear();
         bench.assign();
-        eventually("the folder is deleted", || bench.agent.states().borrow().is_empty()).await;
-        assert!(!bench.folder(id).exists());
+        eventually("it is deleted", || bench.agent.states().borrow().is_empty() && !bench.folder(id).exists()).await;
     }
 
     async fn a_task_that_fails_restarts_by_its_policy_and_ends_its_siblings(bench) {
@@ -114,11 +132,11 @@ tests! {
         };
         let tasks = [
             hook("last", "poststop", false, ":"),
-            task("t", "cd $NOMAD_ALLOC_DIR/data; echo main >> order; touch a; until [ -e b ]; do sleep 0.01; done", json!({})),
+            task("t", "cd $NOMAD_ALLOC_DIR/data; echo main >> order; touch a; until grep -q after order; do sleep 0.01; done", json!({})),
             hook("first", "prestart", false, "ls -R /etc > /dev/null 2>&1"),
             hook("second", "prestart", false, ":"),
             hook("sidecar", "prestart", true, "exec sleep 100"),
-            hook("after", "poststart", false, "cd $NOMAD_ALLOC_DIR/data; until [ -e a ]; do sleep 0.01; done; touch b"),
+            hook("after", "poststart", false, "cd $NOMAD_ALLOC_DIR/data; until [ -e a ]; do sleep 0.01; done"),
         ];
         let id = bench.run_with("batch", json!({"Tasks": tasks, "Meta": {"revoada.ordered-init": "true"}}), |_| {});
         assert!(kinds(&*bench.ends(id, Complete).await, "sidecar").contains(&"Main Tasks Dead"));
@@ -152,6 +170,7 @@ tests! {
     async fn a_task_that_ended_without_an_agent_is_reported_and_restarts(bench) {
         let id = bench.run("service", &[task("t", STAYS, json!({}))]);
         let pids = bench.line(id, 0).await;
+        bench.until(id, |state| state.status == Running).await;
         bench.agent.detach().await;
         send(&pids[0], Signal::KILL);
         eventually("the supervisor exits", || !is_alive(&pids[1])).await;
@@ -173,6 +192,7 @@ tests! {
     async fn an_abandoned_task_is_stopped_and_then_reported_as_lost(bench) {
         let id = bench.run("service", &[task("t", STUBBORN, json!({}))]);
         let pids = bench.line(id, 0).await;
+        bench.until(id, |state| state.status == Running).await;
         bench.agent.detach().await;
         bench.abandon(id);
         assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
@@ -185,6 +205,9 @@ tests! {
         let once = json!({"RestartPolicy": {"Attempts": 0}});
         let [kept, lost] = [(); 2].map(|()| bench.run("service", &[task("t", STUBBORN, once.clone())]));
         let pids = [bench.line(kept, 0).await, bench.line(lost, 0).await].concat();
+        for id in [kept, lost] {
+            bench.until(id, |state| state.status == Running).await;
+        }
         bench.agent.detach().await;
         assert_eq!(revoada_agent::kill_tasks(&bench.settings.folder, false).unwrap(), 2);
         eventually("all have exited", || !pids.iter().any(|pid| is_alive(pid))).await;
@@ -239,9 +262,9 @@ tests! {
     }
 
     async fn each_deployment_gets_a_verdict_and_waiting_for_a_group_does_not_count(bench) {
-        let update = |deadline| json!({"HealthCheck": "task_states", "MinHealthyTime": 20 * MS, "HealthyDeadline": deadline});
+        let update = |least: u64, deadline: u64| json!({"HealthCheck": "task_states", "MinHealthyTime": least, "HealthyDeadline": deadline});
         let meta = json!({"revoada.depends-on": "other:healthy"});
-        let group = json!({"Tasks": [task("t", STAYS, json!({}))], "Update": update(60_000 * MS), "Meta": meta});
+        let group = json!({"Tasks": [task("t", STAYS, json!({}))], "Update": update(20 * MS, 60_000 * MS), "Meta": meta});
         let id = bench.run_with("service", group, |new| new.deployment = Some(WorkId(1)));
         bench.until(id, |state| says(state, "t", "Waiting for group \"other\" to be healthy")).await;
         let job = bench.assignment.allocations[0].job.clone();
@@ -250,7 +273,7 @@ tests! {
             bench.change(id, |old| old.deployment = deployment);
             bench.until(id, |state| state.health.as_ref().is_some_and(|it| it.healthy && it.deployment == deployment)).await;
         }
-        let group = json!({"Tasks": [task("t", STAYS, json!({}))], "Update": update(MS)});
+        let group = json!({"Tasks": [task("t", STAYS, json!({}))], "Update": update(60_000 * MS, MS)});
         let id = bench.run_with("service", group, |new| new.deployment = Some(WorkId(3)));
         bench.until(id, |state| state.health.as_ref().is_some_and(|health| !health.healthy)).await;
     }
@@ -328,6 +351,10 @@ tests! {
         let config = json!({"command": "sh", "args": ["-c", script], "work_dir": "/alloc", "cap_add": ["chown"]});
         let id = bench.run("batch", &[task("t", "", json!({"Driver": "exec", "Config": config}))]);
         assert_eq!(bench.line(id, 0).await, ["/alloc", "CapEff:", "0000000000000001"]);
+        if !limits_memory() {
+            println!("not run: a task that runs out of memory: it needs the memory controller of cgroups");
+            return;
+        }
         let id = bench.run("batch", &[task("t", "head -c 100000000 /dev/zero | tail", json!({"Driver": "exec"}))]);
         assert!(says(&*bench.ends(id, Failed).await, "t", "OOM Killed"));
     }

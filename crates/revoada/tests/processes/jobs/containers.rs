@@ -128,7 +128,9 @@ async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deploymen
         logged(&rig, "deployment/greeter", "hello", 1).await,
         ["hello ${NOMAD_DC} {{ . }}"]
     );
-    let job = rig.call(0, "GET", "/v1/job/deployment-greeter", &Value::Null).unwrap();
+    let job = rig
+        .call_patiently(0, "GET", "/v1/job/deployment-greeter", &Value::Null)
+        .await;
     assert!(!job.to_string().contains("hello"), "the Secret is in the job: {job}");
     rig.revoada(1, &["delete", "Deployment", "greeter"]);
     until("the job is purged with its resource", PATIENCE, async || {

@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use revoada::node::config::VolumeConfig;
 use serde_json::{Value, json};
 
-use super::rig::{printed, succeeds};
+use super::rig::{is_alive, printed, succeeds};
 use super::{JobsRig, raw_job};
 use crate::support::{PATIENCE, not_run, peer, until};
 
@@ -86,7 +86,7 @@ async fn the_nomad_command_runs_a_job_through_any_node_as_far_as_its_token_allow
             allocation["NodeName"].as_str().unwrap(),
         );
         until("the task has greeted", PATIENCE, async || {
-            let log = operator(&["alloc", "logs", "-stdout", id]);
+            let log = printed(&as_user(&rig.cluster.token, &["alloc", "logs", "-stdout", id]));
             (log == format!("hello from {node}\n")).then_some(()).ok_or(log)
         })
         .await;
@@ -104,7 +104,11 @@ async fn the_nomad_command_runs_a_job_through_any_node_as_far_as_its_token_allow
         .unwrap()
         .stdout;
     let eve = |arguments: &[&str]| as_user(String::from_utf8_lossy(&token).trim(), arguments);
-    assert!(succeeds(eve(&["job", "status", "greeter"])).contains("running"));
+    until("the follower knows the token", PATIENCE, async || {
+        let status = printed(&eve(&["job", "status", "greeter"]));
+        status.contains("running").then_some(()).ok_or(status)
+    })
+    .await;
     let id = allocations[0]["ID"].as_str().unwrap();
     for arguments in [
         &["job", "run", "greeter.hcl"][..],
@@ -130,6 +134,13 @@ async fn lines(path: &Path, count: usize) -> Vec<String> {
     .await
 }
 
+async fn ends(pid: &str) {
+    until("the task has ended", PATIENCE, async || {
+        (!is_alive(pid)).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn tasks_outlive_the_processes_of_all_nodes_leave_a_drained_one_and_return_with_a_snapshot() {
     let mut rig = JobsRig::prepare("quorum-3m", 3);
@@ -141,7 +152,7 @@ async fn tasks_outlive_the_processes_of_all_nodes_leave_a_drained_one_and_return
     )
     .await;
     let first = rig.runs(0, "web", 1).await.remove(0);
-    let process = Path::new("/proc").join(&lines(&starts, 1).await[0]);
+    let process = lines(&starts, 1).await.remove(0);
 
     rig.cluster.kill_all();
     rig.start().await;
@@ -156,29 +167,23 @@ async fn tasks_outlive_the_processes_of_all_nodes_leave_a_drained_one_and_return
     })
     .await;
     assert_eq!(rig.runs(0, "web", 1).await[0]["ID"], id);
-    assert!(process.exists());
+    assert!(is_alive(&process));
     lines(&starts, 1).await;
 
     let drain = json!({"DrainSpec": {"Deadline": -1}});
     let path = format!("/v1/node/{}/drain", first["NodeID"].as_str().unwrap());
-    until("the drain is taken", PATIENCE, async || {
-        rig.call(0, "PUT", &path, &drain)
-    })
-    .await;
-    lines(&starts, 2).await;
+    rig.call_patiently(0, "PUT", &path, &drain).await;
+    let moved = lines(&starts, 2).await.remove(1);
     assert_ne!(rig.runs(0, "web", 1).await[0]["NodeID"], first["NodeID"]);
-    until("the old task has ended", PATIENCE, async || {
-        (!process.exists()).then_some(()).ok_or(String::new())
-    })
-    .await;
+    ends(&process).await;
 
     rig.revoada(0, &["snapshot", "save", "saved"]);
-    rig.call(0, "DELETE", "/v1/job/web?purge=true", &Value::Null).unwrap();
-    assert!(
-        rig.call(0, "GET", "/v1/job/web", &Value::Null)
-            .unwrap_err()
-            .contains("job not found")
-    );
+    rig.call_patiently(0, "DELETE", "/v1/job/web?purge=true", &Value::Null)
+        .await;
+    rig.is_refused(0, "GET", "/v1/job/web", &Value::Null, "job not found")
+        .await;
+    // A node that learns of the purge only with the restore has no reason to start the task again.
+    ends(&moved).await;
     rig.revoada(0, &["snapshot", "restore", "saved", "--yes"]);
     lines(&starts, 3).await;
     rig.runs(0, "web", 1).await;
@@ -209,20 +214,20 @@ async fn work_with_data_on_a_dead_machine_waits_until_the_data_is_given_up() {
         format!("/v1/node/{}/dead", first["NodeID"].as_str().unwrap()),
     );
     let other = (lost + 1) % 3;
-    assert!(
-        rig.call(other, "PUT", &dead, &json!({}))
-            .unwrap_err()
-            .contains("still accepts connections")
-    );
+    rig.is_refused(other, "PUT", &dead, &json!({}), "still accepts connections")
+        .await;
 
     rig.power_off(lost);
-    until("the node counts as dead", PATIENCE, async || {
-        rig.call(other, "PUT", &dead, &json!({}))
+    rig.call_patiently(other, "PUT", &dead, &json!({})).await;
+    until("the job waits for its data", PATIENCE, async || {
+        let status = printed(&rig.command(other, &["job", "status", "db"]).output().unwrap());
+        status
+            .contains("revoada job release-data db")
+            .then_some(())
+            .ok_or(status)
     })
     .await;
-    let status = rig.revoada(other, &["job", "status", "db"]);
-    assert!(status.contains("revoada job release-data db"), "{status}");
-    assert_eq!(rig.running(other, "db").unwrap(), [] as [Value; 0]);
+    rig.runs(other, "db", 0).await;
     rig.revoada(other, &["job", "release-data", "db", "--yes"]);
     assert_ne!(rig.node_of(&rig.runs(other, "db", 1).await[0]), lost);
 }

@@ -122,6 +122,23 @@ impl JobsRig {
         }
     }
 
+    /// As [`Self::call`], until it succeeds: an election may come between.
+    pub async fn call_patiently(&self, node: usize, method: &str, path: &str, body: &Value) -> Value {
+        until(&format!("{method} {path} succeeds"), PATIENCE, async || {
+            self.call(node, method, path, body)
+        })
+        .await
+    }
+
+    /// As [`Self::call`], until it is refused with this text.
+    pub async fn is_refused(&self, node: usize, method: &str, path: &str, body: &Value, text: &str) {
+        until(&format!("{method} {path} is refused"), PATIENCE, async || {
+            let answer = self.call(node, method, path, body).unwrap_err();
+            answer.contains(text).then_some(()).ok_or(answer)
+        })
+        .await;
+    }
+
     pub async fn submit(&self, node: usize, job: &Value) {
         let body = json!({"Job": job});
         until("the job is taken", PATIENCE, async || {
@@ -188,6 +205,11 @@ impl JobsRig {
         node.kill();
         revoada_agent::kill_tasks(&node.config.folder.join(JobsConfig::FOLDER), false).unwrap();
     }
+}
+
+/// Returns true if a process has not exited. In a container nothing may reap an orphan.
+pub fn is_alive(pid: &str) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
 /// Returns both outputs of a command.

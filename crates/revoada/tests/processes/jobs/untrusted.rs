@@ -5,8 +5,8 @@ use std::net::TcpStream;
 
 use revoada::core::declaration::{ClusterDeclaration, DeclarationFormat, FabricFace, FaceSpec, prescribed_for};
 use revoada::core::roles::MemberLiveness;
-use rustix::process::{Pid, test_kill_process};
 
+use super::rig::is_alive;
 use crate::support::{Machine, PATIENCE, Site, patient, until};
 
 /// Makes a cluster of one machine with the API nomad.
@@ -28,7 +28,7 @@ fn first(site: &Site) -> Machine {
 }
 
 /// Runs a task on the node `rack4-1`, and returns its process. It ends by itself if the test fails.
-async fn run_task(site: &Site, first: &Machine) -> Pid {
+async fn run_task(site: &Site, first: &Machine) -> String {
     let (file, pid) = (
         site.folder.path().join("job.nomad.hcl"),
         site.folder.path().join("task"),
@@ -57,7 +57,7 @@ async fn run_task(site: &Site, first: &Machine) -> Pid {
     first.does(&["apply", "-f", file.to_str().unwrap()], "");
     until("the task runs", PATIENCE, async || {
         let text = fs::read_to_string(&pid).map_err(|error| error.to_string())?;
-        text.trim().parse().ok().and_then(Pid::from_raw).ok_or(text)
+        text.strip_suffix('\n').map(str::to_owned).ok_or(text)
     })
     .await
 }
@@ -99,10 +99,7 @@ async fn machines_of_one_token_only_run_work_until_they_are_trusted_and_are_remo
     let task = run_task(&site, &first).await;
     first.does(&["trust", "rack4-1"], "");
     rack[0].sees(&["node-1", "rack4-1"]).await;
-    assert!(
-        test_kill_process(task).is_ok(),
-        "the task outlives the restart as a member"
-    );
+    assert!(is_alive(&task), "the task outlives the restart as a member");
 
     let revoked = first.does(&["join-token", "revoke", &status.untrusted[0].token, "--and-nodes"], "");
     assert!(
@@ -111,9 +108,7 @@ async fn machines_of_one_token_only_run_work_until_they_are_trusted_and_are_remo
     );
     until("both nodes have stopped", PATIENCE, async || {
         let have_stopped = rack[..2].iter().all(|machine| machine.folder.join("removed").exists());
-        (have_stopped && test_kill_process(task).is_err())
-            .then_some(())
-            .ok_or_else(String::new)
+        (have_stopped && !is_alive(&task)).then_some(()).ok_or_else(String::new)
     })
     .await;
     assert!(first.sees(&["node-1"]).await.untrusted.is_empty());

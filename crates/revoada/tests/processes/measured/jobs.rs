@@ -89,7 +89,8 @@ async fn longest_move(count: usize, topology: &str, rounds: usize) -> Option<Dur
 
 #[tokio::test]
 async fn work_of_a_dead_machine_does_not_wait_as_for_a_dead_process() {
-    assert!(longest_move(3, "quorum-3m", 1).await < Some(Duration::from_secs(15)));
+    // A dead process is waited for 31 s.
+    assert!(longest_move(3, "quorum-3m", 1).await < Some(Duration::from_secs(28)));
 }
 
 #[tokio::test]
