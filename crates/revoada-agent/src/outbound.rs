@@ -3,10 +3,8 @@
 //! The node resolves a name once, checks each address, and connects to one of those. Rejected: a check of the name, which a
 //! name server can answer differently a moment later.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -16,9 +14,9 @@ use revoada_core::error::ErrorChain;
 use revoada_net::http_client;
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
 use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, StreamOwned};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::duplex::ByteStream;
@@ -84,7 +82,7 @@ pub(crate) async fn send(
     let failed = |error: hyper::Error| io::Error::other(ErrorChain(&error).to_string());
     let socket = connect(host, port, allows_loopback).await?;
     let stream: Box<dyn ByteStream> = match trust {
-        Some(trust) => Box::new(TlsSocket::start(socket, host, trust).await?),
+        Some(trust) => Box::new(secure(socket, host, trust).await?),
         None => Box::new(socket),
     };
     let end = CancellationToken::new();
@@ -93,92 +91,25 @@ pub(crate) async fn send(
     Ok((sender.send_request(request).await.map_err(failed)?, guard))
 }
 
-/// A socket whose reads and writes fail with `WouldBlock` instead of waiting.
-struct NonblockingSocket(TcpStream);
-
-impl Read for NonblockingSocket {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.try_read(buffer)
-    }
-}
-
-impl Write for NonblockingSocket {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.try_write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// The client's side of a TLS connection. Its first use completes the handshake.
-struct TlsSocket(StreamOwned<ClientConnection, NonblockingSocket>);
-
-impl TlsSocket {
-    async fn start(socket: TcpStream, host: &str, trust: ServerTrust) -> io::Result<Self> {
-        let settings = ClientTls {
-            shown: None,
-            trust,
-            rules: TlsRules::default(),
-        };
-        let config = tokio::task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await?;
-        let config = config.map_err(|error| io::Error::other(ErrorChain(&error).to_string()))?;
-        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
-        let connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
-        Ok(Self(StreamOwned::new(connection, NonblockingSocket(socket))))
-    }
-
-    /// Repeats an operation until it does not need to wait for the socket.
-    fn drive(
-        &mut self,
-        context: &mut Context<'_>,
-        operation: &mut dyn FnMut(&mut Self) -> io::Result<usize>,
-    ) -> Poll<io::Result<usize>> {
-        loop {
-            match operation(self) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                result => return Poll::Ready(result),
-            }
-            if self.0.conn.wants_write() {
-                ready!(self.0.sock.0.poll_write_ready(context))?;
-            } else {
-                ready!(self.0.sock.0.poll_read_ready(context))?;
-            }
-        }
-    }
-}
-
-impl AsyncRead for TlsSocket {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let read = self.drive(context, &mut |tls| tls.0.read(buffer.initialize_unfilled()));
-        read.map_ok(|count| buffer.advance(count))
-    }
-}
-
-impl AsyncWrite for TlsSocket {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.drive(context, &mut |tls| tls.0.write(bytes))
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.drive(context, &mut |tls| tls.0.flush().map(|()| 0)).map_ok(drop)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.conn.send_close_notify();
-        self.poll_flush(context)
-    }
+async fn secure(socket: TcpStream, host: &str, trust: ServerTrust) -> io::Result<TlsStream<TcpStream>> {
+    let settings = ClientTls {
+        shown: None,
+        trust,
+        rules: TlsRules::default(),
+    };
+    let config = tokio::task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await?;
+    let config = config.map_err(|error| io::Error::other(ErrorChain(&error).to_string()))?;
+    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
+    TlsConnector::from(config).connect(name, socket).await
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read as _, Write as _};
+
     use http_body_util::BodyExt as _;
     use revoada_net::tls;
+    use rustls::StreamOwned;
 
     use super::*;
 

@@ -5,8 +5,8 @@
 
 use revoada_bridges::systemd::document as systemd;
 use revoada_core::declaration::{BackendKind, FaceKind};
-use revoada_core::error::ErrorKind;
 use revoada_core::resource::Resource;
+use revoada_store::admin::QuorumState;
 
 use crate::commands::declare;
 use crate::connect::CommandContext;
@@ -24,17 +24,15 @@ pub struct WorkRunners {
 impl WorkRunners {
     /// Asks the cluster.
     pub async fn of(context: &CommandContext) -> Result<Self, CliError> {
-        let error = match Box::pin(declare::in_force(context)).await {
-            Ok(declaration) => return Ok(Self::declared(declaration.face().kind(), declaration.backend().kind())),
-            Err(error) => error,
-        };
-        // The caller may not read the declaration, or one of the two programs is older. Names usually tell as much.
         let status = context.find().await?.status;
-        let name = status.backend.as_ref().map(|backend| backend.name.as_str());
-        // Without a quorum, only another system can answer the request that follows.
-        if error.kind() == ErrorKind::Unavailable && name.is_none() {
-            return Err(error);
+        if status.cluster.state == QuorumState::Formed
+            && let Ok(declaration) = Box::pin(declare::in_force(context)).await
+        {
+            return Ok(Self::declared(declaration.face().kind(), declaration.backend().kind()));
         }
+        // There is no quorum, the caller may not read the declaration, or one of the two programs is older. Names usually
+        // tell as much, and the request that follows may work all the same.
+        let name = status.backend.as_ref().map(|backend| backend.name.as_str());
         let backend = BackendKind::ALL.into_iter().find(|kind| Some(kind.name()) == name);
         let is_nomad = status.cluster.id.starts_with(&format!("{}/", FaceKind::Nomad.name()));
         let face = if is_nomad { FaceKind::Nomad } else { FaceKind::PureRaft };
