@@ -142,7 +142,7 @@ async fn ends(pid: &str) {
 }
 
 #[tokio::test]
-async fn tasks_outlive_the_processes_of_all_nodes_leave_a_drained_one_and_return_with_a_snapshot() {
+async fn tasks_outlive_the_processes_of_all_nodes_return_with_a_snapshot_and_leave_a_drained_node() {
     let mut rig = JobsRig::prepare("quorum-3m", 3);
     rig.start().await;
     let starts = rig.file("starts", "");
@@ -170,23 +170,23 @@ async fn tasks_outlive_the_processes_of_all_nodes_leave_a_drained_one_and_return
     assert!(is_alive(&process));
     lines(&starts, 1).await;
 
-    let drain = json!({"DrainSpec": {"Deadline": -1}});
-    let path = format!("/v1/node/{}/drain", first["NodeID"].as_str().unwrap());
-    rig.call_patiently(0, "PUT", &path, &drain).await;
-    let moved = lines(&starts, 2).await.remove(1);
-    assert_ne!(rig.runs(0, "web", 1).await[0]["NodeID"], first["NodeID"]);
-    ends(&process).await;
-
     rig.revoada(0, &["snapshot", "save", "saved"]);
     rig.call_patiently(0, "DELETE", "/v1/job/web?purge=true", &Value::Null)
         .await;
     rig.is_refused(0, "GET", "/v1/job/web", &Value::Null, "job not found")
         .await;
     // A node that learns of the purge only with the restore has no reason to start the task again.
-    ends(&moved).await;
+    ends(&process).await;
     rig.revoada(0, &["snapshot", "restore", "saved", "--yes"]);
+    let restored = lines(&starts, 2).await.remove(1);
+    let second = rig.runs(0, "web", 1).await.remove(0);
+
+    let drain = json!({"DrainSpec": {"Deadline": -1}});
+    let path = format!("/v1/node/{}/drain", second["NodeID"].as_str().unwrap());
+    rig.call_patiently(0, "PUT", &path, &drain).await;
     lines(&starts, 3).await;
-    rig.runs(0, "web", 1).await;
+    assert_ne!(rig.runs(0, "web", 1).await[0]["NodeID"], second["NodeID"]);
+    ends(&restored).await;
 }
 
 #[tokio::test]
