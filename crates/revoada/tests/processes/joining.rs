@@ -129,6 +129,7 @@ async fn a_machine_joins_again_after_it_has_lost_some_of_its_files() {
     let former = second_file(former().expect("the old data is kept").to_str().unwrap());
     assert!(former.join("checkpoints").exists());
 
+    fs::write(second_file(".revoada-a1B2c3"), "a write that a kill interrupted").unwrap();
     second.does(&["leave", "--yes"], "");
     fs::remove_dir_all(former).unwrap();
     assert_eq!(entries().collect::<Vec<_>>(), ["notes.txt"], "files of others stay");
