@@ -79,7 +79,10 @@ impl JobsRig {
     pub async fn start(&mut self) {
         self.cluster.start_all();
         self.all_are_ready().await;
+        self.cluster.settled().await;
     }
+
+    /// Waits until all nodes take work and the cluster tolerates a failure. A node may be quarantined for flapping.
 
     pub async fn all_are_ready(&self) {
         until("all nodes are ready for work", PATIENCE, async || {
@@ -94,7 +97,13 @@ impl JobsRig {
                 .ok_or(nodes.to_string())
         })
         .await;
-        self.cluster.settled().await;
+        until("the cluster tolerates a failure", PATIENCE, async || {
+            let redundancy = self.cluster.look_from_leader().await?.1.cluster.redundancy;
+            let is_whole =
+                redundancy.voters == redundancy.voters_declared && redundancy.voters_caught_up == redundancy.voters;
+            is_whole.then_some(()).ok_or(format!("{redundancy:?}"))
+        })
+        .await;
     }
 
     /// Calls Nomad's API on a node's control socket.

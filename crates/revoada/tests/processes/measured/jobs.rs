@@ -197,6 +197,7 @@ async fn own_registrations(clients: usize) -> (f64, f64) {
 #[ignore = "long: needs REVOADA_BIN, REVOADA_PEERS"]
 async fn jobs_are_registered_as_fast_as_by_nomad_in_half_of_its_memory() {
     let program = peer("nomad", "nomad").unwrap();
+    let mut is_reached = true;
     for clients in [1, 16] {
         let (mut rates, mut memories) = (Vec::new(), Vec::new());
         for _ in 0..3 {
@@ -214,6 +215,7 @@ async fn jobs_are_registered_as_fast_as_by_nomad_in_half_of_its_memory() {
             "{clients} clients; medians: {:.2} times the rate, {:.2} times the memory",
             rates[1], memories[1]
         );
-        assert!(rates[1] >= 1.0 && memories[1] <= 0.5);
+        is_reached &= rates[1] >= 1.0 && memories[1] <= 0.5;
     }
+    assert!(is_reached);
 }
