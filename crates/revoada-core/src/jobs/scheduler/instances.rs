@@ -339,7 +339,7 @@ impl JobPass<'_> {
         let is_first = !self.plan.failed.contains_key(group);
         let metrics = self.plan.failed.entry(group.to_owned()).or_default();
         metrics.coalesced_failures += u32::from(!is_first);
-        if is_first || query.only.is_some() {
+        if self.explained.insert(group.to_owned()) || query.only.is_some() {
             ranking.explain(self.state, query, &self.promised, metrics);
         }
         if let Some(pin) = query.pin.filter(|_| !self.waiting.contains_key(group)) {

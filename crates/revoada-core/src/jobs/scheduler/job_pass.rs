@@ -33,6 +33,8 @@ pub(super) struct JobPass<'a> {
     pub waiting: StringMap,
     /// The least free room that may help those; none if none does.
     pub wanted: Option<ResourceAmount>,
+    /// The groups whose metrics have the reasons of the nodes. A group may also have failed by waiting for another allocation.
+    pub explained: BTreeSet<String>,
     pub promised: PromisedRoom,
     /// The evaluations that this pass made for failed allocations, by their time.
     pub new_followups: BTreeMap<u64, WorkId>,
@@ -66,6 +68,7 @@ impl WorkState {
             queued: BTreeMap::new(),
             waiting: StringMap::new(),
             wanted: None,
+            explained: BTreeSet::new(),
             promised: PromisedRoom::default(),
             new_followups: BTreeMap::new(),
             followups: BTreeSet::new(),

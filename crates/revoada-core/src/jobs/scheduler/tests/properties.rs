@@ -247,6 +247,11 @@ proptest! {
 }
 
 #[test]
+fn a_group_that_waits_for_fencing_is_still_woken_by_free_room() {
+    history(788);
+}
+
+#[test]
 #[ignore = "long: cargo xtask test --long"]
 fn a_thousand_histories_are_safe_and_converge() {
     for seed in 0..1_000 {
