@@ -56,6 +56,12 @@ impl JobPass<'_> {
         for index in 0..group.count {
             self.fill(&mut replicas, index);
         }
+        if canaries > 0 {
+            // A replacement of the earlier version may need no more than an update in place.
+            for instance in replicas.instances.values_mut() {
+                self.is_outdated(&mut replicas.pass, instance);
+            }
+        }
         self.migrate(&mut replicas);
         self.roll(&mut replicas);
         self.finish_group(replicas.pass, allocations);

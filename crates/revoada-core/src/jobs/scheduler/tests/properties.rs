@@ -252,6 +252,11 @@ fn a_group_that_waits_for_fencing_is_still_woken_by_free_room() {
 }
 
 #[test]
+fn a_replacement_beside_canaries_is_updated_in_place_at_once() {
+    history(836);
+}
+
+#[test]
 #[ignore = "long: cargo xtask test --long"]
 fn a_thousand_histories_are_safe_and_converge() {
     for seed in 0..1_000 {
