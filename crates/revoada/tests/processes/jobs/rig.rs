@@ -83,7 +83,6 @@ impl JobsRig {
     }
 
     /// Waits until all nodes take work and the cluster tolerates a failure. A node may be quarantined for flapping.
-
     pub async fn all_are_ready(&self) {
         until("all nodes are ready for work", PATIENCE, async || {
             let nodes = self.call(0, "GET", "/v1/nodes", &Value::Null)?;
