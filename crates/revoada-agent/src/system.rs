@@ -126,6 +126,8 @@ pub(crate) fn unshare(namespaces: UnshareFlags) -> io::Result<()> {
 /// process; the kernel then kills all others. A task as the first process would ignore each signal that it does not
 /// handle.
 pub(crate) fn start_pid_namespace() -> io::Result<()> {
+    use std::io::{Read as _, Write as _};
+    let (mut reader, mut writer) = io::pipe()?;
     unshare(UnshareFlags::NEWPID)?;
     // SAFETY: this process has one thread, and the child never returns to the owners of the descriptors that it closes.
     unsafe {
@@ -133,6 +135,11 @@ pub(crate) fn start_pid_namespace() -> io::Result<()> {
             -1 => Err(io::Error::last_os_error()),
             0 => {
                 let _ = set_parent_process_death_signal(Some(Signal::KILL));
+                // No signal comes if the parent has ended before that. Then nobody reads.
+                drop(reader);
+                if writer.write_all(&[0]).is_err() {
+                    libc::_exit(0);
+                }
                 close_inherited();
                 for standard in 0..=2 {
                     libc::close(standard);
@@ -142,7 +149,10 @@ pub(crate) fn start_pid_namespace() -> io::Result<()> {
                     libc::pause();
                 }
             }
-            _ => Ok(()),
+            _ => {
+                drop(writer);
+                reader.read_exact(&mut [0])
+            }
         }
     }
 }
