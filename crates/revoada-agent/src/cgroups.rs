@@ -63,7 +63,8 @@ fn candidates(name: &str, is_limited: bool) -> Vec<PathBuf> {
     parents.into_iter().map(|parent| parent.join(name)).collect()
 }
 
-/// Creates the groups of a task, as far as this process may, and returns them.
+/// Creates the groups of a task, as far as this process may, and returns them. A limit that the machine lacks a controller
+/// for is skipped: the task runs without it.
 pub(crate) fn create(name: &str, limits: Option<CgroupLimits>) -> Vec<PathBuf> {
     let mut groups = candidates(name, limits.is_some());
     if limits.is_some() && is_unified() {
@@ -151,7 +152,7 @@ pub(crate) fn processes(groups: &[PathBuf]) -> Vec<Pid> {
     found
 }
 
-/// Kills the processes of a task. Returns true if there were any.
+/// Kills the processes of a task. Returns true if there were any, so the next call shows whether one has survived.
 pub(crate) fn kill(groups: &[PathBuf]) -> bool {
     let Some(group) = groups.first().filter(|_| !processes(groups).is_empty()) else {
         return false;

@@ -17,7 +17,7 @@ use crate::read::{ReadView, record_in};
 use crate::refusal::NomadRefusal;
 use crate::render::{self, AllocationParts};
 
-/// Answers with stubs.
+/// Answers with the short form of allocations, Nomad's `AllocationListStub`.
 pub(crate) fn list_of(view: &ReadView, allocations: &mut dyn Iterator<Item = &Arc<Allocation>>) -> NomadAnswer {
     let parts = AllocationParts {
         resources: view.query.flag_or("resources", AllocationParts::USUAL.resources)?,

@@ -103,7 +103,7 @@ pub(super) struct LiveTask {
     pub running: Option<RunningTask>,
     /// The variables from its templates.
     pub template_env: StringMap,
-    /// Its services are taken away, because it is about to stop.
+    /// Its services are deregistered, because it is about to stop.
     pub is_leaving: bool,
     /// Its supervisor should stop it.
     pub should_stop: bool,
@@ -129,7 +129,7 @@ pub(super) struct AllocationBoard {
     pub checked_pids: Vec<Option<u32>>,
     /// The ports inside its network.
     pub listening: Vec<u16>,
-    /// The end of the group's `shutdown_delay` on the clock of leases, once its services are taken away.
+    /// The end of the group's `shutdown_delay` on the clock of leases, once its services are deregistered.
     pub shutdown_at_ms: Option<u64>,
     /// Its newest lease.
     pub lease: Option<LeaseDeadlines>,

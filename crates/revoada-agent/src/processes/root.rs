@@ -208,7 +208,7 @@ fn mount_devices(root: BorrowedFd<'_>) -> io::Result<()> {
 /// Lets another user reach an allocation's folder by its path, although the node's folder is closed to it.
 ///
 /// An empty file system covers the first closed folder, and has only the way down. The user loses nothing by that.
-/// Where the node may not mount, the task still has its working directory.
+/// A task on a node that may not mount still has its working directory.
 pub(super) fn uncover(allocation: &Path, user: &super::TaskUser) -> io::Result<()> {
     let allocation = &allocation.canonicalize()?;
     let is_closed = |folder: &&Path| {

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::AllocationHost;
 use super::limits::{MEASURE_TIME_MAX, SAMPLE_TIME};
 use super::request::{ClientAnswer, json_answer, on_disk};
-use crate::encoding::since_epoch;
+use crate::allocation::now_ns;
 use crate::task::{AllocationContext, RunningTask};
 
 /// The load of tasks. The shares are percents of one core.
@@ -28,10 +28,6 @@ fn percent(part: u64, whole: u64) -> f64 {
 
 fn core_mhz(machine: &NodeFingerprint) -> f64 {
     machine.cpu_mhz as f64 / machine.cores.max(1) as f64
-}
-
-fn now_ns() -> u64 {
-    since_epoch().as_nanos().try_into().unwrap_or(u64::MAX)
 }
 
 async fn measure(task: &RunningTask) -> Option<TaskLoad> {

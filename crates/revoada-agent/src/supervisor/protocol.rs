@@ -173,7 +173,7 @@ pub(crate) struct TaskExit {
     pub cause: TaskEndCause,
     /// Its exit code; 128 more than the signal that killed it.
     pub code: i32,
-    /// That signal; 0 for none.
+    /// The signal that killed it; 0 for none.
     pub signal: i32,
     /// The kernel killed it for lack of memory.
     pub is_out_of_memory: bool,

@@ -46,9 +46,9 @@ pub struct NamespaceService {
     pub allocation: WorkId,
     /// Its node.
     pub node: WorkId,
-    /// That node's name.
+    /// The node's name.
     pub node_name: String,
-    /// That node's datacenter.
+    /// The node's datacenter.
     pub datacenter: String,
     /// The service.
     pub service: ServiceInstance,

@@ -234,7 +234,7 @@ pub struct WorkOutcome {
     pub evaluations: Vec<WorkId>,
     /// The job that it changed or created.
     pub job: Option<NamespacedName>,
-    /// That job's `JobModifyIndex`.
+    /// The job's `JobModifyIndex`.
     pub job_modify_index: u64,
     /// The version to which a failed deployment went back.
     pub reverted_to: Option<u64>,

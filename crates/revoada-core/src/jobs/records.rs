@@ -370,7 +370,7 @@ pub struct Allocation {
     pub index: u32,
     /// Its node, for ever.
     pub node: WorkId,
-    /// That node's name.
+    /// The node's name.
     pub node_name: String,
     /// The evaluation that placed or last updated it.
     pub evaluation: WorkId,
@@ -451,7 +451,7 @@ pub struct RescheduleEvent {
     pub time_ns: u64,
     /// The failed allocation.
     pub previous: WorkId,
-    /// That one's node.
+    /// The node of the failed allocation.
     pub previous_node: WorkId,
     /// The delay before it.
     pub delay_ns: u64,
@@ -690,7 +690,7 @@ pub struct DataClaim {
     pub indexes: RecordIndexes,
     /// The node.
     pub node: WorkId,
-    /// That node's name.
+    /// The node's name.
     pub node_name: String,
     /// The names of host volumes, `volume:NAME` for named volumes, paths on the node, and `ephemeral disk`.
     pub volumes: Vec<String>,

@@ -653,7 +653,7 @@ pub struct ServiceCheck {
     pub command: String,
     /// Its arguments.
     pub args: Vec<String>,
-    /// That task; empty for the service's.
+    /// The task in which the script runs; empty for the service's.
     pub task_name: String,
     /// Time between two checks.
     pub interval: u64,

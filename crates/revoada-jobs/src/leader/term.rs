@@ -161,7 +161,7 @@ impl JobsCluster for TermState {
     }
 
     async fn report_dead(&self, node: WorkId) -> Result<WorkOutcome, WorkFailure> {
-        // A wrong report must not start exclusive work a second time, so a node that shows life is not believed dead.
+        // A wrong report must not start exclusive work a second time, so a node that shows life does not count as dead.
         let address = self.key_of(node).and_then(|key| self.roster.address(&key));
         let (asked, timing) = (Instant::now(), self.heartbeats());
         let answer = match address {

@@ -79,7 +79,7 @@ pub(super) struct PlacementOrder {
     pub is_canary: bool,
     /// The allocation that is stopped for it. That one stays if no node fits.
     pub replaced: Option<Arc<Allocation>>,
-    /// That one has failed, and this counts as an attempt.
+    /// The replaced allocation has failed, and this counts as an attempt.
     pub is_attempt: bool,
 }
 

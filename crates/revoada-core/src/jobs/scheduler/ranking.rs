@@ -79,7 +79,7 @@ pub(super) struct NodeQuery<'a> {
 /// The answer to a [`NodeQuery`].
 pub(super) struct NodeChoice {
     pub node: Arc<WorkNode>,
-    /// The node has room now. Otherwise it has once the allocations have ended that are told to stop.
+    /// The node has room now. Otherwise it has once the allocations that should stop have ended.
     pub has_room: bool,
 }
 
@@ -359,7 +359,7 @@ impl NodeRanking {
     }
 
     /// Checks all but ports, and returns the node's resources in use with the allocation. With `promised`, it looks at the
-    /// time after the allocations have ended that are told to stop.
+    /// time after the allocations that should stop have ended.
     fn check(
         &mut self,
         state: &WorkState,
