@@ -93,7 +93,7 @@ fn web_server(name: &str, page: &str) -> Value {
 }
 
 #[tokio::test]
-#[ignore = "needs REVOADA_TEST_ENGINE, REVOADA_TEST_IMAGE, REVOADA_TEST_PROGRAM"]
+#[ignore = "on demand: needs REVOADA_TEST_ENGINE, REVOADA_TEST_IMAGE, REVOADA_TEST_PROGRAM"]
 async fn a_container_has_its_variables_mounts_output_and_exit_code() {
     let machine = EngineMachine::new(no_peers());
     let mut task = shell_task("web", r#"echo "$A|$B"; cat /shared/file; seq 200000; exit 3"#);
@@ -122,7 +122,7 @@ async fn a_container_has_its_variables_mounts_output_and_exit_code() {
 }
 
 #[tokio::test]
-#[ignore = "needs REVOADA_TEST_ENGINE, REVOADA_TEST_IMAGE, REVOADA_TEST_PROGRAM"]
+#[ignore = "on demand: needs REVOADA_TEST_ENGINE, REVOADA_TEST_IMAGE, REVOADA_TEST_PROGRAM"]
 async fn the_tasks_of_a_group_share_a_network_and_its_port_across_a_restart() {
     let machine = EngineMachine::new(no_peers());
     let tasks = [web_server("web", "hello"), shell_task("side", "exec sleep 600")];
@@ -163,7 +163,7 @@ async fn the_tasks_of_a_group_share_a_network_and_its_port_across_a_restart() {
 }
 
 #[tokio::test]
-#[ignore = "needs REVOADA_TEST_ENGINE, REVOADA_TEST_IMAGE, REVOADA_TEST_PROGRAM"]
+#[ignore = "on demand: needs REVOADA_TEST_ENGINE, REVOADA_TEST_IMAGE, REVOADA_TEST_PROGRAM"]
 async fn groups_reach_each_other_by_name_on_the_same_port_and_after_a_move() {
     let job = |page: &str| {
         let app = json!({"Name": "app", "Meta": {"revoada.aliases": "api"}, "Tasks": [web_server("app", page)]});
@@ -212,7 +212,7 @@ async fn groups_reach_each_other_by_name_on_the_same_port_and_after_a_move() {
 }
 
 #[tokio::test]
-#[ignore = "needs REVOADA_TEST_ENGINE, REVOADA_TEST_IMAGE, REVOADA_TEST_PROGRAM"]
+#[ignore = "on demand: needs REVOADA_TEST_ENGINE, REVOADA_TEST_IMAGE, REVOADA_TEST_PROGRAM"]
 async fn the_input_of_an_interactive_container_stays_open() {
     let machine = EngineMachine::new(no_peers());
     let mut task = shell_task("web", "timeout 1 cat; exit $?");
