@@ -13,6 +13,7 @@
 //! | 3 | 0.4.0 | the declaration can be changed |
 //! | 4 | 0.5.0 | users, roles and tokens; the authors and last versions of resources; one CA for the HTTPS API; the requesters of role changes and permits; addresses in `audit.log` |
 //! | 5 | 0.6.0 | jobs; untrusted nodes, and permits for many machines |
+//! | 6 | 0.7.0 | the records of images, files and rollouts; `strategy.content` in the declaration |
 
 use std::fmt;
 
@@ -28,7 +29,7 @@ impl FeatureLevel {
     /// The level of a cluster that was bootstrapped before there were levels.
     pub const FIRST: Self = Self(0);
     /// The highest level that this version reads and writes.
-    pub const NEWEST: Self = Self(5);
+    pub const NEWEST: Self = Self(6);
     /// The level from which machines can join, and nodes can be removed.
     pub const JOINS: Self = Self(2);
     /// The level from which the declaration can be changed.
@@ -40,6 +41,8 @@ impl FeatureLevel {
     pub const USERS: Self = Self(4);
     /// The level from which a cluster runs jobs, and can have untrusted nodes.
     pub const JOBS: Self = Self(5);
+    /// The level from which nodes share images and files.
+    pub const CONTENT: Self = Self(6);
 
     /// Returns the level with this number.
     ///
@@ -234,10 +237,10 @@ mod tests {
     fn a_level_of_a_newer_program_is_refused_by_name() {
         let read = |text: &str| serde_json::from_str::<FeatureLevel>(text);
         assert_eq!(read("0").unwrap(), FeatureLevel::FIRST);
-        assert_eq!(read("5").unwrap(), FeatureLevel::NEWEST);
-        let refused = read("6").unwrap_err().to_string();
+        assert_eq!(read("6").unwrap(), FeatureLevel::NEWEST);
+        let refused = read("7").unwrap_err().to_string();
         assert!(
-            refused.contains("feature level 6, and this program supports up to 5"),
+            refused.contains("feature level 7, and this program supports up to 6"),
             "{refused}"
         );
     }

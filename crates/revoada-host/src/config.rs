@@ -4,6 +4,7 @@ mod etcd;
 mod jobs;
 #[cfg(test)]
 mod pinned;
+mod registry;
 mod seeds;
 
 use std::net::SocketAddr;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::listen::{AllowedOrigins, InvalidOrigin};
 pub use etcd::{CompactionRule, EtcdApiConfig, EtcdBounds, EtcdTls};
 pub use jobs::{JobsConfig, VolumeConfig};
+pub use registry::RegistryConfig;
 pub use revoada_store::{InvalidQuota, KubernetesConfig, Quota};
 pub use seeds::{InvalidSeed, SeedName, SeedNodes};
 
@@ -59,6 +61,9 @@ pub struct NodeConfig {
     /// Settings for jobs, in a cluster that declares the Nomad API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs: Option<JobsConfig>,
+    /// The image registry; on `localhost:5555` by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub registry: Option<RegistryConfig>,
     /// A watchdog device of the machine, for example `/dev/watchdog1`; none by default. It resets the machine if work that
     /// must not run twice cannot be stopped. No other program may use it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

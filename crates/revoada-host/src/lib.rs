@@ -10,6 +10,7 @@ mod backends;
 pub mod backup;
 mod boot;
 pub mod config;
+mod content;
 mod faces;
 mod group;
 mod https;

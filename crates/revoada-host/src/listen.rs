@@ -6,6 +6,8 @@ mod credentials;
 mod etcd;
 pub(crate) mod http_server;
 mod origin;
+#[cfg(any(feature = "content", feature = "jobs"))]
+mod shared;
 
 use std::convert::Infallible;
 use std::io;
@@ -39,6 +41,8 @@ pub(crate) use etcd::serve_socket as serve_etcd_socket;
 pub use etcd::{EtcdListen, EtcdListenAddress, EtcdRequestHandler, EtcdServes, PeerCertificate};
 pub(crate) use origin::ListenerOrigins;
 pub use origin::{AllowedOrigins, InvalidOrigin};
+#[cfg(any(feature = "content", feature = "jobs"))]
+pub(crate) use shared::take_over;
 
 /// The longest time for a TLS handshake.
 pub(crate) const HANDSHAKE_MAX: Duration = Duration::from_millis(limits::HANDSHAKE_MS_MAX);

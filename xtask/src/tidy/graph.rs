@@ -72,8 +72,34 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "revoada-content",
+        &[
+            "revoada-mesh",
+            "revoada-store",
+            "revoada-net",
+            "revoada-core",
+            "revoada-attest",
+        ],
+    ),
+    (
+        "revoada-registry",
+        &["revoada-content", "revoada-store", "revoada-net", "revoada-core"],
+    ),
+    (
+        "revoada-web",
+        &[
+            "revoada-sim",
+            "revoada-client",
+            "revoada-store",
+            "revoada-core",
+            "revoada-attest",
+        ],
+    ),
+    (
         "revoada-host",
         &[
+            "revoada-registry",
+            "revoada-content",
             "revoada-jobs",
             "revoada-kubernetes",
             "revoada-node",
@@ -100,6 +126,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "revoada",
         &[
             "revoada-host",
+            "revoada-web",
+            "revoada-content",
             "revoada-agent",
             "revoada-jobspec",
             "revoada-sim",

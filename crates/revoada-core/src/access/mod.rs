@@ -48,13 +48,28 @@ pub mod cluster_resource {
     pub const AUDIT_LOGS: &str = "auditlogs";
     /// `get` reads the state of the CAs.
     pub const CERTIFICATES: &str = "certificates";
+    /// `list` names the shared files; `get` reads one; `create` adds, `update` pins and `delete` removes one.
+    pub const CONTENT: &str = "content";
     /// All of them.
-    pub const ALL: [&str; 7] = [NODES, NODE_LOGS, CLUSTERS, METRICS, SNAPSHOTS, AUDIT_LOGS, CERTIFICATES];
+    pub const ALL: [&str; 8] = [
+        NODES,
+        NODE_LOGS,
+        CLUSTERS,
+        METRICS,
+        SNAPSHOTS,
+        AUDIT_LOGS,
+        CERTIFICATES,
+        CONTENT,
+    ];
 }
 
 /// The resource of the group `revoada.dev` for work that reaches the machine that runs it, such as a privileged container.
 /// `create` in a namespace allows such work there. Of the ready-made roles only `admin` has it.
 pub const HOST_ACCESS: &str = "hostaccess";
+
+/// The resource of the group `revoada.dev` for the repositories of the registry. `create` pushes, and `delete` deletes. The
+/// repository `team/shop` is in the namespace `team`, and `shop` is in `default`.
+pub const IMAGES: &str = "images";
 
 /// The subject of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 //! They are code, not documents: the native API stores any kind, so `edit` has to mean "everything but …", which rules that
 //! only add cannot say.
 
-use super::{ANY, AccessVerb, GROUP, cluster_resource};
+use super::{ANY, AccessVerb, GROUP, IMAGES, cluster_resource};
 
 /// A role that every cluster has. A binding names it as a `ClusterRole`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -48,12 +48,15 @@ impl ReadyRole {
     }
 
     pub(super) fn allows(self, verb: AccessVerb, group: &str, resource: &str) -> bool {
-        use cluster_resource::{CERTIFICATES, CLUSTERS, METRICS, NODES};
+        use cluster_resource::{CERTIFICATES, CLUSTERS, CONTENT, METRICS, NODES};
         match (self, group) {
             (Self::Admin, _) => true,
             (Self::Metrics, _) => verb.reads() && group == GROUP && resource == METRICS,
             (_, ANY) => false,
-            (_, GROUP) => verb.reads() && [NODES, CLUSTERS, METRICS, CERTIFICATES].contains(&resource),
+            (Self::Edit, GROUP) if [CONTENT, IMAGES].contains(&resource) => verb != AccessVerb::Other,
+            // A file may be a backup, with Secrets in it.
+            (Self::View, GROUP) if resource == CONTENT => verb == AccessVerb::List,
+            (_, GROUP) => verb.reads() && [NODES, CLUSTERS, METRICS, CERTIFICATES, IMAGES].contains(&resource),
             (Self::Edit, _) => verb != AccessVerb::Other,
             (Self::View, _) => verb.reads() && is_visible(group, resource),
         }

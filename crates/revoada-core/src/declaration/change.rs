@@ -97,7 +97,6 @@ const FIELDS: &[(&str, FieldChange)] = &[
     ("strategy.placement", FieldChange::Followed),
     ("strategy.standbys", FieldChange::Followed),
     // Nothing acts on these: another value than the default is refused as `not-served`.
-    ("strategy.content", FieldChange::Followed),
     ("strategy.attestation", FieldChange::Followed),
     ("face.requiresOperatorSignature", FieldChange::Followed),
     // It only counts while a cluster is bootstrapped.

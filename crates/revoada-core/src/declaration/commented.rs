@@ -7,11 +7,7 @@ use serde_json::Value;
 use super::{ClusterDeclaration, DeclarationFormat, schema};
 
 /// Fields that nothing acts on. They are left out.
-const HIDDEN: [&str; 3] = [
-    "strategy.content",
-    "strategy.attestation",
-    "face.requiresOperatorSignature",
-];
+const HIDDEN: [&str; 2] = ["strategy.attestation", "face.requiresOperatorSignature"];
 /// Width of a comment.
 const WIDTH: usize = 100;
 

@@ -25,6 +25,7 @@ mod strategy;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod upstream;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,6 +49,7 @@ pub use strategy::{
     AttestationStrategy, ConsensusStrategy, ContentStrategy, FabricStrategy, MembershipStrategy, Placement,
     ReconciliationCadence,
 };
+pub use upstream::UpstreamRegistry;
 
 pub(crate) use format::parse as parse_tree;
 pub(crate) use proof::is_name;

@@ -3,6 +3,7 @@
 //! The same rules apply to a file and to a draft that a program made, so neither bypasses them. A rule applies only if
 //! every value that it relates was read: a placeholder would give findings about values that nobody wrote.
 
+mod content;
 mod kubernetes;
 mod served;
 
@@ -43,6 +44,7 @@ pub(super) fn judge(parts: DeclarationParts<'_>) -> Vec<DeclarationFinding> {
     };
     proof.names();
     proof.durations();
+    proof.content();
     proof.detector();
     proof.consensus();
     proof.promises();

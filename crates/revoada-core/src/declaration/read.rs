@@ -98,6 +98,9 @@ fn strategy(reader: &mut DeclarationReader, cluster: &mut ObjectReader<'_>) -> F
     let mut part = reader.optional_object(&mut object, "content", "the content of a strategy");
     content.sync_cadence = reader.duration(&mut part, "syncCadence", content.sync_cadence);
     content.retention = reader.duration(&mut part, "retention", content.retention);
+    content.blob_mib_max = reader.integer(&mut part, "maxBlobMiB", u32::MAX, content.blob_mib_max);
+    content.upstreams = reader.optional_texts(&mut part, "upstreams");
+    content.release_keys = reader.optional_texts(&mut part, "releaseKeys");
     reader.finish(part);
 
     let attestation = &mut strategy.attestation;

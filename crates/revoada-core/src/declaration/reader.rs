@@ -227,6 +227,13 @@ impl DeclarationReader {
         self.optional_text(object, key)
     }
 
+    pub(super) fn optional_texts(&mut self, object: &mut ObjectReader<'_>, key: &'static str) -> Vec<String> {
+        match object.get(key) {
+            Some(_) => self.texts(object, key, "a list of strings"),
+            None => Vec::new(),
+        }
+    }
+
     pub(super) fn texts(&mut self, object: &mut ObjectReader<'_>, key: &'static str, wanted: &str) -> Vec<String> {
         let path = object.at(key);
         match object.get(key) {

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::duration::{self, DurationText};
+use super::upstream::UpstreamRegistry;
 
 /// The strategy of a cluster: its timeouts, intervals and placement. The default is `homelab-3node`.
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
@@ -22,7 +23,7 @@ pub struct FabricStrategy {
     pub consensus: ConsensusStrategy,
     /// The settings of gossip and of the failure detector.
     pub membership: MembershipStrategy,
-    /// The settings of the distribution of content.
+    /// The settings of the images and files that the nodes share.
     pub content: ContentStrategy,
     /// The settings of the signed chain.
     pub attestation: AttestationStrategy,
@@ -75,12 +76,12 @@ pub struct MembershipStrategy {
     pub failsafe_timeout: Duration,
 }
 
-/// The settings of the distribution of content (large manifests, images).
+/// The settings of the images and files that the nodes share.
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(deny_unknown_fields)]
 pub struct ContentStrategy {
-    /// The interval at which peers compare their content.
+    /// The interval at which the nodes look for content with too few copies.
     #[serde(serialize_with = "duration::serialize")]
     #[schemars(with = "DurationText")]
     pub sync_cadence: Duration,
@@ -88,6 +89,38 @@ pub struct ContentStrategy {
     #[serde(serialize_with = "duration::serialize")]
     #[schemars(with = "DurationText")]
     pub retention: Duration,
+    /// The greatest size of a file or of an image's layer, in MiB.
+    #[serde(rename = "maxBlobMiB", skip_serializing_if = "is_usual_blob_size")]
+    #[schemars(range(min = 1))]
+    pub blob_mib_max: u32,
+    /// The registries that the cluster mirrors, such as `docker.io`; one without TLS is written `http://registry.lan:5000`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub upstreams: Vec<String>,
+    /// The public keys of minisign that may sign a program for `revoada upgrade --to`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub release_keys: Vec<String>,
+}
+
+impl ContentStrategy {
+    const USUAL_BLOB_MIB_MAX: u32 = 32 * 1024;
+
+    /// Returns the greatest size of a blob.
+    pub fn blob_bytes_max(&self) -> u64 {
+        u64::from(self.blob_mib_max) << 20
+    }
+
+    /// Returns the valid entries of `upstreams`: all, in a validated declaration.
+    pub fn upstream_registries(&self) -> Vec<UpstreamRegistry> {
+        self.upstreams
+            .iter()
+            .filter_map(|text| UpstreamRegistry::parse(text))
+            .collect()
+    }
+}
+
+/// The default is not written, so that the digest of an older declaration stays the same.
+fn is_usual_blob_size(mib: &u32) -> bool {
+    *mib == ContentStrategy::USUAL_BLOB_MIB_MAX
 }
 
 /// The settings of the signed chain.
@@ -223,6 +256,9 @@ impl Default for ContentStrategy {
         Self {
             sync_cadence: Duration::from_secs(1),
             retention: Duration::from_secs(7 * 86_400),
+            blob_mib_max: Self::USUAL_BLOB_MIB_MAX,
+            upstreams: Vec::new(),
+            release_keys: Vec::new(),
         }
     }
 }

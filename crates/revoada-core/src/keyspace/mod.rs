@@ -85,6 +85,9 @@ pub mod space {
     pub const JOBS: &[u8] = b"\0jobs/";
     /// The record of the leader that writes those. In no snapshot.
     pub const JOBS_LEADER: &[u8] = b"\0jobs-leader";
+
+    /// Prefix of the records of blobs, images and files. In no snapshot, like the blobs themselves.
+    pub const CONTENT: &[u8] = b"\0content/";
 }
 
 /// The revision of an empty keyspace.

@@ -55,7 +55,7 @@ impl RoutePermission {
             (_, "resources" | "kinds" | "watch" | "frames" | "versions" | "pods" | "users" | "tokens" | "can", ..) => {
                 Self::InHandler
             }
-            (_, "nomad", ..) => Self::InHandler,
+            (_, "nomad" | "content", ..) => Self::InHandler,
             (true, "kubernetes", "user-kubeconfig" | "credential", "") => Self::InHandler,
             // Every command asks for the status to find a node.
             (true, "status" | "health" | "members" | "login", "", _) => Self::AnyUser,

@@ -37,6 +37,7 @@ fn the_configuration_of_a_node_is_pinned() {
             runtime: Some("runtime.sock".into()),
         }),
         jobs: None,
+        registry: None,
         watchdog: None,
         cors: AllowedOrigins::default(),
         backup: Some(BackupConfig {

@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -22,11 +21,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::boot::BootError;
 use crate::https::NodeCertificates;
-use crate::listen::{HANDSHAKE_MAX, ListenerOrigins, http_server};
+use crate::listen::{HANDSHAKE_MAX, ListenerOrigins, http_server, take_over};
 use crate::node::NodeOptions;
-
-/// Interval at which a node tries to take over the shared address.
-const TAKE_OVER_EVERY: Duration = Duration::from_millis(100);
 
 /// The addresses at which a node serves Nomad's API.
 pub(super) struct NomadListeners {
@@ -96,27 +92,18 @@ impl NomadListeners {
             }
         };
         let shared = async {
-            if let Some(entrance) = self.shared
-                && let Some(listener) = stop.run_until_cancelled(take_over(entrance.address, has_own)).await
-            {
+            let Some(entrance) = self.shared else { return };
+            let address = entrance.address;
+            let waits = |error: &std::io::Error| {
+                if !has_own {
+                    tracing::warn!(%error, "this node serves Nomad's API on {address} once that is free; `jobs.listen` names another address");
+                }
+            };
+            if let Some(listener) = stop.run_until_cancelled(take_over(address, waits)).await {
                 entrance.serve(listener, service, &stop).await;
             }
         };
         futures::join!(own, shared);
-    }
-}
-
-/// Waits until an address is free, and listens on it.
-async fn take_over(address: SocketAddr, mut is_quiet: bool) -> TcpListener {
-    loop {
-        match TcpListener::bind(address).await {
-            Ok(listener) => return listener,
-            Err(error) if !std::mem::replace(&mut is_quiet, true) => {
-                tracing::warn!(%error, "this node serves Nomad's API on {address} once that is free; `jobs.listen` names another address");
-            }
-            Err(_) => {}
-        }
-        tokio::time::sleep(TAKE_OVER_EVERY).await;
     }
 }
 

@@ -17,6 +17,7 @@ use super::REMOVED_FILE;
 use crate::access::ACCESS_FILE;
 use crate::boot::BootError;
 use crate::config::{JobsConfig, NodeConfig};
+use crate::content::CONTENT_FOLDER;
 use crate::kubernetes::FENCE_FILE;
 
 /// The entries of a node's folder that nodes write, without those of a backend and without backups.
@@ -28,6 +29,7 @@ const ENTRIES: &[&str] = &[
     "ca.crt",
     "checkpoints",
     "cluster",
+    CONTENT_FOLDER,
     "control.sock",
     "directory.json",
     "disks.json",

@@ -39,6 +39,7 @@ use crate::backends::{self, NodeBackend};
 use crate::backup;
 use crate::boot::BootError;
 use crate::config::{EtcdApiConfig, EtcdBounds};
+use crate::content::{ContentSurroundings, NodeContent};
 use crate::faces::{ApiContext, EtcdApiContext, NodeApis};
 use crate::group::{ByName, GroupCounters, NodeRaftGroup};
 use crate::https::{self, HttpsKeeper, HttpsListener};
@@ -343,6 +344,20 @@ impl NodeServices {
         let audit = AuditTrail::new(audit, &access);
         let store = access.in_snapshots_of(store);
         let mut versions = versions::of(options, &genesis, &access, keyspace.clone(), plain);
+        let content = NodeContent::start(ContentSurroundings {
+            options,
+            genesis: &genesis,
+            member: &member,
+            view: gossip.view(),
+            keyspace: keyspace.clone(),
+            access: access.clone(),
+            audit: audit.clone(),
+        })
+        .await?;
+        if let Some(content) = &content {
+            handlers.insert(NodeProtocol::Content, content.handler());
+            routes = routes.merge(content.routes());
+        }
         let mut jobs = NodeJobs::start(JobsSurroundings {
             options,
             genesis: &genesis,
@@ -381,6 +396,9 @@ impl NodeServices {
         tasks.spawn(https_keeper.keep());
         if let Some(jobs) = &mut jobs {
             tasks.spawn(jobs.run(listeners.clone()));
+        }
+        if let Some(content) = &content {
+            tasks.spawn(content.run(listeners.clone()));
         }
         let entrance = kubernetes::KubernetesEntrance::default();
         if let Some(https) = https {

@@ -102,6 +102,7 @@ fn options(folder: &Path) -> NodeOptions {
             etcd: None,
             kubernetes: None,
             jobs: None,
+            registry: Some(crate::config::RegistryConfig::OFF),
             watchdog: None,
             cors: AllowedOrigins::default(),
             backup: None,

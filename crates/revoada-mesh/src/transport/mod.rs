@@ -61,11 +61,20 @@ pub enum NodeProtocol {
     Join,
     /// Heartbeats, allocations and logs of jobs, as HTTP/2.
     Work,
+    /// Blobs, in verified chunks.
+    Content,
 }
 
 impl NodeProtocol {
     /// All protocols.
-    pub const ALL: [Self; 5] = [Self::Raft, Self::Forward, Self::Gossip, Self::Join, Self::Work];
+    pub const ALL: [Self; 6] = [
+        Self::Raft,
+        Self::Forward,
+        Self::Gossip,
+        Self::Join,
+        Self::Work,
+        Self::Content,
+    ];
 
     /// The ALPN protocol name.
     pub const fn name(self) -> &'static [u8] {
@@ -75,6 +84,7 @@ impl NodeProtocol {
             Self::Gossip => b"revoada-gossip/2",
             Self::Join => b"revoada-join/1",
             Self::Work => b"revoada-work/1",
+            Self::Content => b"revoada-content/1",
         }
     }
 }

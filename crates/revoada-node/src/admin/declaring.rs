@@ -5,7 +5,8 @@ use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::FeatureLevel;
 use revoada_core::declaration::{
-    ClusterDeclaration, DeclarationChange, DeclaredDifference, FaceKind, differences, needs_restart, refusals,
+    ClusterDeclaration, ContentStrategy, DeclarationChange, DeclaredDifference, FaceKind, differences, needs_restart,
+    refusals,
 };
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::machine::{ClusterCommand, ReplicatedState};
@@ -81,6 +82,13 @@ fn prepare<R: Runtime>(
         && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::JOBS
     {
         let why = "the API nomad needs a cluster whose upgrade is finished: run `revoada upgrade finish`";
+        return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
+    }
+    if next.strategy().content != in_force.strategy().content
+        && next.strategy().content != ContentStrategy::default()
+        && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::CONTENT
+    {
+        let why = "strategy.content needs a cluster whose upgrade is finished: run `revoada upgrade finish`";
         return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
     }
     let intent = RoleIntent {

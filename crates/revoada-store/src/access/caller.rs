@@ -43,6 +43,8 @@ pub enum CallerApi {
     Kubernetes,
     /// Nomad's API.
     Nomad,
+    /// The image registry.
+    Registry,
 }
 
 impl CallerApi {
@@ -54,6 +56,7 @@ impl CallerApi {
             Self::Frames => "frames",
             Self::Kubernetes => "kubernetes",
             Self::Nomad => "nomad",
+            Self::Registry => "registry",
         }
     }
 }

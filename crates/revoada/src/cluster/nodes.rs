@@ -116,6 +116,7 @@ impl EmbeddedNodes {
                 etcd: None,
                 kubernetes: None,
                 jobs: None,
+                registry: Some(revoada_host::config::RegistryConfig::OFF),
                 watchdog: None,
                 cors: AllowedOrigins::default(),
                 backup: None,

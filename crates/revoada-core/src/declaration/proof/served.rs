@@ -3,9 +3,7 @@
 //! Each is refused for a new cluster: what is declared is kept or refused, never ignored. Rejected: to remove the fields. A
 //! cluster that states one would no longer open, and a later version acts on them.
 
-use super::{
-    DeclarationValidator, FindingCode, OPERATOR_SIGNATURE, REQUIRES_SIGNATURE, RETENTION, SEAL_INTERVAL, SYNC_CADENCE,
-};
+use super::{DeclarationValidator, FindingCode, OPERATOR_SIGNATURE, REQUIRES_SIGNATURE, SEAL_INTERVAL};
 use crate::declaration::duration;
 use crate::declaration::strategy::{FabricStrategy, Placement};
 
@@ -15,20 +13,10 @@ impl DeclarationValidator<'_> {
     /// Finds the values that differ from their default and have no effect.
     pub(super) fn not_served(&mut self) {
         let (strategy, usual) = (self.parts.strategy, FabricStrategy::prescribed_homelab());
-        let (content, attestation) = (&strategy.content, &strategy.attestation);
-        let durations = [
-            (SYNC_CADENCE, content.sync_cadence, usual.content.sync_cadence),
-            (RETENTION, content.retention, usual.content.retention),
-            (
-                SEAL_INTERVAL,
-                attestation.seal_interval,
-                usual.attestation.seal_interval,
-            ),
-        ];
-        for (path, _, usual) in durations.into_iter().filter(|(_, given, usual)| given != usual) {
-            let message = "this version does not act on it";
+        let (attestation, usual) = (&strategy.attestation, usual.attestation.seal_interval);
+        if attestation.seal_interval != usual {
             let remedy = format!("remove it, or write the default, {}", duration::text(usual));
-            self.is_not_served(path, message, remedy);
+            self.is_not_served(SEAL_INTERVAL, "this version does not act on it", remedy);
         }
         let signatures = [
             (OPERATOR_SIGNATURE, attestation.operator_signature),

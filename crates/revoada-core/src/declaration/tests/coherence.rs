@@ -116,8 +116,32 @@ fn each_change_causes_exactly_its_findings() {
         ),
         (&[("strategy.attestation.sealInterval", json!("1h"))], "not-served"),
         (&[("strategy.attestation.sealInterval", json!("1000ms"))], ""),
-        (&[("strategy.content.syncCadence", json!("2s"))], "not-served"),
-        (&[("strategy.content.retention", json!("8d"))], "not-served"),
+        (&[("strategy.content.syncCadence", json!("2s"))], ""),
+        (&[("strategy.content.retention", json!("8d"))], ""),
+        (&[("strategy.content.maxBlobMiB", json!(0))], "number-out-of-range"),
+        (
+            &[("strategy.content.upstreams", json!(["docker.io", "http://a.lan:5000"]))],
+            "",
+        ),
+        (
+            &[("strategy.content.upstreams", json!(["docker.io", "https://docker.io"]))],
+            "invalid-value",
+        ),
+        (
+            &[("strategy.content.upstreams", json!(["docker.io/library"]))],
+            "invalid-value",
+        ),
+        (
+            &[(
+                "strategy.content.releaseKeys",
+                json!([format!("RWQ{}", "A".repeat(53))]),
+            )],
+            "",
+        ),
+        (
+            &[("strategy.content.releaseKeys", json!(["untrusted comment"]))],
+            "invalid-value",
+        ),
         (&[("strategy.placement", json!("latency-aware"))], "not-served"),
         (&[("strategy.placement", json!("spread"))], ""),
         (&[("topology.kind", json!("phalanxx"))], "unknown-name"),
@@ -288,7 +312,7 @@ fn every_cadence_interval_and_timeout_is_refused_at_zero() {
     );
     assert_eq!(
         codes(&with(&[("strategy.content.retention", json!("0s"))])),
-        "not-served",
+        "",
         "retention is no cadence"
     );
 }

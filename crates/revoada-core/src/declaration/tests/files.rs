@@ -357,6 +357,7 @@ fn declarable() -> impl Strategy<Value = DraftDeclaration> {
                 draft.strategy.content = ContentStrategy {
                     sync_cadence: sync,
                     retention,
+                    ..ContentStrategy::default()
                 };
                 draft.strategy.attestation = AttestationStrategy {
                     seal_interval: seal,

@@ -321,6 +321,7 @@ impl TestCluster {
                     etcd: None,
                     kubernetes: None,
                     jobs: None,
+                    registry: Some(revoada_host::config::RegistryConfig::OFF),
                     watchdog: None,
                     cors: AllowedOrigins::default(),
                     backup: None,

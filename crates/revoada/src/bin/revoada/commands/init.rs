@@ -92,6 +92,7 @@ impl MachineArguments {
             etcd: None,
             kubernetes: None,
             jobs: None,
+            registry: None,
             watchdog: None,
             cors: revoada::node::config::AllowedOrigins::default(),
             backup: None,

@@ -240,6 +240,7 @@ async fn options(
         etcd: None,
         kubernetes: None,
         jobs: None,
+        registry: Some(revoada_host::config::RegistryConfig::OFF),
         watchdog: None,
         cors: settings.cors.clone(),
         backup: None,

@@ -1,0 +1,52 @@
+//! The ports through which content learns about the other nodes, and about the work that needs images.
+
+use std::io;
+
+use async_trait::async_trait;
+use revoada_attest::NodeId;
+use revoada_mesh::transport::FramedStream;
+
+use crate::{ContentError, ImageReference};
+
+/// The trusted nodes of the cluster. Only `connect` waits.
+#[async_trait]
+pub trait ContentPeers: Send + Sync {
+    /// Returns this node.
+    fn me(&self) -> NodeId;
+
+    /// Returns the nodes that belong to the cluster, this one too, whether they are alive or not.
+    fn members(&self) -> Vec<NodeId>;
+
+    /// Returns true if gossip reports a node alive.
+    fn is_alive(&self, node: &NodeId) -> bool;
+
+    /// Returns the name of a node, for messages.
+    fn name(&self, node: &NodeId) -> String;
+
+    /// Returns the zone of a node; empty if it has none.
+    fn zone(&self, _node: &NodeId) -> String {
+        String::new()
+    }
+
+    /// Returns the leader, if this node knows it.
+    fn leader(&self) -> Option<NodeId>;
+
+    /// Opens a connection, which the other node passes to [`ContentService::serve`](crate::ContentService::serve).
+    async fn connect(&self, node: NodeId) -> io::Result<Box<dyn FramedStream>>;
+}
+
+/// An image that something declared or running names.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NeededImage {
+    /// Its repository in the cluster's registry: `shop`, or `docker.io/library/nginx`.
+    pub repository: String,
+    /// Its tag or digest.
+    pub reference: ImageReference,
+}
+
+/// The work of the cluster, as far as it needs images.
+#[async_trait]
+pub trait ContentNeeds: Send + Sync {
+    /// Returns every image that has to stay. The leader asks before it deletes anything, and deletes no image after an error.
+    async fn images(&self) -> Result<Vec<NeededImage>, ContentError>;
+}

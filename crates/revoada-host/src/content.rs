@@ -1,0 +1,46 @@
+//! The images and files of a node: what the node's lifecycle needs of them.
+//!
+//! A build without the feature `content` has the same functions, and compiles neither the transfers nor the registry.
+
+#[cfg(not(feature = "content"))]
+mod absent;
+#[cfg(feature = "content")]
+mod listener;
+#[cfg(feature = "content")]
+mod needs;
+#[cfg(feature = "content")]
+mod peers;
+#[cfg(feature = "content")]
+mod present;
+
+use std::sync::Arc;
+
+use revoada_core::genesis::Genesis;
+use revoada_mesh::membership::GossipView;
+use revoada_node::member::ClusterMember;
+use revoada_store::Keyspace;
+use revoada_store::access::AccessControl;
+use revoada_store::audit::AuditTrail;
+use tokio::sync::watch;
+
+#[cfg(not(feature = "content"))]
+pub(crate) use absent::NoContent as NodeContent;
+#[cfg(feature = "content")]
+pub(crate) use present::NodeContent;
+
+use crate::node::NodeOptions;
+
+/// The folder of the blobs, in a node's folder.
+pub(crate) const CONTENT_FOLDER: &str = "content";
+
+/// Parts of a trusted node that its content uses.
+#[cfg_attr(not(feature = "content"), expect(dead_code, reason = "nothing uses them"))]
+pub(crate) struct ContentSurroundings<'a> {
+    pub options: &'a NodeOptions,
+    pub genesis: &'a Genesis,
+    pub member: &'a ClusterMember,
+    pub view: watch::Receiver<GossipView>,
+    pub keyspace: Arc<dyn Keyspace>,
+    pub access: AccessControl,
+    pub audit: AuditTrail,
+}

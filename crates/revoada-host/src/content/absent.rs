@@ -1,0 +1,30 @@
+//! The content of a build without it.
+
+use axum::Router;
+use futures::future::BoxFuture;
+use revoada_mesh::transport::ConnectionHandler;
+use tokio_util::sync::CancellationToken;
+
+use super::ContentSurroundings;
+use crate::boot::BootError;
+
+/// No value has this type.
+pub(crate) enum NoContent {}
+
+impl NoContent {
+    pub async fn start(_: ContentSurroundings<'_>) -> Result<Option<Self>, BootError> {
+        Ok(None)
+    }
+
+    pub fn handler(&self) -> ConnectionHandler {
+        match *self {}
+    }
+
+    pub fn routes(&self) -> Router {
+        match *self {}
+    }
+
+    pub fn run(&self, _: CancellationToken) -> BoxFuture<'static, ()> {
+        match *self {}
+    }
+}

@@ -1,0 +1,93 @@
+//! The trusted nodes, as the content of a member sees them.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use revoada_attest::NodeId;
+use revoada_content::ContentPeers;
+use revoada_core::roles::MemberLiveness;
+use revoada_mesh::addresses::AddressBook;
+use revoada_mesh::consensus::Consensus;
+use revoada_mesh::membership::GossipView;
+use revoada_mesh::transport::{FramedStream, NodeProtocol, NodeTransport};
+use revoada_node::member::ClusterMember;
+use tokio::sync::watch;
+
+/// The longest wait for a connection.
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
+
+pub(super) struct MemberPeers {
+    consensus: Consensus,
+    transport: Arc<NodeTransport>,
+    book: Arc<AddressBook>,
+    view: watch::Receiver<GossipView>,
+}
+
+impl MemberPeers {
+    pub fn new(member: &ClusterMember, view: watch::Receiver<GossipView>) -> Self {
+        Self {
+            consensus: member.consensus().clone(),
+            transport: member.transport().clone(),
+            book: member.book().clone(),
+            view,
+        }
+    }
+}
+
+#[async_trait]
+impl ContentPeers for MemberPeers {
+    fn me(&self) -> NodeId {
+        self.transport.id()
+    }
+
+    /// A node that does not replicate has old records or none, so gossip completes them.
+    fn members(&self) -> Vec<NodeId> {
+        let mut members: BTreeSet<NodeId> = self.view.borrow().keys().copied().collect();
+        self.consensus.read(|state| {
+            members.retain(|id| state.roles().get(id).is_none_or(|record| record.is_member()));
+            members.extend(state.roles().members().map(|record| record.id));
+        });
+        members.insert(self.me());
+        members.into_iter().collect()
+    }
+
+    fn is_alive(&self, node: &NodeId) -> bool {
+        let view = self.view.borrow();
+        *node == self.me()
+            || view
+                .get(node)
+                .is_some_and(|seen| seen.membership == MemberLiveness::Alive)
+    }
+
+    fn name(&self, node: &NodeId) -> String {
+        let seen = self.view.borrow().get(node).map(|seen| seen.facts.name.clone());
+        let recorded = || self.consensus.read(|state| Some(state.roles().get(node)?.name.clone()));
+        seen.or_else(recorded).unwrap_or_else(|| node.short().to_string())
+    }
+
+    fn zone(&self, node: &NodeId) -> String {
+        self.view
+            .borrow()
+            .get(node)
+            .map(|seen| seen.facts.zone.clone())
+            .unwrap_or_default()
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        self.consensus.leader()
+    }
+
+    async fn connect(&self, node: NodeId) -> io::Result<Box<dyn FramedStream>> {
+        let address = self
+            .book
+            .address(&node)
+            .ok_or_else(|| io::Error::other("its address is not known"))?;
+        let connecting = self
+            .transport
+            .connect(address, Some(node), NodeProtocol::Content, CONNECT_WAIT_MAX);
+        Ok(Box::new(Box::pin(connecting).await.map_err(io::Error::other)?.frames))
+    }
+}

@@ -1,0 +1,14 @@
+//! The image registry of a cluster: OCI's distribution protocol over [`revoada_content`], and a mirror of other registries.
+//!
+//! Every node answers for the whole cluster, and stores nothing of its own but uploads in progress. Rejected: running a
+//! registry server as a job, which needs an image to start and a shared disk to move.
+
+#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+
+mod error;
+mod manifest;
+mod mirror;
+mod registry;
+
+pub use error::{RegistryCode, RegistryError};
+pub use registry::{ImageRegistry, RegistrySettings};
