@@ -104,13 +104,19 @@ async fn blobs_of_any_size_get_the_hash_and_the_outboard_of_the_reference_and_ca
 #[tokio::test]
 async fn the_files_of_a_blob_and_the_encoding_of_a_chunk_keep_their_format() {
     let (folder, store, blob) = store_with(&vec![7; 2 * CHUNK + 1].into()).await;
-    let stem = "PIN_STEM";
+    let stem = "931942d2228a5ae1b2af53c4ad8c7e61c6de8503fac72c41e5b4797c0872d315-524289";
     let tree = fs::read(file(&folder, &blob, "tree")).unwrap();
-    let hex: String = tree.iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(
-        (names(&folder), hex.as_str()),
-        (vec![format!("{stem}.blob"), format!("{stem}.tree")], "PIN_TREE")
-    );
+    assert_eq!(names(&folder), [format!("{stem}.blob"), format!("{stem}.tree")]);
+    let hashes = tree
+        .chunks(32)
+        .map(|hash| blake3::Hash::from_slice(hash).unwrap().to_string());
+    let pinned = [
+        "683b99fd152fd549791b0524d92b75e8ac0159f3322d496fc185253e6b57af62",
+        "2183c873eb69c97dc71fa2615f654d17b9d6ac7f7226ed4ad545f88743d9a317",
+        "d61e2b570a40e4cda25fc45e199d535f8a8b5e7fa8281b05831e33979bc12f1c",
+        "7da1a2a766b2225ab4e7a549d186f04e491a8c58340d97e7bfa5a0f6ba15988c",
+    ];
+    assert_eq!(hashes.collect::<Vec<_>>(), pinned);
     let blob = open(&store, &blob);
     assert_eq!(chunk(&blob, 2).await.encoded, [&tree[64..], &[7]].concat());
     assert!(chunk(&blob, 0).await.encoded == [&tree[64..], &tree[..64], &vec![7; CHUNK]].concat());

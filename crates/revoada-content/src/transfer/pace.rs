@@ -1,0 +1,77 @@
+//! Adapts a download to its links, from the times that its chunks take. It reads no clock.
+//!
+//! A chunk that takes longer than the fastest one of the same node has waited in a queue, where Raft's heartbeats wait too, so
+//! the window grows only while that delay is short (as in LEDBAT, RFC 6817). Rejected: a fixed window, which is either too small
+//! for a fast link or seconds of queue on a slow one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use revoada_attest::NodeId;
+
+use super::limits;
+
+/// The speed of one download.
+pub(super) struct FetchPace {
+    window: usize,
+    usual: Option<Duration>,
+    senders: BTreeMap<NodeId, SenderPace>,
+}
+
+struct SenderPace {
+    fastest: Duration,
+    usual: Duration,
+    slow_until: Duration,
+}
+
+impl FetchPace {
+    pub fn new() -> Self {
+        Self {
+            window: limits::WINDOW_CHUNKS_MIN,
+            usual: None,
+            senders: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the number of chunks to have on their way.
+    pub fn window(&self) -> usize {
+        self.window
+    }
+
+    /// Returns the time after which a chunk is late.
+    pub fn patience(&self) -> Duration {
+        (3 * self.usual.unwrap_or_default()).clamp(limits::PATIENCE, limits::LINK_SILENCE_MAX)
+    }
+
+    /// Returns true if a node has recently been much slower than its rivals.
+    pub fn is_slow(&self, node: &NodeId, now: Duration) -> bool {
+        self.senders.get(node).is_some_and(|sender| now < sender.slow_until)
+    }
+
+    /// Takes the time from a request to its chunk. `rivals` could have sent it too.
+    pub fn record(&mut self, node: NodeId, took: Duration, rivals: &[NodeId], now: Duration) {
+        let others = rivals.iter().filter(|rival| **rival != node);
+        let best = others.filter_map(|rival| Some(self.senders.get(rival)?.usual)).min();
+        let sender = self.senders.entry(node).or_insert(SenderPace {
+            fastest: took,
+            usual: took,
+            slow_until: Duration::ZERO,
+        });
+        sender.fastest = sender.fastest.min(took);
+        sender.usual = smooth(sender.usual, took);
+        if best.is_some_and(|best| sender.usual.min(took) > limits::SLOW_FACTOR * best + limits::SLOW_MARGIN) {
+            sender.slow_until = now + limits::SLOW_PAUSE_FACTOR * sender.usual;
+        }
+        self.usual = Some(smooth(self.usual.unwrap_or(took), took));
+        let queued = took - sender.fastest;
+        if queued < limits::QUEUE_DELAY {
+            self.window = (self.window + 1).min(limits::WINDOW_CHUNKS_MAX);
+        } else if queued > 2 * limits::QUEUE_DELAY {
+            self.window = (self.window - 1).max(limits::WINDOW_CHUNKS_MIN);
+        }
+    }
+}
+
+fn smooth(usual: Duration, newest: Duration) -> Duration {
+    (3 * usual + newest) / 4
+}

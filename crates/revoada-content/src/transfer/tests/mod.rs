@@ -1,0 +1,5 @@
+mod decisions;
+mod exchange;
+mod faults;
+mod network;
+mod speed;
