@@ -3,12 +3,13 @@
 use std::io;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use revoada_attest::NodeId;
 use revoada_mesh::transport::FramedStream;
 
 use crate::{ContentError, ImageReference};
 
-/// The trusted nodes of the cluster. Only `connect` waits.
+/// The trusted nodes of the cluster. Only `connect` and `ask_leader` wait.
 #[async_trait]
 pub trait ContentPeers: Send + Sync {
     /// Returns this node.
@@ -30,6 +31,12 @@ pub trait ContentPeers: Send + Sync {
 
     /// Returns the leader, if this node knows it.
     fn leader(&self) -> Option<NodeId>;
+
+    /// Sends the leader a request, which it passes to [`answer_record_read`](crate::answer_record_read). Returns none if
+    /// there is no answer.
+    async fn ask_leader(&self, _request: Bytes) -> Option<Bytes> {
+        None
+    }
 
     /// Opens a connection, which the other node passes to [`ContentService::serve`](crate::ContentService::serve).
     async fn connect(&self, node: NodeId) -> io::Result<Box<dyn FramedStream>>;

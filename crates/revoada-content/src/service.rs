@@ -1,20 +1,52 @@
 //! The content of a cluster, as one node serves it.
-#![allow(unused, missing_docs)] // STUB
+//!
+//! Tags, manifests, links and files are records that lead to the record of a blob, which names the two nodes that keep it. The
+//! leader restores lost copies and deletes records that nothing needs; each node then deletes its own bytes. Rejected: counts
+//! of references in the records, which work that is declared elsewhere could not keep right.
 
-use std::ops::Range;
+mod alone;
+mod blobs;
+mod collector;
+mod files;
+mod images;
+mod keys;
+mod limits;
+mod listing;
+mod placement;
+mod reader;
+mod record;
+mod repair;
+mod routes;
+mod sweeper;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::FeatureLevel;
 use revoada_core::declaration::ContentStrategy;
-use revoada_core::keyspace::Revision;
+use revoada_core::error::ErrorKind;
+use revoada_core::keyspace::{KeyRange, RangeQuery, Revision, TxnOp};
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::transport::FramedStream;
 use revoada_store::Keyspace;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
-use crate::*;
+pub use self::reader::answer_record_read;
+
+use self::limits::{COLLECTION_PAUSE_MAX, COLLECTION_PAUSE_MIN, FILE_UPLOADS_MAX, RETENTION_PARTS};
+use self::record::RecordChange;
+use crate::store::BlobStore;
+use crate::transfer::BlobExchange;
+use crate::{ContentAddress, ContentError, ContentNeeds, ContentPeers, SharedRecord};
 
 /// The settings of a node's content.
 pub struct ContentSettings {
@@ -36,113 +68,97 @@ pub struct ContentSettings {
 
 /// The content of a cluster, as one node serves it. Cloning it is cheap. All reads are linearizable unless they say otherwise.
 #[derive(Clone)]
-pub struct ContentService {}
+pub struct ContentService(Arc<ContentServiceParts>);
+
+struct ContentServiceParts {
+    settings: ContentSettings,
+    store: BlobStore,
+    exchange: BlobExchange,
+    /// The leader has reported a feature level with content. Levels never fall.
+    has_level: AtomicBool,
+    /// This node did not replicate at its last read.
+    was_left_out: AtomicBool,
+    /// The blobs on this disk that have no record, each with the time at which a read first showed that.
+    orphans: Mutex<BTreeMap<ContentAddress, Instant>>,
+    uploads: Semaphore,
+}
+
+/// Ends all transfers when it is dropped.
+struct TransfersEnd<'a>(&'a BlobExchange);
+
+impl Drop for TransfersEnd<'_> {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}
 
 impl ContentService {
     /// Opens the node's blobs.
     pub async fn start(settings: ContentSettings) -> Result<Self, ContentError> {
-        Ok(Self {})
+        let store = BlobStore::open(&settings.folder).await?;
+        Ok(Self(Arc::new(ContentServiceParts {
+            exchange: BlobExchange::new(store.clone(), settings.peers.clone()),
+            settings,
+            store,
+            has_level: AtomicBool::new(false),
+            was_left_out: AtomicBool::new(false),
+            orphans: Mutex::default(),
+            uploads: Semaphore::new(FILE_UPLOADS_MAX),
+        })))
     }
-    /// Starts the content of a cluster of one node that runs no work, on any keyspace.
-    pub async fn alone(
-        folder: PathBuf,
-        strategy: ContentStrategy,
-        keyspace: Arc<dyn Keyspace>,
-    ) -> Result<Self, ContentError> {
-        todo!()
-    }
+
     /// Repairs and deletes blobs, until it is dropped. That ends all transfers too.
     pub async fn run(&self) {
-        std::future::pending().await
+        let _end = TransfersEnd(&self.0.exchange);
+        futures::join!(
+            Box::pin(repair::run(self)),
+            Box::pin(collector::run(self)),
+            Box::pin(sweeper::run(self))
+        );
     }
+
     /// Serves a connection of another node until it ends.
     pub async fn serve(&self, peer: NodeId, frames: Box<dyn FramedStream>) {
-        todo!()
+        self.0.exchange.serve(peer, frames).await;
     }
-    /// Returns the routes below `/v1/content` of the native API. They check the caller's permissions.
-    pub fn routes(&self) -> axum::Router {
-        axum::Router::new()
-    }
+
     /// Returns an error while the cluster's feature level is too low for content.
     pub async fn require_level(&self) -> Result<(), ContentError> {
-        Ok(())
+        if self.0.has_level.load(Ordering::Relaxed) || (self.0.settings.feature_level)() >= FeatureLevel::CONTENT {
+            return Ok(());
+        }
+        if !self.0.settings.keyspace.is_current() {
+            let Some(records) = self.read_at_leader(&[]).await else {
+                let message = "the leader does not report the cluster's feature level: there is none, or it runs a \
+                               version before 0.7.0; see `revoada status`";
+                return Err(ContentError::new(ErrorKind::Unavailable, message));
+            };
+            if records.feature_level >= FeatureLevel::CONTENT.number() {
+                self.0.has_level.store(true, Ordering::Relaxed);
+                return Ok(());
+            }
+        }
+        let message = "the cluster cannot share images and files before its upgrade is finished: upgrade all nodes, and \
+                       run `revoada upgrade finish`";
+        Err(ContentError::new(ErrorKind::Unsupported, message))
     }
+
     /// Returns the declared settings.
     pub fn strategy(&self) -> &ContentStrategy {
-        todo!()
-    }
-
-    /// Begins a blob of at most the declared size.
-    pub async fn writer(&self) -> Result<BlobWriter, ContentError> {
-        todo!()
-    }
-    /// Ends a blob, and returns when two nodes have it and it is recorded. It stays for at least an hour without a reference.
-    pub async fn commit(&self, writer: BlobWriter, expected: Option<ImageDigest>) -> Result<BlobInfo, ContentError> {
-        todo!()
-    }
-    /// Streams a part of a recorded blob, from whichever nodes have it.
-    pub async fn read(&self, blob: &BlobInfo, range: Range<u64>) -> Result<BlobStream, ContentError> {
-        todo!()
-    }
-    /// Returns the blob of a file that `revoada content add` has added.
-    pub async fn file(&self, address: ContentAddress) -> Result<Option<BlobInfo>, ContentError> {
-        todo!()
-    }
-
-    /// Makes a recorded blob a part of a repository.
-    pub async fn link(&self, repository: &str, blob: &BlobInfo) -> Result<(), ContentError> {
-        todo!()
-    }
-    /// Returns a blob of a repository. One that was found stays for at least an hour, so that a push can refer to it.
-    pub async fn linked(&self, repository: &str, digest: ImageDigest) -> Result<Option<BlobInfo>, ContentError> {
-        todo!()
-    }
-    /// Takes a blob out of a repository. Returns false if it was not there.
-    pub async fn unlink(&self, repository: &str, digest: ImageDigest) -> Result<bool, ContentError> {
-        todo!()
-    }
-    /// Records a manifest whose bytes are committed, and points these tags at it, all at once.
-    ///
-    /// # Errors
-    /// `NotFound` if it is not mirrored and the repository lacks one of its blobs or manifests.
-    pub async fn put_manifest(
-        &self,
-        repository: &str,
-        tags: &[String],
-        manifest: &ManifestRecord,
-    ) -> Result<(), ContentError> {
-        todo!()
-    }
-    /// Returns a manifest.
-    pub async fn manifest(
-        &self,
-        repository: &str,
-        reference: &ImageReference,
-    ) -> Result<Option<ManifestRecord>, ContentError> {
-        todo!()
-    }
-    /// Deletes a tag, or a manifest with its tags. Returns false if there was none.
-    pub async fn delete_manifest(&self, repository: &str, reference: &ImageReference) -> Result<bool, ContentError> {
-        todo!()
-    }
-    /// Returns at most `limit` tags after `after`, in the order of their bytes; none if there is no such repository.
-    pub async fn tags(&self, repository: &str, after: &str, limit: usize) -> Result<Option<Vec<String>>, ContentError> {
-        todo!()
-    }
-    /// Returns at most `limit` repositories with a manifest after `after`, in the order of their bytes.
-    pub async fn repositories(&self, after: &str, limit: usize) -> Result<Vec<String>, ContentError> {
-        todo!()
-    }
-    /// Returns the manifests whose subject is `digest`.
-    pub async fn referrers(&self, repository: &str, digest: ImageDigest) -> Result<Vec<ManifestRecord>, ContentError> {
-        todo!()
+        &self.0.settings.strategy
     }
 
     /// Returns a record of a user of this service. Those named `repository/REPOSITORY\0…` are deleted with the last manifest of
     /// that repository.
     pub async fn record(&self, name: &str) -> Result<Option<SharedRecord>, ContentError> {
-        todo!()
+        let query = RangeQuery::of(KeyRange::One(keys::side(name)));
+        let entry = self.reader().await?.range(query).await?.pop();
+        Ok(entry.map(|entry| SharedRecord {
+            value: entry.version.value,
+            revision: entry.version.mod_revision,
+        }))
     }
+
     /// Replaces or deletes such a record if its revision is `expected`, which is 0 for none. Returns false if it is another.
     pub async fn replace_record(
         &self,
@@ -150,6 +166,56 @@ impl ContentService {
         expected: Revision,
         value: Option<Bytes>,
     ) -> Result<bool, ContentError> {
-        todo!()
+        let mut change = RecordChange::default();
+        change.expect(keys::side(name), expected);
+        change.push(match value {
+            // A slice of a larger buffer would keep all of that alive.
+            Some(value) => TxnOp::put(keys::side(name), Bytes::copy_from_slice(&value)),
+            None => TxnOp::delete(KeyRange::One(keys::side(name))),
+        });
+        self.apply(change).await
     }
+
+    /// Commits a change. Returns false if one of its records has changed since it was read.
+    async fn apply(&self, change: RecordChange) -> Result<bool, ContentError> {
+        self.require_level().await?;
+        let (_, answer) = self.0.settings.keyspace.txn(change.into_txn()).await?;
+        Ok(answer.succeeded)
+    }
+
+    fn peers(&self) -> &dyn ContentPeers {
+        &*self.0.settings.peers
+    }
+
+    /// Returns true if this node leads, and has seen a blob in the records. Costs next to nothing.
+    fn has_leaders_work(&self) -> bool {
+        let mut has_blobs = false;
+        if self.peers().leader() == Some(self.peers().me()) {
+            let first = reader::page_of(keys::blobs(), None, 1);
+            let look = &mut |view: &revoada_core::keyspace::KeyspaceView| {
+                has_blobs = view.range(&first).is_ok_and(|range| !range.entries.is_empty());
+            };
+            self.0.settings.keyspace.look(look);
+        }
+        has_blobs
+    }
+
+    /// Returns the interval between two collections, and between two sweeps of the disk.
+    fn collection_pause(&self) -> Duration {
+        (self.strategy().retention / RETENTION_PARTS).clamp(COLLECTION_PAUSE_MIN, COLLECTION_PAUSE_MAX)
+    }
+
+    fn retention_ms(&self) -> u64 {
+        milliseconds(self.strategy().retention)
+    }
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Makes the error of a change whose attempts have all met other changes.
+fn contended() -> ContentError {
+    let message = "other requests keep changing the same records; nothing was changed: try again";
+    ContentError::new(ErrorKind::Unavailable, message)
 }

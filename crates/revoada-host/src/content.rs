@@ -12,6 +12,8 @@ mod needs;
 mod peers;
 #[cfg(feature = "content")]
 mod present;
+#[cfg(feature = "content")]
+mod reads;
 
 use std::sync::Arc;
 
@@ -24,9 +26,11 @@ use revoada_store::audit::AuditTrail;
 use tokio::sync::watch;
 
 #[cfg(not(feature = "content"))]
-pub(crate) use absent::NoContent as NodeContent;
+pub(crate) use absent::{NoContent as NodeContent, with_record_reads};
 #[cfg(feature = "content")]
 pub(crate) use present::NodeContent;
+#[cfg(feature = "content")]
+pub(crate) use reads::with_record_reads;
 
 use crate::node::NodeOptions;
 

@@ -1,12 +1,20 @@
 //! The content of a build without it.
 
+use std::sync::Arc;
+
 use axum::Router;
 use futures::future::BoxFuture;
+use revoada_mesh::keyspace::RaftKeyspace;
 use revoada_mesh::transport::ConnectionHandler;
+use revoada_node::features::NodeFeatures;
 use tokio_util::sync::CancellationToken;
 
 use super::ContentSurroundings;
 use crate::boot::BootError;
+
+pub(crate) fn with_record_reads(features: &NodeFeatures, _: &Arc<RaftKeyspace>) -> NodeFeatures {
+    features.clone()
+}
 
 /// No value has this type.
 pub(crate) enum NoContent {}

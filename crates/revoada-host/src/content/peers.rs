@@ -80,6 +80,10 @@ impl ContentPeers for MemberPeers {
         self.consensus.leader()
     }
 
+    async fn ask_leader(&self, request: bytes::Bytes) -> Option<bytes::Bytes> {
+        super::reads::ask_leader(self.consensus.clone(), request).await
+    }
+
     async fn connect(&self, node: NodeId) -> io::Result<Box<dyn FramedStream>> {
         let address = self
             .book

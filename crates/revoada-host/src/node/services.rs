@@ -316,6 +316,7 @@ impl NodeServices {
             &config.folder,
             options.clock_ms.clone(),
         );
+        let features = crate::content::with_record_reads(&features, &keyspace);
         let WorkingMember {
             admin,
             metrics,

@@ -1,0 +1,233 @@
+//! The leader's repair of blobs that have too few copies.
+//!
+//! At each interval it takes the next page of blobs and asks their holders whether they still have them, which also finds
+//! emptied disks and damaged copies. Only after the loss of a node does it go through all pages at once. A holder that is down
+//! still counts for a while, so a restart copies nothing. Rejected: every node comparing its disk with all records, whose cost
+//! grows with nodes times blobs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use revoada_attest::NodeId;
+use revoada_net::backoff::Backoff;
+use tokio::time::Instant;
+
+use super::limits::{
+    CHANGE_ATTEMPTS_MAX, FAILED_REPAIRS_MAX, LOST_AFTER_CADENCES, REPAIR_PAGE, REPAIR_PAUSE_MAX, REPAIRS_MAX,
+};
+use super::reader::{page_of, read_view};
+use super::record::{BlobRecord, RecordBody, RecordChange, RecordSlot};
+use super::{ContentService, contended, keys};
+use crate::{ContentAddress, ContentError};
+
+pub(super) async fn run(service: &ContentService) {
+    let mut repair = CopyRepair::default();
+    loop {
+        tokio::time::sleep(service.strategy().sync_cadence).await;
+        if !service.has_leaders_work() {
+            repair = CopyRepair::default();
+        } else if let Err(error) = repair.step(service).await {
+            tracing::debug!(%error, "cannot check the copies of content");
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct CopyRepair {
+    /// The last key of the page before; none at the beginning of a round.
+    after: Option<Bytes>,
+    /// The members that are not lost.
+    present: BTreeSet<NodeId>,
+    /// The times since which gossip reports members down.
+    down_since: BTreeMap<NodeId, Instant>,
+    /// The times since which members that seem alive have not answered.
+    silent_since: BTreeMap<NodeId, Instant>,
+    /// The next attempts of the repairs that have failed.
+    failed: BTreeMap<ContentAddress, (Instant, Backoff)>,
+}
+
+/// A blob with too few copies.
+struct MissingCopy {
+    record: BlobRecord,
+    /// Its holders that have it, or that are not lost yet.
+    holders: Vec<NodeId>,
+}
+
+impl CopyRepair {
+    /// Checks one page, and further ones while there is a reason to hurry.
+    pub async fn step(&mut self, service: &ContentService) -> Result<(), ContentError> {
+        let has_changed = self.observe_members(service);
+        if has_changed {
+            self.after = None;
+            self.failed.clear();
+        }
+        loop {
+            let repaired = self.check_page(service).await?;
+            if self.after.is_none() || !has_changed && repaired == 0 {
+                return Ok(());
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Returns true if a member was lost or has come.
+    fn observe_members(&mut self, service: &ContentService) -> bool {
+        let peers = service.peers();
+        let mut present: BTreeSet<NodeId> = peers.members().into_iter().collect();
+        let down = present.iter().filter(|node| !peers.is_alive(node));
+        let down = down.map(|node| (*node, self.down_since.get(node).copied().unwrap_or_else(Instant::now)));
+        self.down_since = down.collect();
+        self.silent_since.retain(|node, _| present.contains(node));
+        present.retain(|node| !is_lost(service, self.down_since.get(node)));
+        let has_changed = present != self.present;
+        self.present = present;
+        has_changed
+    }
+
+    /// Returns the number of blobs that it has repaired.
+    async fn check_page(&mut self, service: &ContentService) -> Result<usize, ContentError> {
+        let records = self.next_page(service)?;
+        let lacking = self.lacking(service, &records).await;
+        let (wanted, now) = (service.copies_wanted(), Instant::now());
+        let mut missing = Vec::new();
+        for record in records {
+            let (address, mut holders) = (record.blob.address, record.holders.clone());
+            holders.retain(|node| self.present.contains(node) && !lacking.contains(&(*node, address)));
+            if holders.len() >= wanted {
+                self.failed.remove(&address);
+            } else if self.failed.get(&address).is_none_or(|(next, _)| *next <= now) {
+                missing.push(MissingCopy { record, holders });
+            }
+        }
+        let mut repairs = stream::iter(missing)
+            .map(|missing| repair(service, missing))
+            .buffer_unordered(REPAIRS_MAX);
+        let (mut repaired, mut failures) = (0, Vec::new());
+        while let Some((address, outcome)) = repairs.next().await {
+            match outcome {
+                Ok(()) => repaired += 1,
+                Err(error) => failures.extend(self.fail(service, address).then_some((address, error))),
+            }
+        }
+        if repaired > 0 {
+            tracing::info!(blobs = repaired, "restored the copies of content");
+        }
+        if let Some((address, error)) = failures.first() {
+            tracing::warn!(blobs = failures.len(), first = %address, %error, "content has too few copies");
+        }
+        Ok(repaired)
+    }
+
+    /// Reads the state at hand: at worst it is old, and a repair compares the record before it changes it.
+    fn next_page(&mut self, service: &ContentService) -> Result<Vec<BlobRecord>, ContentError> {
+        let view = service.0.settings.keyspace.view_at_hand();
+        let page = page_of(keys::blobs(), self.after.take(), REPAIR_PAGE);
+        let entries = read_view(&view, &[page])?.concat();
+        self.after = entries.get(REPAIR_PAGE - 1).map(|entry| entry.key.clone());
+        let slots = entries.iter().filter_map(|entry| RecordSlot::of(entry).ok());
+        let records = slots.filter_map(|slot| {
+            // The commit that has recorded a blob is still copying it; if that fails, nothing refers to the blob.
+            let is_arriving = slot.life.kept_until_ms.is_some();
+            slot.blob()
+                .filter(|record| !is_arriving || record.holders.len() > 1)
+                .cloned()
+        });
+        Ok(records.collect())
+    }
+
+    /// Asks the holders that are alive, and returns the copies that they lack.
+    async fn lacking(
+        &mut self,
+        service: &ContentService,
+        records: &[BlobRecord],
+    ) -> BTreeSet<(NodeId, ContentAddress)> {
+        let mut asked: BTreeMap<NodeId, Vec<ContentAddress>> = BTreeMap::new();
+        for record in records {
+            for node in &record.holders {
+                if self.present.contains(node) && !self.down_since.contains_key(node) {
+                    asked.entry(*node).or_default().push(record.blob.address);
+                }
+            }
+        }
+        let mut questions = Vec::new();
+        for (node, addresses) in &asked {
+            questions.push(service.held_by(*node, addresses));
+        }
+        let answers = futures::future::join_all(questions).await;
+        let mut lacking = BTreeSet::new();
+        for ((node, addresses), answer) in asked.into_iter().zip(answers) {
+            if answer.is_some() {
+                self.silent_since.remove(&node);
+            } else {
+                self.silent_since.entry(node).or_insert_with(Instant::now);
+            }
+            let counts = !is_lost(service, self.silent_since.get(&node));
+            let held = answer.unwrap_or_else(|| vec![counts; addresses.len()]);
+            let missing = addresses.into_iter().zip(held).filter(|(_, is_held)| !is_held);
+            lacking.extend(missing.map(|(address, _)| (node, address)));
+        }
+        lacking
+    }
+
+    /// Postpones the next attempt. Returns true after the first failure.
+    fn fail(&mut self, service: &ContentService, address: ContentAddress) -> bool {
+        if self.failed.len() >= FAILED_REPAIRS_MAX {
+            self.failed.pop_first();
+        }
+        let former = self.failed.remove(&address);
+        let is_first = former.is_none();
+        let first = || Backoff::new(service.strategy().sync_cadence, REPAIR_PAUSE_MAX);
+        let mut pauses = former.map_or_else(first, |(_, pauses)| pauses);
+        self.failed
+            .insert(address, (Instant::now() + pauses.next_pause(), pauses));
+        is_first
+    }
+}
+
+fn is_lost(service: &ContentService, since: Option<&Instant>) -> bool {
+    let patience: Duration = service.strategy().sync_cadence.saturating_mul(LOST_AFTER_CADENCES);
+    since.is_some_and(|since| since.elapsed() >= patience)
+}
+
+async fn repair(service: &ContentService, missing: MissingCopy) -> (ContentAddress, Result<(), ContentError>) {
+    let MissingCopy { record, mut holders } = missing;
+    let repaired = async {
+        // A damaged copy still has most chunks, so its node is a source, and the cheapest place.
+        let mut sources = record.holders.clone();
+        sources.retain(|node| service.peers().is_alive(node));
+        service
+            .add_copies(record.blob, &mut holders, &sources, &sources)
+            .await?;
+        replace_holders(service, &record, holders).await
+    };
+    (record.blob.address, repaired.await)
+}
+
+/// Records other holders, unless the blob was deleted or got others in the meantime.
+async fn replace_holders(
+    service: &ContentService,
+    former: &BlobRecord,
+    holders: Vec<NodeId>,
+) -> Result<(), ContentError> {
+    if holders.iter().all(|node| former.holders.contains(node)) && holders.len() == former.holders.len() {
+        return Ok(());
+    }
+    for _ in 0..CHANGE_ATTEMPTS_MAX {
+        let [slot] = service.reader().await?.get([keys::blob(former.blob.address)]).await?;
+        if slot.blob() != Some(former) {
+            return Ok(());
+        }
+        let record = BlobRecord {
+            blob: former.blob,
+            holders: holders.clone(),
+        };
+        let mut change = RecordChange::default();
+        change.put(&slot, slot.life, RecordBody::Blob(record));
+        if service.apply(change).await? {
+            return Ok(());
+        }
+    }
+    Err(contended())
+}
