@@ -255,10 +255,10 @@ impl HostileNode {
 
     /// Opens one connection to a member, sends its messages at once, and counts what comes back.
     async fn attempt(&mut self) -> Option<()> {
-        use NodeProtocol::{Forward, Gossip, Join, Raft, Work};
+        use NodeProtocol::{Content, Forward, Gossip, Join, Raft, Work};
         let protocol = *self
             .chance
-            .pick(&[Raft, Raft, Forward, Forward, Forward, Gossip, Join, Work]);
+            .pick(&[Raft, Raft, Forward, Forward, Forward, Gossip, Join, Work, Content]);
         let (any, leader) = (self.any_member(), self.cluster().leader());
         let target = leader.filter(|_| self.chance.permille(500)).unwrap_or(any);
         let address = self.cluster().net.address_of(target);
@@ -278,7 +278,7 @@ impl HostileNode {
             Raft => (cbor(&self.hello()), self.raft()),
             Forward => (cbor(&self.hello()), self.forwarded()),
             Gossip => (cbor(&self.hello()), self.gossip()),
-            Work => (cbor(&self.hello()), [self.raft(), self.forwarded()].concat()),
+            Work | Content => (cbor(&self.hello()), [self.raft(), self.forwarded()].concat()),
         };
         for frame in [first].into_iter().chain(rest) {
             frames.send(frame).await.ok()?;
