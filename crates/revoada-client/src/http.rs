@@ -12,7 +12,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, RANGE};
 use hyper::{Method, Request, Response, StatusCode};
 use revoada_net::http_client::{self, AnswerHead, HttpFailure, KeptConnections};
 use serde::de::DeserializeOwned;
@@ -71,6 +71,8 @@ pub(super) struct OutgoingRequest {
     pub method: Method,
     pub path: String,
     pub content_type: Option<&'static str>,
+    /// The first byte of the answer that is wanted, for the header `range`; 0 for all.
+    pub first_byte: u64,
     pub body: SentBody,
     /// The request changes something.
     pub mutation: bool,
@@ -132,6 +134,7 @@ impl Client {
             method: Method::GET,
             path: path.into(),
             content_type: None,
+            first_byte: 0,
             body: empty(),
             mutation: false,
             timeout: self.shared.options.answer_timeout,
@@ -188,6 +191,7 @@ impl Client {
             method,
             path,
             content_type,
+            first_byte,
             body,
             mutation,
             timeout,
@@ -202,6 +206,11 @@ impl Client {
             request
                 .headers_mut()
                 .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+        }
+        if first_byte > 0
+            && let Ok(range) = HeaderValue::try_from(format!("bytes={first_byte}-"))
+        {
+            request.headers_mut().insert(RANGE, range);
         }
         // A read can simply be made once more; a dry run is none, because it has a body.
         let repeat =

@@ -14,6 +14,7 @@
 pub mod audit;
 mod calls;
 pub mod certs;
+pub mod content;
 mod endpoint;
 mod error;
 mod failure;

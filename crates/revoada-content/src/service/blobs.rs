@@ -143,6 +143,7 @@ impl ContentService {
             tried.push(node);
             let source = source_of(blob, sources.to_vec());
             let copied = match node == peers.me() {
+                true if self.0.store.has(&blob.address) => Ok(()),
                 true => self.0.exchange.fetch(source).await,
                 false => self.0.exchange.copy_to(node, source).await,
             };

@@ -10,6 +10,7 @@ mod backpressure;
 mod births;
 mod bridges;
 mod clocks;
+mod content;
 mod declaring;
 mod disks;
 mod etcd;

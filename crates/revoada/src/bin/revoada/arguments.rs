@@ -211,6 +211,8 @@ Examples:
     Check(commands::check::CheckArguments),
     /// Simulates years of failures of a declared cluster
     Simulate(commands::simulate::SimulateArguments),
+    /// Shares files between the nodes, and lists files and images
+    Content(commands::content::ContentArguments),
     /// Saves, inspects and restores snapshots
     Snapshot(commands::snapshot::SnapshotArguments),
     /// Writes verified snapshots to a folder, once or regularly

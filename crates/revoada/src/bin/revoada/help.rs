@@ -33,7 +33,9 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Resources",
-        &["apply", "get", "list", "delete", "watch", "undo", "logs", "exec", "job"],
+        &[
+            "apply", "get", "list", "delete", "watch", "undo", "logs", "exec", "job", "content",
+        ],
     ),
     (
         "Nodes",

@@ -12,6 +12,7 @@ pub mod check;
 pub mod cluster_file;
 pub mod completions;
 pub mod confirm;
+pub mod content;
 pub mod context;
 mod declaration_file;
 pub mod declare;
@@ -122,6 +123,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Quarantine(of) => Box::pin(async move { wish::run(context, RoleRequest::Quarantine, &of).await }),
         CliCommand::Restore(of) => Box::pin(async move { wish::restore(context, &of).await }),
         CliCommand::Check(arguments) => Box::pin(ready(check::run(context, &arguments))),
+        CliCommand::Content(arguments) => Box::pin(content::run(context, arguments)),
         CliCommand::Snapshot(arguments) => Box::pin(snapshot::run(context, arguments)),
         CliCommand::Backup(arguments) => Box::pin(async move { backup::run(context, &arguments).await }),
         CliCommand::Migrate(arguments) => Box::pin(async move { migrate::run(context, &arguments).await }),

@@ -1,0 +1,149 @@
+//! `content`: shares files between the nodes.
+//!
+//! The command hashes every byte that it sends or receives, so it trusts neither a node nor the way to it. Rejected: showing
+//! the address that the node reports, which says nothing about the bytes that were meant.
+
+mod add;
+mod get;
+mod list;
+
+use std::path::PathBuf;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use revoada::client::content::SharedFile;
+use revoada_core::error::ErrorKind;
+
+pub(crate) use self::add::add_file;
+use crate::connect::CommandContext;
+use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::printable;
+
+/// Number of the digits of an address or a digest that tables show.
+const SHOWN_DIGITS: usize = 12;
+
+/// Shares files between the nodes, and lists files and images
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  revoada content add backup.tar
+  revoada content add - --name db.sql --no-pin < dump.sql
+  revoada content get backup.tar --to restored.tar
+  revoada content list
+  revoada content pin 4f2a91
+  revoada content unpin backup.tar
+  revoada content remove backup.tar
+
+A file's address is its BLAKE3 hash, as b3sum prints it. Commands also take
+its first digits (at least 4), or its name. Of several files with one name,
+`get` takes the one that was added last; the other commands need an address.
+
+Two nodes keep each file. One that is not pinned, and the bytes of one that
+was removed, are deleted after strategy.content.retention.")]
+pub struct ContentArguments {
+    #[command(subcommand)]
+    pub what: ContentCommand,
+}
+
+/// The subcommands of `content`.
+#[derive(Debug, Subcommand)]
+pub enum ContentCommand {
+    /// Stores a file on two nodes, and prints its address
+    Add {
+        /// The file, or - for stdin
+        file: PathBuf,
+        /// Name by which to find it [default: the file's name]
+        #[arg(long)]
+        name: Option<String>,
+        /// Lets the cluster delete it after the retention
+        #[arg(long)]
+        no_pin: bool,
+    },
+    /// Writes a file to stdout, and verifies it
+    Get {
+        #[command(flatten)]
+        of: FileArgument,
+        /// Replaces this file instead, atomically and after the verification
+        #[arg(long, value_name = "FILE")]
+        to: Option<PathBuf>,
+    },
+    /// Lists the files and the images
+    List,
+    /// Keeps a file until it is unpinned or removed
+    Pin(FileArgument),
+    /// Lets the cluster delete a file after the retention
+    Unpin(FileArgument),
+    /// Removes a file, pinned or not
+    Remove(FileArgument),
+}
+
+/// The file that a subcommand acts on.
+#[derive(Debug, Args)]
+pub struct FileArgument {
+    /// Its address, the first digits of that, or its name
+    #[arg(value_name = "ADDRESS|NAME", value_parser = NonEmptyStringValueParser::new())]
+    file: String,
+}
+
+pub async fn run(context: &CommandContext, arguments: ContentArguments) -> CommandOutcome {
+    let done = match arguments.what {
+        ContentCommand::Add { file, name, no_pin } => {
+            let added = add_file(context, &file, name, !no_pin).await;
+            added.and_then(|file| context.out.value(&file, || format!("{}\n", file.address)))
+        }
+        ContentCommand::Get { of, to } => get::run(context, &of.file, to.as_deref()).await,
+        ContentCommand::List => list::run(context).await,
+        ContentCommand::Pin(of) => pin(context, &of.file, true).await,
+        ContentCommand::Unpin(of) => pin(context, &of.file, false).await,
+        ContentCommand::Remove(of) => {
+            let removed = context.call(async |client| client.remove_file(&of.file).await).await;
+            removed.and_then(|file| context.out.value(&file, || format!("removed {}\n", described(&file))))
+        }
+    };
+    done.map(|()| CommandExit::Done).map_err(explain_missing_route)
+}
+
+async fn pin(context: &CommandContext, file: &str, is_pinned: bool) -> Result<(), CliError> {
+    let file = context
+        .call(async |client| client.pin_file(file, is_pinned).await)
+        .await?;
+    context.out.value(&file, || match is_pinned {
+        true => format!("pinned {}\n", described(&file)),
+        false => format!("unpinned {}; it is deleted after the retention\n", described(&file)),
+    })
+}
+
+fn explain_missing_route(error: CliError) -> CliError {
+    match error.kind() == ErrorKind::NotFound && error.failure.message.starts_with("there is no route") {
+        true => CliError::new(ErrorKind::Unsupported, "this node shares no files")
+            .hint("that needs revoada 0.7.0 or newer, and a node that is not a member of `revoada etcd`"),
+        false => error,
+    }
+}
+
+/// Returns the first digits of an address or a digest.
+fn shortened(hash: &str) -> String {
+    let digits = hash.strip_prefix("sha256:").unwrap_or(hash);
+    digits.chars().take(SHOWN_DIGITS).collect()
+}
+
+fn described(file: &SharedFile) -> String {
+    let name = file.names.last().map(|name| format!(" ({name})"));
+    printable(&format!("{}{}", shortened(&file.address), name.unwrap_or_default()))
+}
+
+/// Makes a bar on stderr, which is erased when it is dropped; without a terminal there is none.
+fn progress_bar(action: &'static str, size_bytes: Option<u64>) -> ProgressBar {
+    let (bar, template) = match size_bytes {
+        Some(size) => (
+            ProgressBar::new(size),
+            "{prefix} [{bar:24}] {bytes}/{total_bytes} {bytes_per_sec} {eta}",
+        ),
+        None => (ProgressBar::no_length(), "{prefix} {bytes} {bytes_per_sec}"),
+    };
+    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    bar.with_style(style.progress_chars("=> "))
+        .with_prefix(action)
+        .with_finish(ProgressFinish::AndClear)
+}

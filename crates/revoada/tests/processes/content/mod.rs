@@ -1,0 +1,3 @@
+//! Files and images that the nodes share.
+
+mod files;
