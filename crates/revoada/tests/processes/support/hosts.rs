@@ -121,6 +121,17 @@ impl Hosts {
         (0..self.count).map(Self::address).collect()
     }
 
+    /// Limits the speed of each host's link, in both directions.
+    pub fn shape(&self, mbit_per_s: u32) {
+        for host in 0..self.count {
+            for (namespace, device) in [(self.name(host), "e0".to_owned()), (self.switch(), format!("p{host}"))] {
+                let queue = format!("tbf rate {mbit_per_s}mbit burst 256kb latency 100ms");
+                let line = format!("netns exec {namespace} tc qdisc add dev {device} root {queue}");
+                ip(&line.split(' ').collect::<Vec<_>>());
+            }
+        }
+    }
+
     /// Drops every frame between one side and the other.
     pub fn cut(&self, side: &[usize]) {
         let others: Vec<usize> = (0..self.count).filter(|host| !side.contains(host)).collect();
