@@ -196,8 +196,8 @@ async fn a_cancelled_write_takes_all_of_its_bytes_or_none() {
 
 #[tokio::test]
 async fn damage_is_noticed_survives_a_restart_and_is_healed() {
-    type Harm = fn(&mut Vec<u8>);
-    let cases: [(&str, Harm, u32, &[u32]); 4] = [
+    type FileHarm = fn(&mut Vec<u8>);
+    let cases: [(&str, FileHarm, u32, &[u32]); 4] = [
         ("blob", |bytes| bytes[CHUNK + 9] ^= 1, 1, &[1]),
         ("blob", |bytes| bytes.truncate(2 * CHUNK + 1), 3, &[3, 2]),
         ("tree", |bytes| bytes[0] ^= 1, 0, &[0]),

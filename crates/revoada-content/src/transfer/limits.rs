@@ -59,7 +59,13 @@ pub const WINDOW_CHUNKS_MAX: usize = 32;
 /// A window grows while chunks are queued for less than this, and shrinks above twice as much. Raft shares these queues.
 pub const QUEUE_DELAY: Duration = Duration::from_millis(30);
 
-/// The chunks beyond its window that a download awaits from nodes that do not have them yet.
+/// The chunks in a row that a download awaits from nodes that do not have them yet, before it overtakes those.
+pub const PARKED_STREAK_MAX: usize = 32;
+
+/// The window to which a download shrinks while its relay waits for chunks. A smaller one leaves the link idle during referrals.
+pub const PARKED_WINDOW_CHUNKS: usize = 5;
+
+/// The chunks beyond its window that a download asks for while it overtakes.
 pub const PARKED_CHUNKS_MAX: usize = 8;
 
 /// The time for which a node keeps a request for a chunk that it is still fetching.

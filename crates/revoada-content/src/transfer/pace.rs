@@ -15,6 +15,8 @@ use super::limits;
 pub(super) struct FetchPace {
     window: usize,
     usual: Option<Duration>,
+    /// The chunks in a row that their senders did not have when they were asked.
+    parked_streak: usize,
     senders: BTreeMap<NodeId, SenderPace>,
 }
 
@@ -29,6 +31,7 @@ impl FetchPace {
         Self {
             window: limits::WINDOW_CHUNKS_MIN,
             usual: None,
+            parked_streak: 0,
             senders: BTreeMap::new(),
         }
     }
@@ -48,6 +51,20 @@ impl FetchPace {
         self.senders.get(node).is_some_and(|sender| now < sender.slow_until)
     }
 
+    /// Returns true if the download keeps waiting for the node before it in a chain, which is probably slower.
+    pub fn is_held_back(&self) -> bool {
+        self.parked_streak >= limits::PARKED_STREAK_MAX
+    }
+
+    /// Takes a chunk that its sender had to wait for. The download falls back, because nodes that keep passing each other get
+    /// each chunk from another one, and then their links take turns at being idle.
+    pub fn record_parked(&mut self) {
+        self.parked_streak += 1;
+        if self.window > limits::PARKED_WINDOW_CHUNKS {
+            self.window -= 1;
+        }
+    }
+
     /// Takes the time from a request to its chunk. `rivals` could have sent it too.
     pub fn record(&mut self, node: NodeId, took: Duration, rivals: &[NodeId], now: Duration) {
         let others = rivals.iter().filter(|rival| **rival != node);
@@ -63,6 +80,7 @@ impl FetchPace {
             sender.slow_until = now + limits::SLOW_PAUSE_FACTOR * sender.usual;
         }
         self.usual = Some(smooth(self.usual.unwrap_or(took), took));
+        self.parked_streak = 0;
         let queued = took - sender.fastest;
         if queued < limits::QUEUE_DELAY {
             self.window = (self.window + 1).min(limits::WINDOW_CHUNKS_MAX);

@@ -166,8 +166,9 @@ impl FetchPlan {
     pub fn arrived(&mut self, ticket: u64, now: Duration) -> Option<u32> {
         let ask = self.asks.get_mut(&ticket)?;
         ask.stage = AskStage::Arrived;
-        if !ask.is_parked {
-            self.pace.record(ask.node, now - ask.sent, &self.holders, now);
+        match ask.is_parked {
+            true => self.pace.record_parked(),
+            false => self.pace.record(ask.node, now - ask.sent, &self.holders, now),
         }
         let chunk = ask.chunk.filter(|chunk| self.attempts.contains_key(chunk));
         if chunk.is_none() {
@@ -232,9 +233,9 @@ impl FetchPlan {
 
     /// Fills the window with the next chunks of each wanted range in turn.
     ///
-    /// A parked request takes no room on any link, so it does not count. That lets a node overtake a slower one in a chain.
+    /// A parked request takes no room on any link, so a download that is held back asks past it, and overtakes its relay.
     fn begin(&mut self, needs: &FetchNeeds<'_>) {
-        let is_parked = |ask: &&OpenAsk| ask.is_parked && ask.stage == AskStage::Sent;
+        let is_parked = |ask: &&OpenAsk| self.pace.is_held_back() && ask.is_parked && ask.stage == AskStage::Sent;
         let parked = self.asks.values().filter(is_parked).count();
         let room = self.pace.window().min(needs.window_max) + parked.min(limits::PARKED_CHUNKS_MAX);
         let mut exhausted = 0;

@@ -29,7 +29,9 @@ pub const CHUNK: usize = 2 << 10;
 /// The size of a chunk on the links.
 const REAL_CHUNK: u32 = 256 << 10;
 /// The parts in which a chunk passes the queues.
-const SLICES: u32 = 4;
+const SLICES: u32 = 2;
+/// Timers wake up to this much too late.
+const TIMER_STEP: Duration = Duration::from_millis(1);
 const LATENCY: Duration = Duration::from_micros(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -223,7 +225,9 @@ impl TestSwarm {
             std::future::pending::<()>().await;
         }
         if frame.len() < CHUNK {
-            return self.enqueue(from, to, frame.len() as u32 + 100);
+            // It waits in both queues, and takes no time worth counting.
+            let sent = self.with(from, |node| node.sending_until);
+            return self.with(to, |node| node.receiving_until).max(sent).max(Instant::now()) + LATENCY;
         }
         let sent = self.with(from, |node| {
             node.chunks_sent += 1;
@@ -232,24 +236,27 @@ impl TestSwarm {
         if conduct == NodeConduct::Lying {
             frame[sent * 997 % frame.len()] ^= 1;
         }
+        let slice_time = |node: usize| time_of(1, self.with(node, |node| node.mbit_per_s)) / SLICES;
+        let (sending, receiving) = (slice_time(from), slice_time(to));
         let mut arrival = Instant::now();
         for _ in 0..SLICES {
-            let before = std::mem::replace(&mut arrival, self.enqueue(from, to, REAL_CHUNK / SLICES));
-            sleep_until(before - LATENCY).await;
+            let start = self.with(from, |node| reserve(&mut node.sending_until, Instant::now(), sending));
+            // A place that is taken early would leave the receiver's queue idle before it.
+            sleep_until(start - TIMER_STEP).await;
+            let received = self.with(to, |node| reserve(&mut node.receiving_until, start, receiving));
+            arrival = (start + sending).max(received + receiving) + LATENCY;
+            // The sender follows a slower receiver, as with TCP.
+            sleep_until(received - receiving - TIMER_STEP).await;
         }
         arrival
     }
+}
 
-    fn enqueue(&self, from: usize, to: usize, bytes: u32) -> Instant {
-        let mut nodes = self.nodes.lock();
-        let time = |node: &SwarmNode| Duration::from_micros(8 * u64::from(bytes)) / node.mbit_per_s;
-        let start = nodes[from].sending_until.max(Instant::now());
-        let sent = start + time(&nodes[from]);
-        let received = nodes[to].receiving_until.max(start) + time(&nodes[to]);
-        nodes[from].sending_until = sent;
-        nodes[to].receiving_until = received;
-        sent.max(received) + LATENCY
-    }
+/// Takes the next place in a queue, and returns its start.
+fn reserve(busy_until: &mut Instant, ready: Instant, time: Duration) -> Instant {
+    let start = ready.max(*busy_until);
+    *busy_until = start + time;
+    start
 }
 
 #[async_trait]

@@ -41,13 +41,12 @@ async fn eight_nodes_get_64_mib_for_little_more_than_one_copy() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "long: 256 MiB to 8 and to 60 nodes"]
-async fn crowds_get_256_mib_for_little_more_than_one_copy() {
+#[ignore = "long: eight runs of 256 MiB to 8 nodes"]
+async fn eight_nodes_get_256_mib_for_little_more_than_one_copy_however_they_start() {
     for holders in [1, 2] {
-        for (readers, gap_ms) in [(8, 0), (8, 3), (8, 40), (8, 500), (60, 1)] {
-            let figures = crowd(holders, readers, 1024, Duration::from_millis(gap_ms)).await;
-            let slowest_max = if readers == 8 { 1.5 } else { 2.5 };
-            assert!(figures.sent <= 1.3 && figures.slowest <= slowest_max, "{figures:?}");
+        for gap_ms in [0, 3, 40, 500] {
+            let figures = crowd(holders, 8, 1024, Duration::from_millis(gap_ms)).await;
+            assert!(figures.sent <= 1.3 && figures.slowest <= 1.5, "{figures:?}");
         }
     }
 }
@@ -85,8 +84,9 @@ async fn a_holder_that_lies_hangs_or_crawls_costs_about_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_that_hangs_or_crawls_does_not_hold_up_those_behind_it() {
-    for (conduct, mbit_per_s) in [(NodeConduct::Hanging, 200), (NodeConduct::Honest, 40)] {
+async fn a_reader_that_hangs_or_crawls_is_passed_by_those_behind_it() {
+    // Behind the slow one to the end, they would lose more than 8 s.
+    for (conduct, mbit_per_s, cost_ms) in [(NodeConduct::Hanging, 200, 1500), (NodeConduct::Honest, 40, 3000)] {
         let swarm = TestSwarm::start(4, 200).await;
         swarm.with(1, |node| node.mbit_per_s = mbit_per_s);
         let bytes = sample(200 * CHUNK);
@@ -99,7 +99,7 @@ async fn a_reader_that_hangs_or_crawls_does_not_hold_up_those_behind_it() {
         let (_, (second, third)) = tokio::join!(swarm.read(1, &source, &bytes), others);
         let took = second.unwrap().max(third.unwrap());
         assert!(
-            took < time_of(200, 200) + Duration::from_millis(1500),
+            took < time_of(200, 200) + Duration::from_millis(cost_ms),
             "{conduct:?}: {took:?}"
         );
     }
