@@ -19,11 +19,11 @@ use crate::{ContentAddress, ContentError};
 /// The running downloads of a node.
 #[derive(Default)]
 pub(super) struct DownloadTable {
-    running: Mutex<BTreeMap<ContentAddress, Arc<BlobDownload>>>,
+    running: Mutex<BTreeMap<ContentAddress, Arc<SharedDownload>>>,
 }
 
 /// The state that a download shares with those who wait for it.
-pub(super) struct BlobDownload {
+pub(super) struct SharedDownload {
     address: ContentAddress,
     state: Mutex<DownloadState>,
     /// Wakes the download's task.
@@ -44,7 +44,7 @@ struct DownloadState {
 
 /// A claim on some chunks. Dropping it withdraws the claim.
 pub(super) struct ChunkClaim {
-    download: Arc<BlobDownload>,
+    download: Arc<SharedDownload>,
     number: u64,
 }
 
@@ -55,7 +55,7 @@ impl DownloadTable {
         address: ContentAddress,
         chunks: Range<u32>,
         holders: &[NodeId],
-        start: &dyn Fn(Arc<BlobDownload>),
+        start: &dyn Fn(Arc<SharedDownload>),
     ) -> Result<ChunkClaim, ContentError> {
         let mut running = self.running.lock();
         let is_new = !running.contains_key(&address);
@@ -63,7 +63,7 @@ impl DownloadTable {
             let message = format!("the node is already fetching {} blobs; try again later", running.len());
             return Err(ContentError::new(ErrorKind::Exhausted, message));
         }
-        let download = running.entry(address).or_insert_with(|| BlobDownload::new(address));
+        let download = running.entry(address).or_insert_with(|| SharedDownload::new(address));
         let claim = download.claim(chunks, holders);
         drop(running);
         if is_new {
@@ -72,7 +72,7 @@ impl DownloadTable {
         Ok(claim)
     }
 
-    pub fn find(&self, address: &ContentAddress) -> Option<Arc<BlobDownload>> {
+    pub fn find(&self, address: &ContentAddress) -> Option<Arc<SharedDownload>> {
         self.running.lock().get(address).cloned()
     }
 
@@ -82,7 +82,7 @@ impl DownloadTable {
     }
 
     /// Ends a download. Claims that have not failed may be made again.
-    pub fn end(&self, download: &BlobDownload) {
+    pub fn end(&self, download: &SharedDownload) {
         self.running.lock().remove(&download.address);
         let mut state = download.state.lock();
         state.is_over = true;
@@ -91,7 +91,7 @@ impl DownloadTable {
     }
 }
 
-impl BlobDownload {
+impl SharedDownload {
     fn new(address: ContentAddress) -> Arc<Self> {
         Arc::new(Self {
             address,

@@ -15,7 +15,7 @@ use revoada_core::error::ErrorKind;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::download::BlobDownload;
+use super::download::SharedDownload;
 use super::links::{BlobCall, CallReply, ReplyAddress};
 use super::plan::{AskOutcome, FetchNeeds, FetchPlan, FetchStep};
 use super::wire::{BlobReply, BlobRequest};
@@ -25,7 +25,7 @@ use crate::store::{DiskJob, OpenBlob, VerifiedChunk};
 
 pub(super) struct DownloadDriver {
     exchange: BlobExchange,
-    download: Arc<BlobDownload>,
+    download: Arc<SharedDownload>,
     blob: OpenBlob,
     plan: FetchPlan,
     started: Instant,
@@ -48,7 +48,7 @@ enum DiskOutcome {
 }
 
 impl DownloadDriver {
-    pub fn start(exchange: BlobExchange, download: Arc<BlobDownload>, blob: OpenBlob) {
+    pub fn start(exchange: BlobExchange, download: Arc<SharedDownload>, blob: OpenBlob) {
         let (queue, replies) = mpsc::unbounded_channel();
         let mut driver = Self {
             exchange,

@@ -15,7 +15,7 @@ use crate::support::{Hosts, NodeProcess, PATIENCE, TestCluster, missing, not_run
 const MIB: usize = 1 << 20;
 
 /// A file that two nodes have.
-struct AddedFile {
+struct MeasuredFile {
     address: String,
     mib: usize,
     holders: Vec<usize>,
@@ -54,14 +54,14 @@ fn is_complete_on(node: &NodeProcess, address: &str, mib: usize) -> bool {
     node.config.folder.join(name).exists()
 }
 
-fn add(cluster: &TestCluster, mib: usize) -> AddedFile {
+fn add(cluster: &TestCluster, mib: usize) -> MeasuredFile {
     let mut adding = content(&cluster.nodes[0], &["add", "-"]);
     let address = generate(mib, adding.stdin.take().unwrap());
     succeed(adding);
     let nodes = 0..cluster.nodes.len();
     let (holders, others): (Vec<_>, _) = nodes.partition(|node| is_complete_on(&cluster.nodes[*node], &address, mib));
     assert_eq!(holders.len(), 2);
-    AddedFile {
+    MeasuredFile {
         address,
         mib,
         holders,
@@ -70,7 +70,7 @@ fn add(cluster: &TestCluster, mib: usize) -> AddedFile {
 }
 
 /// Reads the file on these nodes at once, and returns the seconds until the last one has it durably. `get` verifies it.
-async fn get(cluster: &TestCluster, file: &AddedFile, nodes: &[usize]) -> f64 {
+async fn get(cluster: &TestCluster, file: &MeasuredFile, nodes: &[usize]) -> f64 {
     let nodes: Vec<&NodeProcess> = nodes.iter().map(|node| &cluster.nodes[*node]).collect();
     let started = Instant::now();
     let getting: Vec<Child> = nodes
