@@ -43,7 +43,7 @@ use tokio::time::Instant;
 pub use self::reader::answer_record_read;
 
 use self::limits::{COLLECTION_PAUSE_MAX, COLLECTION_PAUSE_MIN, FILE_UPLOADS_MAX, RETENTION_PARTS};
-use self::record::RecordChange;
+use self::record::ContentChange;
 use crate::store::BlobStore;
 use crate::transfer::BlobExchange;
 use crate::{ContentAddress, ContentError, ContentNeeds, ContentPeers, SharedRecord};
@@ -166,7 +166,7 @@ impl ContentService {
         expected: Revision,
         value: Option<Bytes>,
     ) -> Result<bool, ContentError> {
-        let mut change = RecordChange::default();
+        let mut change = ContentChange::default();
         change.expect(keys::side(name), expected);
         change.push(match value {
             // A slice of a larger buffer would keep all of that alive.
@@ -177,7 +177,7 @@ impl ContentService {
     }
 
     /// Commits a change. Returns false if one of its records has changed since it was read.
-    async fn apply(&self, change: RecordChange) -> Result<bool, ContentError> {
+    async fn apply(&self, change: ContentChange) -> Result<bool, ContentError> {
         self.require_level().await?;
         let (_, answer) = self.0.settings.keyspace.txn(change.into_txn()).await?;
         Ok(answer.succeeded)

@@ -14,7 +14,7 @@ use revoada_core::keyspace::{KeyRange, RangeQuery};
 use super::limits::{CHANGE_ATTEMPTS_MAX, COPIES, COPY_ATTEMPTS_MAX};
 use super::placement::next_holder;
 use super::reader::read_view;
-use super::record::{BlobRecord, RecordBody, RecordChange, RecordLife, RecordSlot};
+use super::record::{BlobRecord, ContentChange, RecordBody, RecordLife, RecordSlot};
 use super::{ContentService, contended, keys};
 use crate::transfer::BlobSource;
 use crate::{BlobInfo, BlobStream, BlobWriter, ContentAddress, ContentError, ImageDigest};
@@ -88,7 +88,7 @@ impl ContentService {
             let former = slot.blob().map(|record| record.holders.clone());
             let holders = holders.map(<[NodeId]>::to_vec).or_else(|| former.clone());
             let holders = holders.unwrap_or_else(|| vec![self.peers().me()]);
-            let mut change = RecordChange::default();
+            let mut change = ContentChange::default();
             let record = RecordBody::Blob(BlobRecord { blob, holders });
             change.put(&slot, RecordLife::of_push(&clock), record);
             if self.apply(change).await? {
@@ -106,7 +106,7 @@ impl ContentService {
             let Some(entry) = entry.filter(|entry| entry.version.version == 1) else {
                 return Ok(false);
             };
-            let mut change = RecordChange::default();
+            let mut change = ContentChange::default();
             change.delete(&RecordSlot::of(&entry)?);
             self.apply(change).await
         };

@@ -18,7 +18,7 @@ use self::graph::RecordGraph;
 use self::plan::{CollectionPlan, plan_collection};
 use super::limits::{CLOCK_STEP_MS_MAX, CLOCK_STORED_EVERY_MS, NEEDS_WAIT_MAX, RECORDS_PAGE, REST_FACTOR};
 use super::reader::{page_of, read_view};
-use super::record::{RecordBody, RecordChange, RecordLife, RecordSlot, put_record};
+use super::record::{ContentChange, RecordBody, RecordLife, RecordSlot, put_record};
 use super::{ContentService, keys, milliseconds};
 use crate::{ContentError, NeededImage};
 
@@ -125,7 +125,7 @@ impl GarbageCollector {
         if plan.marks.is_empty() && plan.deletions.is_empty() && !is_clock_due {
             return Ok(());
         }
-        let mut tick = RecordChange::default();
+        let mut tick = ContentChange::default();
         tick.put(&clock, RecordLife::default(), RecordBody::ClockMs(now_ms));
         let (clock_revision, answer) = service.0.settings.keyspace.txn(tick.into_txn()).await?;
         if !answer.succeeded {
@@ -134,7 +134,7 @@ impl GarbageCollector {
         self.clock_seen = Some((clock_revision, planned));
         // The clock's revision fences off another node that believes that it leads.
         let fenced = || {
-            let mut change = RecordChange::default();
+            let mut change = ContentChange::default();
             change.expect(keys::clock(), clock_revision);
             change
         };
@@ -169,8 +169,8 @@ impl GarbageCollector {
 }
 
 /// Returns the change of one mark. It is no rescue: the collector has seen the reference that removes a mark.
-fn marking(slot: RecordSlot, life: RecordLife) -> RecordChange {
-    let mut change = RecordChange::default();
+fn marking(slot: RecordSlot, life: RecordLife) -> ContentChange {
+    let mut change = ContentChange::default();
     if let Some(body) = slot.body {
         change.expect(slot.key.clone(), slot.revision);
         change.push(put_record(slot.key, life, body));

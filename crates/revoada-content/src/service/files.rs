@@ -15,7 +15,7 @@ use super::limits::{
     ADDRESS_PREFIX_DIGITS_MIN, CHANGE_ATTEMPTS_MAX, FILE_NAME_BYTES_MAX, FILE_NAMES_MAX, RECORDS_PAGE,
 };
 use super::reader::{RecordReader, page_of};
-use super::record::{FileRecord, RecordBody, RecordChange, RecordLife};
+use super::record::{ContentChange, FileRecord, RecordBody, RecordLife};
 use super::{ContentService, contended, keys};
 use crate::{BlobInfo, ContentAddress, ContentError};
 
@@ -53,7 +53,7 @@ impl ContentService {
             let wanted = [keys::file(blob.address), keys::blob(blob.address)];
             let [slot, stored] = self.reader().await?.get(wanted).await?;
             stored.blob().ok_or_else(|| no_blob(blob.address))?;
-            let mut change = RecordChange::default();
+            let mut change = ContentChange::default();
             let mut names = slot.file().map(|file| file.names.clone()).unwrap_or_default();
             if let Some(name) = name {
                 names.retain(|other| other != name);
@@ -107,7 +107,7 @@ impl ContentService {
             if std::mem::replace(&mut file.is_pinned, is_pinned) == is_pinned {
                 return Ok(file);
             }
-            let mut change = RecordChange::default();
+            let mut change = ContentChange::default();
             change.put(&slot, RecordLife::default(), RecordBody::File(file.clone()));
             if self.apply(change).await? {
                 return Ok(file);

@@ -15,7 +15,7 @@ use super::limits::{
     REFERRERS_MAX, RETENTION_PARTS,
 };
 use super::reader::{RecordReader, page_of};
-use super::record::{RecordBody, RecordChange, RecordLife, RecordSlot, put_record};
+use super::record::{ContentChange, RecordBody, RecordLife, RecordSlot, put_record};
 use super::{ContentService, contended, keys};
 use crate::{BlobInfo, ContentError, ImageDigest, ImageReference, ManifestRecord};
 
@@ -31,7 +31,7 @@ impl ContentService {
             ];
             let [link, stored, clock] = self.reader().await?.get(wanted).await?;
             let recorded = stored.blob().ok_or_else(|| no_blob(blob.address))?.blob;
-            let mut change = RecordChange::default();
+            let mut change = ContentChange::default();
             change.refer_to(&stored);
             change.put(&link, RecordLife::of_push(&clock), RecordBody::Link(recorded));
             if self.apply(change).await? {
@@ -54,7 +54,7 @@ impl ContentService {
             if end_ms.max(link.life.kept_until_ms.unwrap_or(0)) >= clock.latest_time_ms() + PUSH_GRACE_MS {
                 return Ok(Some(blob));
             }
-            let mut change = RecordChange::default();
+            let mut change = ContentChange::default();
             change.put(&link, RecordLife::of_push(&clock), RecordBody::Link(blob));
             match self.apply(change).await {
                 Ok(false) => {}
@@ -160,7 +160,7 @@ impl ContentService {
             }
             let tags = tags_of(&reader, repository, digest).await?;
             let is_whole = tags.len() < MANIFEST_PARTS_MAX;
-            let mut change = RecordChange::default();
+            let mut change = ContentChange::default();
             tags.iter().for_each(|tag| change.delete(tag));
             if is_whole {
                 change.delete(&stored);
@@ -219,7 +219,7 @@ impl ContentService {
             if !slot.exists() {
                 return Ok(false);
             }
-            let mut change = RecordChange::default();
+            let mut change = ContentChange::default();
             change.delete(&slot);
             if self.apply(change).await? {
                 return Ok(true);
@@ -271,7 +271,7 @@ async fn manifest_change(
     repository: &str,
     tags: &BTreeSet<&str>,
     manifest: &ManifestRecord,
-) -> Result<RecordChange, ContentError> {
+) -> Result<ContentChange, ContentError> {
     let BlobInfo { address, digest, .. } = manifest.blob;
     let wanted = [
         keys::manifest(repository, digest),
@@ -281,7 +281,7 @@ async fn manifest_change(
     ];
     let [stored, subject, blob, clock] = reader.get(wanted).await?;
     blob.blob().ok_or_else(|| no_blob(address))?;
-    let mut change = RecordChange::default();
+    let mut change = ContentChange::default();
     change.refer_to(&blob);
     for part in reader.slots(parts_of(repository, manifest)).await? {
         if part.exists() {

@@ -188,14 +188,14 @@ impl RecordSlot {
 
 /// A transaction on records, which succeeds only if those that it was given are unchanged.
 #[derive(Default)]
-pub struct RecordChange {
+pub struct ContentChange {
     txn: Txn,
     is_rescue: bool,
     /// The keys of the deleted manifests, by repository.
     deleted_manifests: BTreeMap<String, BTreeSet<Bytes>>,
 }
 
-impl RecordChange {
+impl ContentChange {
     /// Requires that a key's last change has this revision; 0 means that it does not exist.
     pub fn expect(&mut self, key: Bytes, revision: Revision) {
         self.txn

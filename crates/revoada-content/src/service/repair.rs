@@ -18,7 +18,7 @@ use super::limits::{
     CHANGE_ATTEMPTS_MAX, FAILED_REPAIRS_MAX, LOST_AFTER_CADENCES, REPAIR_PAGE, REPAIR_PAUSE_MAX, REPAIRS_MAX,
 };
 use super::reader::{page_of, read_view};
-use super::record::{BlobRecord, RecordBody, RecordChange, RecordSlot};
+use super::record::{BlobRecord, ContentChange, RecordBody, RecordSlot};
 use super::{ContentService, contended, keys};
 use crate::{ContentAddress, ContentError};
 
@@ -223,7 +223,7 @@ async fn replace_holders(
             blob: former.blob,
             holders: holders.clone(),
         };
-        let mut change = RecordChange::default();
+        let mut change = ContentChange::default();
         change.put(&slot, slot.life, RecordBody::Blob(record));
         if service.apply(change).await? {
             return Ok(());
