@@ -28,6 +28,8 @@ pub enum RegistryCode {
     Unsupported,
     Toomanyrequests,
     Unavailable,
+    /// The outcome of a write is unknown.
+    Unknown,
 }
 
 /// The answer to a request that failed.
@@ -55,6 +57,7 @@ impl RegistryError {
             Code::Unsupported => StatusCode::METHOD_NOT_ALLOWED,
             Code::Toomanyrequests => StatusCode::TOO_MANY_REQUESTS,
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Code::Unknown => StatusCode::GATEWAY_TIMEOUT,
             _ => StatusCode::BAD_REQUEST,
         };
         Self {
@@ -69,6 +72,21 @@ impl RegistryError {
     pub fn with_status(self, status: StatusCode) -> Self {
         Self { status, ..self }
     }
+
+    /// Returns its condition, as the audit log names it.
+    pub fn kind(&self) -> ErrorKind {
+        match self.status {
+            StatusCode::UNAUTHORIZED => ErrorKind::Unauthenticated,
+            StatusCode::FORBIDDEN => ErrorKind::Denied,
+            StatusCode::NOT_FOUND => ErrorKind::NotFound,
+            StatusCode::METHOD_NOT_ALLOWED => ErrorKind::Unsupported,
+            StatusCode::CONFLICT => ErrorKind::Conflict,
+            StatusCode::PAYLOAD_TOO_LARGE | StatusCode::TOO_MANY_REQUESTS => ErrorKind::Exhausted,
+            StatusCode::GATEWAY_TIMEOUT => ErrorKind::OutcomeUnknown,
+            status if status.is_server_error() => ErrorKind::Unavailable,
+            _ => ErrorKind::Invalid,
+        }
+    }
 }
 
 impl From<ContentError> for RegistryError {
@@ -79,6 +97,7 @@ impl From<ContentError> for RegistryError {
             ErrorKind::Unauthenticated => Self::new(RegistryCode::Unauthorized, message),
             ErrorKind::Denied => Self::new(RegistryCode::Denied, message),
             ErrorKind::Unsupported => Self::new(RegistryCode::Unsupported, message),
+            ErrorKind::OutcomeUnknown => Self::new(RegistryCode::Unknown, message),
             // Clients repeat a request after any status from 500 on, which does not help here.
             ErrorKind::Exhausted => {
                 Self::new(RegistryCode::SizeInvalid, message).with_status(StatusCode::PAYLOAD_TOO_LARGE)

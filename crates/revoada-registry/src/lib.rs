@@ -5,10 +5,20 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
+mod body;
 mod error;
+mod limits;
+mod lists;
+mod login;
 mod manifest;
 mod mirror;
+mod pull;
+mod push;
 mod registry;
+mod reply;
+mod route;
+mod uploads;
+mod work;
 
 pub use error::{RegistryCode, RegistryError};
 pub use registry::{ImageRegistry, RegistrySettings};

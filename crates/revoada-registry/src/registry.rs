@@ -1,13 +1,27 @@
-//! The registry of one node.
-#![allow(unused)] // STUB
+//! The registry of one node: finds the handler of each request.
+//!
+//! A name is resolved once, into a repository of the cluster or of an upstream registry, and a handler gets only the kind that it
+//! may serve. Rejected: a check for mirrored names in each handler, which the next handler would forget.
 
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::response::Response;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
 use revoada_content::{ContentService, NeededImage};
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
+use tokio::sync::Semaphore;
+
+use crate::body::PacedBody;
+use crate::limits::MANIFEST_PUSHES_MAX;
+use crate::mirror::{MirroredRepository, RegistryMirror};
+use crate::pull::PulledRepository;
+use crate::reply::{RegistryAnswer, add_common_headers};
+use crate::route::{RegistryCall, RegistryRoute, RepositoryRoute};
+use crate::uploads::OpenUploads;
+use crate::work::{ServedTags, UntrustedWork};
+use crate::{RegistryCode, RegistryError, login};
 
 /// The time, in milliseconds since 1970.
 pub type RegistryClock = Arc<dyn Fn() -> u64 + Send + Sync>;
@@ -24,24 +38,153 @@ pub struct RegistrySettings {
 
 /// The registry of one node. Cloning it is cheap.
 #[derive(Clone)]
-pub struct ImageRegistry {}
+pub struct ImageRegistry(Arc<RegistryState>);
+
+/// The state that all requests share.
+pub(crate) struct RegistryState {
+    pub content: ContentService,
+    pub access: AccessControl,
+    pub audit: AuditTrail,
+    pub mirror: RegistryMirror,
+    pub uploads: OpenUploads,
+    pub manifest_turns: Semaphore,
+    pub served_tags: ServedTags,
+}
+
+/// The sender of a request.
+#[derive(Clone, Copy)]
+pub(crate) enum RegistryAudience<'a> {
+    /// A client on this node's loopback, at this address.
+    Local(&'a Arc<str>),
+    /// An untrusted node.
+    Work(UntrustedWork<'a>),
+}
 
 impl ImageRegistry {
     /// Makes the registry.
     pub fn new(settings: RegistrySettings) -> Self {
-        Self {}
+        let RegistrySettings { content, access, audit } = settings;
+        let clock = access.clone();
+        Self(Arc::new(RegistryState {
+            mirror: RegistryMirror::new(content.clone(), Arc::new(move || clock.node().now_ms())),
+            content,
+            access,
+            audit,
+            uploads: OpenUploads::default(),
+            manifest_turns: Semaphore::new(MANIFEST_PUSHES_MAX),
+            served_tags: ServedTags::default(),
+        }))
     }
+
     /// Ends abandoned uploads, until it is dropped.
     pub async fn run(&self) {
-        std::future::pending().await
+        self.0.uploads.sweep().await;
     }
+
     /// Answers a client on loopback, at the address `client`.
     pub async fn answer(&self, client: Arc<str>, request: Request) -> Response {
-        todo!()
+        self.0.answer(RegistryAudience::Local(&client), request).await
     }
+
     /// Answers a request that the untrusted node `node` has passed on from its own loopback: pulls of `images` and of their
-    /// parts, and nothing else. No token of the cluster counts.
+    /// parts, and nothing else. No token of the cluster counts. All paths of the protocol begin with `/v2`.
     pub async fn answer_for_work(&self, node: &str, images: &[NeededImage], request: Request) -> Response {
-        todo!()
+        let work = UntrustedWork { node, images };
+        self.0.answer(RegistryAudience::Work(work), request).await
+    }
+}
+
+impl RegistryState {
+    async fn answer(&self, audience: RegistryAudience<'_>, request: Request) -> Response {
+        let (head, body) = request.into_parts();
+        let (call, mut body) = (RegistryCall::new(head), PacedBody::new(body));
+        let answer = Box::pin(self.dispatch(audience, &call, &mut body)).await;
+        // Reading would ask a client that waits for `100 Continue` to send.
+        if call.header(header::EXPECT).is_none() {
+            body.linger();
+        }
+        let mut response = answer.into_response();
+        login::add_challenge(&mut response, &call);
+        add_common_headers(&mut response);
+        response
+    }
+
+    async fn dispatch(
+        &self,
+        audience: RegistryAudience<'_>,
+        call: &RegistryCall,
+        body: &mut PacedBody,
+    ) -> RegistryAnswer {
+        call.authority()?;
+        match (call.route()?, audience) {
+            (RegistryRoute::Repository(name, route), _) => self.in_repository(audience, call, name, route, body).await,
+            // containerd tries OAuth's `POST` at the token endpoint, and `GET` after a 405.
+            _ if !call.reads() => Err(call.wrong_method()),
+            (RegistryRoute::Ping, _) => self.ping(audience, call).await,
+            (RegistryRoute::Token, _) => self.issue_token(audience, call).await,
+            (RegistryRoute::Catalog, RegistryAudience::Local(_)) => self.list_repositories(call).await,
+            (RegistryRoute::Catalog, RegistryAudience::Work(work)) => Err(work.refusal("lists no repositories")),
+        }
+    }
+
+    async fn in_repository(
+        &self,
+        audience: RegistryAudience<'_>,
+        call: &RegistryCall,
+        name: &str,
+        route: RepositoryRoute<'_>,
+        body: &mut PacedBody,
+    ) -> RegistryAnswer {
+        let mirrored = self.mirror.resolve(name, call.parameter("ns"))?;
+        if call.reads() && matches!(route, RepositoryRoute::Manifest(_) | RepositoryRoute::Blob(_)) {
+            let repository = match mirrored {
+                Some(mirrored) => PulledRepository::Mirrored {
+                    credentials: self.upstream_credentials(call, &mirrored).await,
+                    repository: mirrored,
+                },
+                None => PulledRepository::Own(name),
+            };
+            return Box::pin(self.pull(audience, call, &repository, route)).await;
+        }
+        let client = match audience {
+            RegistryAudience::Local(client) => client,
+            RegistryAudience::Work(work) => return Err(work.refusal("serves only pulls")),
+        };
+        if let Some(mirrored) = mirrored {
+            return Err(not_mirrored(&mirrored, call, &route));
+        }
+        match (call.method(), route) {
+            (&Method::GET | &Method::HEAD, RepositoryRoute::Tags) => self.list_tags(call, name).await,
+            (&Method::GET | &Method::HEAD, RepositoryRoute::Referrers(digest)) => {
+                self.list_referrers(call, name, digest).await
+            }
+            (_, route) => Box::pin(self.write(client, call, name, route, body)).await,
+        }
+    }
+
+    /// Returns true if a name belongs to the cluster's own repositories.
+    pub fn is_own(&self, name: &str) -> bool {
+        matches!(self.mirror.resolve(name, None), Ok(None))
+    }
+}
+
+/// Makes the refusal of anything but a pull from a mirrored repository.
+fn not_mirrored(repository: &MirroredRepository, call: &RegistryCall, route: &RepositoryRoute<'_>) -> RegistryError {
+    let mirror = format!("this is a mirror of {}/{}", repository.upstream.name, repository.path);
+    match route {
+        // After a 404, clients look for referrers under a tag, which the mirror serves.
+        RepositoryRoute::Referrers(_) if call.reads() => {
+            RegistryError::new(RegistryCode::Unsupported, format!("{mirror}, and lists no referrers"))
+                .with_status(StatusCode::NOT_FOUND)
+        }
+        // `skopeo inspect` goes on after this code.
+        RepositoryRoute::Tags if call.reads() => RegistryError::new(
+            RegistryCode::Denied,
+            format!("{mirror}, and lists no tags: ask that registry"),
+        ),
+        _ => RegistryError::new(
+            RegistryCode::Denied,
+            format!("{mirror}, which is read-only: change the image there, or push it under a name of your own"),
+        ),
     }
 }

@@ -1,7 +1,11 @@
 //! The listener of the registry: plain HTTP on loopback, which the nodes of one machine take over from each other.
+//!
+//! `localhost` has two addresses, and clients try `::1` first. The node that gets `127.0.0.1` listens there too, so that no other
+//! user of the machine can, and collect logins. Rejected: one socket for both families, which cannot be limited to loopback.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::io;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +15,7 @@ use axum::response::Response;
 use futures::future::BoxFuture;
 use revoada_core::limits;
 use revoada_net::listener::Connections;
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::listen::{ListenerOrigins, http_server, take_over};
@@ -28,15 +33,42 @@ pub(super) async fn serve(
     answer: RegistryHandler,
     stop: CancellationToken,
 ) {
-    let waits = |error: &std::io::Error| {
+    let waits = |error: &io::Error| {
         tracing::info!(%error, "this node serves the registry on {address} once that is free");
     };
     let Some(listener) = stop.run_until_cancelled(take_over(address, waits)).await else {
         return;
     };
-    let origins = origins.on(address, None);
+    let second = SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port());
+    let on_ipv6 = async {
+        if let Some(listener) = stop.run_until_cancelled(bind_ipv6(second)).await.flatten() {
+            accept(listener, origins.on(second, None), &answer, &stop).await;
+        }
+    };
+    futures::join!(on_ipv6, accept(listener, origins.on(address, None), &answer, &stop));
+}
+
+/// Listens on the address of IPv6 as soon as it is free. Returns none on a machine without IPv6.
+async fn bind_ipv6(address: SocketAddr) -> Option<TcpListener> {
+    match TcpListener::bind(address).await {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+            let waits = |_: &io::Error| {
+                tracing::warn!(
+                    "another process listens on {address}, and gets the pulls and logins that are meant for the registry: \
+                     stop it, or change `registry.port`"
+                );
+            };
+            Some(take_over(address, waits).await)
+        }
+        bound => bound.ok(),
+    }
+}
+
+async fn accept(listener: TcpListener, origins: ListenerOrigins, answer: &RegistryHandler, stop: &CancellationToken) {
     let mut connections = Connections::new(listener, limits::CONNECTIONS_MAX, stop.clone());
     while let Some(((stream, client), place)) = connections.next().await {
+        // The head and the body of an answer are two writes. A socket that refuses the option is only slower.
+        drop(stream.set_nodelay(true));
         let (origins, answer, client) = (origins.clone(), answer.clone(), Arc::<str>::from(client.to_string()));
         let service = move |request: Request<_>| {
             let checked = origins.check(&request);
