@@ -1,6 +1,7 @@
 //! Real peers, put once into the user's cache folder: etcd, etcdctl, etcdutl, etcd's load generator and its end-to-end
 //! tests, programs on etcd's own client packages and on the Rust crate `etcd-client`, clients of its JSON gateway,
-//! Debian's etcdctl, the programs of Kubernetes, a container runtime for them, Nomad, and the checker of histories.
+//! Debian's etcdctl, the programs of Kubernetes, a container runtime for them, Nomad, OCI's conformance suite for
+//! registries, and the checker of histories.
 //!
 //! Most are Go modules in `peers/`, their versions pinned by `go.sum`; one is a Rust package there, pinned by its
 //! `Cargo.lock`; others are packages of Debian or conda-forge. Go takes minutes for the components of Kubernetes and for
@@ -155,6 +156,12 @@ const PEERS: &[PeerRecipe] = &[
             "github.com/containerd/containerd/v2/cmd/ctr",
         ],
     ),
+    programs(
+        "oci-conformance",
+        "oci-conformance",
+        &["oci-conformance"],
+        &["github.com/opencontainers/distribution-spec/conformance"],
+    ),
     programs("checker", "checker", &["checker"], &["revoada.dev/peers/checker"]),
     PeerRecipe {
         module: "etcd-e2e",
@@ -235,7 +242,7 @@ const PEERS: &[PeerRecipe] = &[
 pub const USAGE: &str = "\
 usage: cargo xtask peers [etcd] [etcd-benchmark] [etcd-clients] [etcd-e2e] [etcd-client-rs] [etcdctl-3.4] [checker]
                          [etcd-gateway-python] [kubernetes] [kubernetes-e2e] [kubernetes-clients] [coredns] [containerd]
-                         [nomad]
+                         [nomad] [oci-conformance]
 
 Installs or builds the real peers that tests and benchmarks use into the cache folder, those that are named or all, and
 prints where they are. What is there already is not made again.

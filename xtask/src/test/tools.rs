@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// A program or the path of a file, and the Debian package that brings it.
-const TOOLS: [(&str, &str); 22] = [
+const TOOLS: [(&str, &str); 25] = [
     ("strace", "strace"),
     ("nft", "nftables"),
     ("ip", "iproute2"),
@@ -17,6 +17,9 @@ const TOOLS: [(&str, &str); 22] = [
     ("unshare", "util-linux"),
     ("setpriv", "util-linux"),
     ("podman", "podman"),
+    ("skopeo", "skopeo"),
+    ("containerd", "containerd"),
+    ("ctr", "containerd"),
     ("runc", "runc"),
     ("busybox", "busybox-static"),
     ("dockerd", "docker.io"),
