@@ -17,6 +17,8 @@ mod push;
 mod registry;
 mod reply;
 mod route;
+#[cfg(test)]
+mod tests;
 mod uploads;
 mod work;
 
