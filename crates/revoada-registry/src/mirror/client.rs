@@ -1,0 +1,231 @@
+//! A client of the distribution protocol: challenges, tokens and redirects.
+//!
+//! A request goes out without credentials first, and its 401 says how to log in. Rejected: a challenge from `/v2/`, which
+//! costs registries without logins a request, and need not be that of the repository.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION, RANGE};
+use hyper::{HeaderMap, Method, StatusCode};
+use revoada_content::ImageDigest;
+
+use super::challenge::UpstreamChallenge;
+use super::connection::{UpstreamAnswer, UpstreamConnector, UpstreamUrl};
+use super::failure::UpstreamError;
+use super::limits::{REDIRECTS_MAX, TOKEN_BYTES_MAX};
+use super::recent::{CallerKey, RecentValues};
+use super::{MirroredRepository, UpstreamCredentials};
+
+/// The manifests that the mirror takes. Registries convert or hide a manifest whose type is not listed.
+const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
+    application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
+
+/// A part of a repository.
+#[derive(Clone, Copy)]
+pub(super) enum UpstreamResource<'a> {
+    Tag(&'a str),
+    Manifest(ImageDigest),
+    Blob(ImageDigest),
+}
+
+/// A request to upstream.
+#[derive(Clone, Copy)]
+pub(super) struct UpstreamRequest<'a> {
+    pub repository: &'a MirroredRepository,
+    pub resource: UpstreamResource<'a>,
+    pub credentials: Option<&'a UpstreamCredentials>,
+    /// The first byte that is wanted.
+    pub offset: u64,
+    /// The longest wait for each answer.
+    pub wait: Duration,
+}
+
+impl UpstreamRequest<'_> {
+    fn url(&self) -> UpstreamUrl {
+        let MirroredRepository { upstream, path } = self.repository;
+        UpstreamUrl {
+            has_tls: upstream.has_tls,
+            authority: upstream.authority().to_owned(),
+            target: match self.resource {
+                UpstreamResource::Tag(tag) => format!("/v2/{path}/manifests/{tag}"),
+                UpstreamResource::Manifest(digest) => format!("/v2/{path}/manifests/{digest}"),
+                UpstreamResource::Blob(digest) => format!("/v2/{path}/blobs/{digest}"),
+            },
+        }
+    }
+
+    fn headers(&self) -> Result<HeaderMap, UpstreamError> {
+        let mut headers = HeaderMap::new();
+        if !matches!(self.resource, UpstreamResource::Blob(_)) {
+            headers.insert(ACCEPT, HeaderValue::from_static(MANIFEST_TYPES));
+        }
+        if self.offset > 0 {
+            headers.insert(RANGE, header_value(format!("bytes={}-", self.offset))?);
+        }
+        Ok(headers)
+    }
+}
+
+/// The head of a manifest or a blob.
+pub(super) struct UpstreamHead {
+    pub digest: Option<ImageDigest>,
+    pub size_bytes: Option<u64>,
+    /// Upstream has asked for the request's credentials.
+    pub has_used_credentials: bool,
+}
+
+/// A request and its redirects.
+struct RedirectChain<'a> {
+    method: &'a Method,
+    first: &'a UpstreamUrl,
+    headers: HeaderMap,
+    /// It goes only to the origin of `first`.
+    authorization: Option<HeaderValue>,
+    /// `first` may be on loopback. A redirect may lead there only from there.
+    allows_loopback: bool,
+    wait: Duration,
+}
+
+/// The client of one node, for all upstreams.
+#[derive(Default)]
+pub(super) struct UpstreamClient {
+    pub connector: UpstreamConnector,
+    /// The values of `Authorization`, for each repository and caller.
+    tokens: RecentValues<HeaderValue>,
+}
+
+impl UpstreamClient {
+    /// Asks if upstream has something, which Docker Hub does not count as a pull.
+    pub async fn head(&self, request: UpstreamRequest<'_>) -> Result<UpstreamHead, UpstreamError> {
+        if matches!(request.resource, UpstreamResource::Tag(_)) {
+            // A pull begins here. A token of an earlier one would outlast a change of the permissions.
+            self.tokens.remove(token_key(&request));
+        }
+        let (mut answer, mut is_authorized) = self.send(&Method::HEAD, request).await?;
+        if answer.status == StatusCode::METHOD_NOT_ALLOWED {
+            (answer, is_authorized) = self.send(&Method::GET, request).await?;
+        }
+        let answer = successful(answer)?;
+        Ok(UpstreamHead {
+            digest: digest_of(&answer),
+            size_bytes: answer.size_bytes(),
+            has_used_credentials: is_authorized && request.credentials.is_some(),
+        })
+    }
+
+    /// Begins to fetch something. The status is 200 or 206.
+    pub async fn get(&self, request: UpstreamRequest<'_>) -> Result<UpstreamAnswer, UpstreamError> {
+        successful(self.send(&Method::GET, request).await?.0)
+    }
+
+    /// Sends a request, and logs in if upstream asks for that. Returns true with the answer if it needed `Authorization`.
+    async fn send(
+        &self,
+        method: &Method,
+        request: UpstreamRequest<'_>,
+    ) -> Result<(UpstreamAnswer, bool), UpstreamError> {
+        let (key, url) = (token_key(&request), request.url());
+        let mut chain = RedirectChain {
+            method,
+            first: &url,
+            headers: request.headers()?,
+            authorization: self.tokens.get(key),
+            allows_loopback: true,
+            wait: request.wait,
+        };
+        let answer = self.follow(&chain).await?;
+        if answer.status != StatusCode::UNAUTHORIZED {
+            return Ok((answer, chain.authorization.is_some()));
+        }
+        self.tokens.remove(key);
+        let authorization = self.log_in(&request, answer).await?;
+        chain.authorization = Some(authorization.clone());
+        let answer = self.follow(&chain).await?;
+        if answer.status != StatusCode::UNAUTHORIZED {
+            self.tokens.put(key, authorization);
+        }
+        Ok((answer, true))
+    }
+
+    /// Returns the value of `Authorization` that answers a 401.
+    async fn log_in(&self, request: &UpstreamRequest<'_>, refusal: UpstreamAnswer) -> Result<HeaderValue, UpstreamError> {
+        let basic = |credentials: &UpstreamCredentials| header_value(format!("Basic {}", STANDARD.encode(credentials.pair())));
+        let basic = request.credentials.map(basic).transpose()?;
+        let realm = match UpstreamChallenge::parse(&refusal.headers, &request.repository.path) {
+            Some(UpstreamChallenge::Bearer(realm)) => request.url().join(&realm)?,
+            Some(UpstreamChallenge::Basic) => return basic.ok_or(UpstreamError::Refused),
+            None => return Err(UpstreamError::Refused),
+        };
+        let chain = RedirectChain {
+            method: &Method::GET,
+            first: &realm,
+            headers: HeaderMap::new(),
+            authorization: basic,
+            allows_loopback: refusal.is_local,
+            wait: request.wait,
+        };
+        let answer = successful(self.follow(&chain).await?)?;
+        let body = answer.bytes(TOKEN_BYTES_MAX, request.wait).await?;
+        let body: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        let mut tokens = ["token", "access_token"].into_iter().filter_map(|name| body[name].as_str());
+        match tokens.find(|token| !token.is_empty()) {
+            Some(token) => header_value(format!("Bearer {token}")),
+            None => Err(UpstreamError::Unusable(format!("{} returned no token", realm.authority))),
+        }
+    }
+
+    async fn follow(&self, chain: &RedirectChain<'_>) -> Result<UpstreamAnswer, UpstreamError> {
+        let (mut url, mut allows_loopback) = (chain.first.clone(), chain.allows_loopback);
+        // A host that the request was sent on to cannot lead it back with the credentials.
+        let mut is_at_origin = true;
+        for _ in 0..=REDIRECTS_MAX {
+            let mut headers = chain.headers.clone();
+            is_at_origin &= url.has_origin_of(chain.first);
+            if let Some(authorization) = chain.authorization.as_ref().filter(|_| is_at_origin) {
+                headers.insert(AUTHORIZATION, authorization.clone());
+            }
+            let sent = self.connector.send(chain.method, &url, headers, allows_loopback, chain.wait);
+            let answer = Box::pin(sent).await?;
+            allows_loopback = answer.is_local;
+            match answer.header(LOCATION.as_str()) {
+                Some(location) if answer.status.is_redirection() => url = url.join(location)?,
+                // Its refusal says nothing about the caller, and its challenge must not get the credentials.
+                _ if !is_at_origin && matches!(answer.status.as_u16(), 401 | 403) => {
+                    let reason = format!("it redirects to {}, which answers {}", url.authority, answer.status);
+                    return Err(UpstreamError::Unusable(reason));
+                }
+                _ => return Ok(answer),
+            }
+        }
+        Err(UpstreamError::Unusable(format!("it redirects more than {REDIRECTS_MAX} times")))
+    }
+}
+
+/// Returns the digest that an answer names, if that is one of SHA-256.
+pub(super) fn digest_of(answer: &UpstreamAnswer) -> Option<ImageDigest> {
+    answer.header("docker-content-digest")?.parse().ok()
+}
+
+fn token_key(request: &UpstreamRequest<'_>) -> CallerKey {
+    CallerKey::of(&request.repository.name(), request.credentials)
+}
+
+fn header_value(text: String) -> Result<HeaderValue, UpstreamError> {
+    let invalid = |_| UpstreamError::Unusable("its token is not valid in a header".to_owned());
+    let mut value = HeaderValue::try_from(text).map_err(invalid)?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+fn successful(answer: UpstreamAnswer) -> Result<UpstreamAnswer, UpstreamError> {
+    match answer.status.as_u16() {
+        200 | 206 => Ok(answer),
+        401 | 403 => Err(UpstreamError::Refused),
+        404 => Err(UpstreamError::Missing),
+        429 => Err(UpstreamError::Limited),
+        408 | 500.. => Err(UpstreamError::Down(format!("it answers {}", answer.status))),
+        _ => Err(UpstreamError::Unusable(format!("it answers {}", answer.status))),
+    }
+}

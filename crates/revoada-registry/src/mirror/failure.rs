@@ -1,0 +1,105 @@
+//! The ways in which upstream fails, and what clients read about them.
+//!
+//! Only a failure that passes by itself counts as an outage. Rejected: an outage for each error. A wrong certificate would
+//! then freeze all tags, and keep revoked credentials working, until somebody reads the log.
+
+use std::error::Error;
+
+use revoada_core::error::ErrorChain;
+
+use super::MirrorPull;
+use super::client::UpstreamResource;
+use crate::{RegistryCode, RegistryError};
+
+/// A request to upstream failed. No message has credentials, or the query of a URL, which may be a signature.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum UpstreamError {
+    /// There is no connection, no answer in time, or a status from 500 on.
+    #[error("{0}")]
+    Down(String),
+    /// The status is 429.
+    #[error("its rate limit is reached")]
+    Limited,
+    /// The status is 401 or 403.
+    #[error("it denies access")]
+    Refused,
+    /// The status is 404.
+    #[error("it does not have it")]
+    Missing,
+    /// The answer cannot be trusted or used.
+    #[error("{0}")]
+    Unusable(String),
+}
+
+impl UpstreamError {
+    /// Makes the error of a connection that failed.
+    pub fn down(error: &(dyn Error + 'static)) -> Self {
+        Self::Down(ErrorChain(error).to_string())
+    }
+
+    /// Returns true if the cluster may answer in upstream's place.
+    pub fn is_outage(&self) -> bool {
+        matches!(self, Self::Down(_) | Self::Limited)
+    }
+}
+
+impl MirrorPull {
+    /// Returns the name of a manifest or a blob, as users write it.
+    pub fn title(&self, resource: UpstreamResource<'_>) -> String {
+        let (registry, path) = (&self.repository.upstream.name, &self.repository.path);
+        match resource {
+            UpstreamResource::Tag(tag) => format!("{registry}/{path}:{tag}"),
+            UpstreamResource::Manifest(digest) | UpstreamResource::Blob(digest) => {
+                format!("{registry}/{path}@{digest}")
+            }
+        }
+    }
+
+    /// Returns the answer to a client whose request upstream has failed.
+    pub fn failed(&self, resource: UpstreamResource<'_>, error: &UpstreamError) -> RegistryError {
+        let (registry, title) = (&self.repository.upstream.name, self.title(resource));
+        let (code, message) = match error {
+            UpstreamError::Down(reason) => (
+                RegistryCode::Unavailable,
+                format!("the cluster has no copy of {title}, and {registry} is down: {reason}; try again later"),
+            ),
+            UpstreamError::Limited => (
+                RegistryCode::Toomanyrequests,
+                format!("the cluster has no copy of {title}, and the rate limit of {registry} is reached; try again later"),
+            ),
+            UpstreamError::Refused if self.credentials.is_some() => (
+                RegistryCode::Unauthorized,
+                format!("{registry} does not accept these credentials for {title}; check them and the name"),
+            ),
+            UpstreamError::Refused => (
+                RegistryCode::Unauthorized,
+                format!("{title} is private or does not exist; check the name, or pull with your credentials for {registry}"),
+            ),
+            UpstreamError::Missing => (
+                match resource {
+                    UpstreamResource::Blob(_) => RegistryCode::BlobUnknown,
+                    _ => RegistryCode::ManifestUnknown,
+                },
+                format!("{title} does not exist upstream; check the name"),
+            ),
+            UpstreamError::Unusable(reason) => {
+                tracing::warn!("cannot mirror {title}: {reason}");
+                (RegistryCode::Unavailable, format!("cannot mirror {title}: {reason}"))
+            }
+        };
+        RegistryError::new(code, message)
+    }
+
+    /// Returns the answer to a client who may not have the cluster's copy unless upstream agrees.
+    pub fn unconfirmed(&self, resource: UpstreamResource<'_>, error: &UpstreamError) -> RegistryError {
+        if !error.is_outage() {
+            return self.failed(resource, error);
+        }
+        // containerd sends its credentials only after a 401.
+        let (registry, title) = (&self.repository.upstream.name, self.title(resource));
+        let message = format!(
+            "{registry} is down ({error}); until it is back, {title} needs credentials that it has accepted before"
+        );
+        RegistryError::new(RegistryCode::Unauthorized, message)
+    }
+}
