@@ -59,7 +59,7 @@ pub struct ManifestPart {
 /// A valid manifest whose bytes are not stored yet.
 pub struct ParsedManifest {
     bytes: Bytes,
-    media_type: &'static str,
+    pub media_type: &'static str,
     /// Its configuration and its layers.
     pub blobs: Vec<ManifestPart>,
     /// The manifests of an index.

@@ -190,7 +190,7 @@ impl MirrorPull {
 /// Returns the random bytes of a salt or an id.
 fn random_bytes() -> Result<[u8; 16], ContentError> {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new());
-    random.map(ring::rand::Random::expose).map_err(|_| {
-        ContentError::new(ErrorKind::Unavailable, "the system gives no random numbers")
-    })
+    random
+        .map(ring::rand::Random::expose)
+        .map_err(|_| ContentError::new(ErrorKind::Unavailable, "the system gives no random numbers"))
 }

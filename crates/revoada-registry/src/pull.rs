@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::TryStreamExt as _;
-use revoada_content::{BlobInfo, BlobStream, ImageDigest, ImageReference, ManifestRecord};
+use revoada_content::{BlobInfo, BlobStream, ImageDigest, ImageReference};
 
 use crate::mirror::{MirroredBlob, MirroredRepository, UpstreamCredentials};
 use crate::registry::{RegistryAudience, RegistryState};
@@ -34,7 +34,7 @@ impl PulledRepository<'_> {
     fn recorded_name(&self) -> String {
         match self {
             Self::Own(name) => (*name).to_owned(),
-            Self::Mirrored { repository, .. } => format!("{}/{}", repository.upstream.prefix(), repository.path),
+            Self::Mirrored { repository, .. } => repository.name(),
         }
     }
 }
@@ -78,34 +78,42 @@ impl RegistryState {
         match route {
             RepositoryRoute::Blob(digest) => self.pull_blob(call, repository, digest).await,
             RepositoryRoute::Manifest(reference) => {
-                let record = self.find_manifest(repository, &reference).await?;
+                let (digest, response) = self.pull_manifest(call, repository, &reference).await?;
                 if let (RegistryAudience::Work(work), ImageReference::Tag(_)) = (audience, &reference) {
                     let name = repository.recorded_name();
-                    self.served_tags
-                        .remember(work.node, name, reference, record.blob.digest);
+                    self.served_tags.remember(work.node, name, reference, digest);
                 }
-                self.send(call, &record.blob, &record.media_type, WantedBytes::All)
-                    .await
+                Ok(response)
             }
             _ => Err(call.wrong_method()),
         }
     }
 
-    async fn find_manifest(
+    async fn pull_manifest(
         &self,
+        call: &RegistryCall,
         repository: &PulledRepository<'_>,
         reference: &ImageReference,
-    ) -> Result<ManifestRecord, RegistryError> {
+    ) -> Result<(ImageDigest, Response), RegistryError> {
         match repository {
             PulledRepository::Own(name) => {
                 let record = self.content.manifest(name, reference).await?;
                 let own = record.filter(|record| !record.is_mirrored);
-                own.ok_or_else(|| unknown_manifest(name, reference))
+                let own = own.ok_or_else(|| unknown_manifest(name, reference))?;
+                let response = self.send(call, &own.blob, &own.media_type, WantedBytes::All).await?;
+                Ok((own.blob.digest, response))
             }
             PulledRepository::Mirrored {
                 repository,
                 credentials,
-            } => Box::pin(self.mirror.manifest(repository, reference, credentials.as_ref())).await,
+            } => {
+                let found = Box::pin(self.mirror.manifest(repository, reference, credentials.as_ref())).await?;
+                let mut response = bytes_reply(found.digest, &found.media_type, Some(found.bytes.len() as u64), None);
+                if call.method() == Method::GET {
+                    *response.body_mut() = found.bytes.into();
+                }
+                Ok((found.digest, response))
+            }
         }
     }
 

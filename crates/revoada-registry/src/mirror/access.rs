@@ -88,7 +88,14 @@ impl MirrorPull {
                     UpstreamError::Missing => head(UpstreamAudience::Everybody).await.err() == Some(anonymous),
                     _ => false,
                 };
-                grant(found, if is_private { UpstreamAudience::Login } else { UpstreamAudience::Unknown })
+                grant(
+                    found,
+                    if is_private {
+                        UpstreamAudience::Login
+                    } else {
+                        UpstreamAudience::Unknown
+                    },
+                )
             }
             Err(UpstreamError::Refused) => {
                 self.node.asked.remove(self.caller_key());
@@ -134,7 +141,9 @@ impl MirrorPull {
             }
             Err(error) if error.is_outage() && has_login => {
                 let (registry, name) = (&self.repository.upstream.name, &self.name);
-                tracing::warn!("{registry} is down ({error}): serving {name} for credentials that it has accepted before");
+                tracing::warn!(
+                    "{registry} is down ({error}): serving {name} for credentials that it has accepted before"
+                );
                 self.node.asked.put(self.caller_key(), ());
                 Ok(())
             }
@@ -153,7 +162,11 @@ impl MirrorPull {
             credentials: None,
             ..self.clone()
         };
-        let resource = if is_blob { UpstreamResource::Blob } else { UpstreamResource::Manifest }(digest);
+        let resource = if is_blob {
+            UpstreamResource::Blob
+        } else {
+            UpstreamResource::Manifest
+        }(digest);
         let ask = async move { anonymous.ask(resource, LONG_WAIT).await.is_ok() };
         tokio::spawn(self.node.stop.clone().run_until_cancelled_owned(ask));
     }
@@ -209,11 +222,20 @@ impl MirrorPull {
                 }
             }
             let value = serde_json::to_vec(&new).map_err(unreadable)?;
-            if new == old || self.node.content.replace_record(&name, revision, Some(value.into())).await? {
+            if new == old
+                || self
+                    .node
+                    .content
+                    .replace_record(&name, revision, Some(value.into()))
+                    .await?
+            {
                 return Ok(());
             }
         }
-        Err(ContentError::new(ErrorKind::Conflict, "other requests keep changing the record"))
+        Err(ContentError::new(
+            ErrorKind::Conflict,
+            "other requests keep changing the record",
+        ))
     }
 }
 

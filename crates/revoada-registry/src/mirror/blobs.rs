@@ -68,7 +68,12 @@ impl MirrorPull {
             self.authorize(resource, digest).await?;
             return Ok(blob.size_bytes);
         }
-        let unknown = || self.failed(resource, &UpstreamError::Unusable("its size is not reported".to_owned()));
+        let unknown = || {
+            self.failed(
+                resource,
+                &UpstreamError::Unusable("its size is not reported".to_owned()),
+            )
+        };
         self.wanted_blob(digest).await?.size_bytes.ok_or_else(unknown)
     }
 
@@ -195,7 +200,11 @@ impl ArrivingBlob {
                     *self = own.map_err(|error| failed(error.message))?;
                 }
                 DownloadPhase::Failed(error) => return Err(failed(error.message)),
-                _ => return Err(failed("the client was too slow for a blob that is not stored".to_owned())),
+                _ => {
+                    return Err(failed(
+                        "the client was too slow for a blob that is not stored".to_owned(),
+                    ));
+                }
             }
         }
     }

@@ -78,11 +78,21 @@ mod tests {
 
     #[test]
     fn a_challenge_names_the_url_of_a_token_for_one_repository() {
-        let bearer = |url: &str| Some(UpstreamChallenge::Bearer(url.replace("SCOPE", "scope=repository%3Aa%2Fb%3Apull")));
+        let bearer = |url: &str| {
+            Some(UpstreamChallenge::Bearer(
+                url.replace("SCOPE", "scope=repository%3Aa%2Fb%3Apull"),
+            ))
+        };
         let usual = r#"Bearer realm="https://auth.test/token",service="hub.test",scope="repository:x:pull,push""#;
-        assert_eq!(parse(&[usual]), bearer("https://auth.test/token?SCOPE&service=hub.test"));
+        assert_eq!(
+            parse(&[usual]),
+            bearer("https://auth.test/token?SCOPE&service=hub.test")
+        );
         let odd = r#"Basic realm="a, b", bearer Service = "x \"&y", REALM="https://auth.test/?k=v""#;
-        assert_eq!(parse(&[odd]), bearer("https://auth.test/?k=v&SCOPE&service=x%20%22%26y"));
+        assert_eq!(
+            parse(&[odd]),
+            bearer("https://auth.test/?k=v&SCOPE&service=x%20%22%26y")
+        );
         let two = ["Bearer realm=https://auth.test/t", "Basic realm=other"];
         assert_eq!(parse(&two), bearer("https://auth.test/t?SCOPE"));
         assert_eq!(parse(&["Negotiate", "Basic"]), Some(UpstreamChallenge::Basic));

@@ -17,10 +17,7 @@ use super::failure::UpstreamError;
 use super::limits::{REDIRECTS_MAX, TOKEN_BYTES_MAX};
 use super::recent::{CallerKey, RecentValues};
 use super::{MirroredRepository, UpstreamCredentials};
-
-/// The manifests that the mirror takes. Registries convert or hide a manifest whose type is not listed.
-const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
-    application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
+use crate::manifest::MEDIA_TYPES;
 
 /// A part of a repository.
 #[derive(Clone, Copy)]
@@ -59,7 +56,8 @@ impl UpstreamRequest<'_> {
     fn headers(&self) -> Result<HeaderMap, UpstreamError> {
         let mut headers = HeaderMap::new();
         if !matches!(self.resource, UpstreamResource::Blob(_)) {
-            headers.insert(ACCEPT, HeaderValue::from_static(MANIFEST_TYPES));
+            // Registries convert or hide a manifest whose type is not listed.
+            headers.insert(ACCEPT, header_value(MEDIA_TYPES.join(", "))?);
         }
         if self.offset > 0 {
             headers.insert(RANGE, header_value(format!("bytes={}-", self.offset))?);
@@ -150,8 +148,13 @@ impl UpstreamClient {
     }
 
     /// Returns the value of `Authorization` that answers a 401.
-    async fn log_in(&self, request: &UpstreamRequest<'_>, refusal: UpstreamAnswer) -> Result<HeaderValue, UpstreamError> {
-        let basic = |credentials: &UpstreamCredentials| header_value(format!("Basic {}", STANDARD.encode(credentials.pair())));
+    async fn log_in(
+        &self,
+        request: &UpstreamRequest<'_>,
+        refusal: UpstreamAnswer,
+    ) -> Result<HeaderValue, UpstreamError> {
+        let basic =
+            |credentials: &UpstreamCredentials| header_value(format!("Basic {}", STANDARD.encode(credentials.pair())));
         let basic = request.credentials.map(basic).transpose()?;
         let realm = match UpstreamChallenge::parse(&refusal.headers, &request.repository.path) {
             Some(UpstreamChallenge::Bearer(realm)) => request.url().join(&realm)?,
@@ -169,10 +172,15 @@ impl UpstreamClient {
         let answer = successful(self.follow(&chain).await?)?;
         let body = answer.bytes(TOKEN_BYTES_MAX, request.wait).await?;
         let body: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-        let mut tokens = ["token", "access_token"].into_iter().filter_map(|name| body[name].as_str());
+        let mut tokens = ["token", "access_token"]
+            .into_iter()
+            .filter_map(|name| body[name].as_str());
         match tokens.find(|token| !token.is_empty()) {
             Some(token) => header_value(format!("Bearer {token}")),
-            None => Err(UpstreamError::Unusable(format!("{} returned no token", realm.authority))),
+            None => Err(UpstreamError::Unusable(format!(
+                "{} returned no token",
+                realm.authority
+            ))),
         }
     }
 
@@ -186,7 +194,9 @@ impl UpstreamClient {
             if let Some(authorization) = chain.authorization.as_ref().filter(|_| is_at_origin) {
                 headers.insert(AUTHORIZATION, authorization.clone());
             }
-            let sent = self.connector.send(chain.method, &url, headers, allows_loopback, chain.wait);
+            let sent = self
+                .connector
+                .send(chain.method, &url, headers, allows_loopback, chain.wait);
             let answer = Box::pin(sent).await?;
             allows_loopback = answer.is_local;
             match answer.header(LOCATION.as_str()) {
@@ -199,7 +209,9 @@ impl UpstreamClient {
                 _ => return Ok(answer),
             }
         }
-        Err(UpstreamError::Unusable(format!("it redirects more than {REDIRECTS_MAX} times")))
+        Err(UpstreamError::Unusable(format!(
+            "it redirects more than {REDIRECTS_MAX} times"
+        )))
     }
 }
 

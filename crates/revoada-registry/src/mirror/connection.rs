@@ -52,7 +52,10 @@ impl UpstreamUrl {
         let (scheme, authority) = (if self.has_tls { "https" } else { "http" }, &self.authority);
         let path = self.target.split('?').next().unwrap_or_default();
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        let has_scheme = location.split(['/', '?']).next().is_some_and(|first| first.ends_with(':'));
+        let has_scheme = location
+            .split(['/', '?'])
+            .next()
+            .is_some_and(|first| first.ends_with(':'));
         let url = match location {
             _ if has_scheme => location.to_owned(),
             _ if location.starts_with("//") => format!("{scheme}:{location}"),
@@ -222,7 +225,10 @@ async fn open(
     let found = tokio::net::lookup_host((host, port)).await.map_err(unreachable)?;
     let found: Vec<SocketAddr> = found.collect();
     if let Some(address) = found.iter().find(|address| !is_allowed(address.ip(), allows_loopback)) {
-        let reason = format!("{host} leads to {}, a local address that the mirror does not call", address.ip());
+        let reason = format!(
+            "{host} leads to {}, a local address that the mirror does not call",
+            address.ip()
+        );
         return Err(UpstreamError::Unusable(reason));
     }
     let socket = connect(found).await.map_err(unreachable)?;
@@ -247,12 +253,16 @@ async fn connect(mut addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     if let Some(other) = addresses.iter().position(|address| address.is_ipv6() != is_ipv6) {
         addresses.swap(1, other);
     }
-    let attempts = addresses.into_iter().take(ADDRESSES_MAX).zip(0..).map(|(address, turn): (_, u32)| {
-        Box::pin(async move {
-            tokio::time::sleep(ADDRESS_HEAD_START * turn).await;
-            TcpStream::connect(address).await
-        })
-    });
+    let attempts = addresses
+        .into_iter()
+        .take(ADDRESSES_MAX)
+        .zip(0..)
+        .map(|(address, turn): (_, u32)| {
+            Box::pin(async move {
+                tokio::time::sleep(ADDRESS_HEAD_START * turn).await;
+                TcpStream::connect(address).await
+            })
+        });
     Ok(futures::future::select_ok(attempts).await?.0)
 }
 
@@ -289,7 +299,13 @@ mod tests {
         for address in ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1", "0.0.0.0", "::"] {
             assert_eq!(decide(address), [false, true], "{address}");
         }
-        for address in ["169.254.0.1", "::ffff:169.254.7.7", "fe80::1", "fd00:ec2::254", "100.100.100.200"] {
+        for address in [
+            "169.254.0.1",
+            "::ffff:169.254.7.7",
+            "fe80::1",
+            "fd00:ec2::254",
+            "100.100.100.200",
+        ] {
             assert_eq!(decide(address), [false, false], "{address}");
         }
         for address in ["192.0.2.1", "10.0.0.1", "fd00::1", "2001:db8::1"] {

@@ -87,7 +87,8 @@ impl BlobDownload {
         let claimed = async {
             if let Some(claim) = &claim {
                 let mut phase = phase.subscribe();
-                let is_over = |phase: &DownloadPhase| !matches!(phase, DownloadPhase::Starting | DownloadPhase::Storing);
+                let is_over =
+                    |phase: &DownloadPhase| !matches!(phase, DownloadPhase::Starting | DownloadPhase::Storing);
                 let over = async { phase.wait_for(is_over).await.is_ok() };
                 if is_storing {
                     futures::future::select(pin!(over), pin!(claim.renew())).await;
@@ -110,7 +111,10 @@ impl BlobDownload {
         } else {
             let phase = self.phase.clone();
             let waits = move || drop(phase.send_replace(DownloadPhase::Storing));
-            claim.insert(DownloadClaim::new(&self.pull, digest)?).take(&waits).await?
+            claim
+                .insert(DownloadClaim::new(&self.pull, digest)?)
+                .take(&waits)
+                .await?
         };
         if stored.is_none() {
             self.writer = Some(content.writer().await?);
@@ -279,7 +283,9 @@ impl ResumingBody {
             let known = self.offset - self.position;
             self.position += piece.len() as u64;
             if size_bytes.is_some_and(|size_bytes| self.position > size_bytes) {
-                return Err(UpstreamError::Unusable("it sends more bytes than it has announced".to_owned()));
+                return Err(UpstreamError::Unusable(
+                    "it sends more bytes than it has announced".to_owned(),
+                ));
             }
             if self.position > self.offset {
                 self.offset = self.position;

@@ -65,7 +65,9 @@ impl MirrorPull {
             ),
             UpstreamError::Limited => (
                 RegistryCode::Toomanyrequests,
-                format!("the cluster has no copy of {title}, and the rate limit of {registry} is reached; try again later"),
+                format!(
+                    "the cluster has no copy of {title}, and the rate limit of {registry} is reached; try again later"
+                ),
             ),
             UpstreamError::Refused if self.credentials.is_some() => (
                 RegistryCode::Unauthorized,
@@ -73,7 +75,9 @@ impl MirrorPull {
             ),
             UpstreamError::Refused => (
                 RegistryCode::Unauthorized,
-                format!("{title} is private or does not exist; check the name, or pull with your credentials for {registry}"),
+                format!(
+                    "{title} is private or does not exist; check the name, or pull with your credentials for {registry}"
+                ),
             ),
             UpstreamError::Missing => (
                 match resource {

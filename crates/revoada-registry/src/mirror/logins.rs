@@ -110,12 +110,21 @@ impl Default for LoginHasher {
 }
 
 impl LoginHasher {
-    pub async fn hash(&self, hashing: &LoginHashing, credentials: &UpstreamCredentials) -> Result<String, ContentError> {
+    pub async fn hash(
+        &self,
+        hashing: &LoginHashing,
+        credentials: &UpstreamCredentials,
+    ) -> Result<String, ContentError> {
         let key = CallerKey::of(&hashing.salt, Some(credentials));
         if let Some(hash) = self.hashes.get(key) {
             return Ok(hash);
         }
-        let busy = || ContentError::new(ErrorKind::Unavailable, "too many credentials are being checked; try again");
+        let busy = || {
+            ContentError::new(
+                ErrorKind::Unavailable,
+                "too many credentials are being checked; try again",
+            )
+        };
         let _place = self.places.try_acquire().map_err(|_| busy())?;
         let turn = self.turn.clone().lock_owned().await;
         if let Some(hash) = self.hashes.get(key) {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::TryStreamExt as _;
 use hyper::header::CONTENT_TYPE;
 use revoada_content::{ContentError, ImageDigest, ImageReference, ManifestRecord};
@@ -16,7 +16,7 @@ use super::failure::UpstreamError;
 use super::limits::{LONG_WAIT, SHORT_WAIT, TAG_LOOKUPS_MAX};
 use super::{MirrorPull, MirroredManifest};
 use crate::RegistryError;
-use crate::manifest::{self, MANIFEST_BYTES_MAX};
+use crate::manifest::{self, MANIFEST_BYTES_MAX, ParsedManifest};
 
 /// A manifest for a client.
 struct FoundManifest {
@@ -53,7 +53,10 @@ impl MirrorPull {
         }
         let failed = |error| self.failed(resource, &error);
         let audience = self.ask(resource, LONG_WAIT).await.map_err(failed)?.audience;
-        let mut found = self.fetch_manifest(resource, audience, LONG_WAIT).await.map_err(failed)?;
+        let mut found = self
+            .fetch_manifest(resource, audience, LONG_WAIT)
+            .await
+            .map_err(failed)?;
         if stored.is_ok() && self.admit(audience, digest).await {
             self.keep_manifest(&mut found, &[]).await;
         }
@@ -107,13 +110,17 @@ impl MirrorPull {
             if has_cluster && let Ok(Some(found)) = self.stored_manifest(&ImageReference::Digest(digest)).await {
                 return Ok(found);
             }
-            match self.fetch_manifest(UpstreamResource::Manifest(digest), grant.audience, wait).await {
+            match self
+                .fetch_manifest(UpstreamResource::Manifest(digest), grant.audience, wait)
+                .await
+            {
                 // The tag has just moved on.
                 Err(UpstreamError::Missing) => {}
                 fetched => return fetched,
             }
         }
-        self.fetch_manifest(UpstreamResource::Tag(tag), grant.audience, wait).await
+        self.fetch_manifest(UpstreamResource::Tag(tag), grant.audience, wait)
+            .await
     }
 
     /// Answers with the newest known manifest of a tag while upstream is down.
@@ -146,7 +153,7 @@ impl MirrorPull {
             manifest: MirroredManifest {
                 digest: record.blob.digest,
                 media_type: record.media_type.clone(),
-                bytes: BytesMut::from_iter(pieces).freeze(),
+                bytes: pieces.concat().into(),
             },
             record: Some(record),
         }))
@@ -175,10 +182,8 @@ impl MirrorPull {
         };
         let content_type = answer.header(CONTENT_TYPE.as_str()).map(str::to_owned);
         let bytes = answer.bytes(MANIFEST_BYTES_MAX, wait).await?;
-        let verify = move || verified(bytes, content_type.as_deref(), expected);
-        let verified = tokio::task::spawn_blocking(verify).await;
         Ok(FoundManifest {
-            manifest: verified.map_err(|error| UpstreamError::down(&error))??,
+            manifest: verified(bytes, content_type.as_deref(), expected).await?,
             record: None,
         })
     }
@@ -205,21 +210,23 @@ impl MirrorPull {
     }
 }
 
-fn verified(
+async fn verified(
     bytes: Bytes,
     content_type: Option<&str>,
     expected: Option<ImageDigest>,
 ) -> Result<MirroredManifest, UpstreamError> {
-    let digest = ImageDigest::of(&bytes);
+    let hashed = bytes.clone();
+    let digest = tokio::task::spawn_blocking(move || ImageDigest::of(&hashed)).await;
+    let digest = digest.map_err(|error| UpstreamError::down(&error))?;
     if let Some(expected) = expected.filter(|expected| *expected != digest) {
         let reason = format!("the manifest has the digest {digest} instead of {expected}");
         return Err(UpstreamError::Unusable(reason));
     }
-    let media_type = manifest::media_type(&bytes, content_type);
-    let media_type = media_type.map_err(|error| UpstreamError::Unusable(error.message))?;
+    let parsed = ParsedManifest::parse(bytes.clone(), content_type).await;
+    let parsed = parsed.map_err(|error| UpstreamError::Unusable(error.message))?;
     Ok(MirroredManifest {
         digest,
-        media_type,
+        media_type: parsed.media_type.to_owned(),
         bytes,
     })
 }
