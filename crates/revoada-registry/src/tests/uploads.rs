@@ -122,7 +122,8 @@ async fn an_abandoned_upload_leaves_no_bytes_and_a_busy_one_ends_with_its_age() 
     let (registry, folder) = (test.registry.clone(), test.folder.path().join("content"));
     tokio::spawn(async move { registry.run().await });
     let patch = format!("PATCH {}", test.begin().await);
-    test.as_operator(&patch, &[], vec![1; 1 << 20]).await.is(202);
+    let pieces = stream::iter(0..1_024).map(|_| io::Result::Ok(vec![1; 1_024]));
+    test.as_operator(&patch, &[], Body::from_stream(pieces)).await.is(202);
     sleep(UPLOAD_IDLE_MAX - UPLOAD_SWEEP_EVERY).await;
     assert!(stored_bytes(&folder) > 0);
     sleep(UPLOAD_SWEEP_EVERY * 3).await;

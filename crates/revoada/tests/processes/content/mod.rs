@@ -1,3 +1,5 @@
 //! Files and images that the nodes share.
 
 mod files;
+mod images;
+mod registry;
