@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use axum::Json;
-use axum::http::{StatusCode, header};
+use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -80,8 +80,7 @@ impl RegistryState {
     /// Answers `/v2/`. A client that sends credentials there logs in.
     pub async fn ping(&self, audience: RegistryAudience<'_>, call: &RegistryCall) -> RegistryAnswer {
         if call.header(header::AUTHORIZATION).is_none() {
-            let why = format!("pulls need no login, and pushes do; clients get a bearer token at {TOKEN_PATH}");
-            return Err(RegistryError::new(RegistryCode::Unauthorized, why));
+            return Err(token_needed());
         }
         if let Some(login) = ClientLogin::of(call) {
             self.log_in(audience, &login).await?;
@@ -137,7 +136,7 @@ impl RegistryState {
         if let Some(login) = ClientLogin::of(call) {
             return self.authenticate(client, &login).await;
         }
-        // containerd tries without the header first, also if it has credentials.
+        // A client may try without the header first, also if it has credentials.
         if call.header(header::AUTHORIZATION).is_some() {
             self.access.record_refused_login(None, client, CallerApi::Registry);
         }
@@ -185,6 +184,25 @@ pub async fn require(caller: &AuthenticatedCaller, verb: AccessVerb, repository:
         name: repository,
     };
     Ok(Box::pin(caller.require(&request)).await.map_err(ContentError::from)?)
+}
+
+/// Asks containerd for a bearer token when it looks whether a manifest exists. An anonymous token will do.
+///
+/// It does not ask `/v2/`. If all blobs of a push exist, the manifest's `PUT` would get the first challenge, and version 1.6
+/// repeats that without its body, and hangs.
+pub fn challenge_containerd(call: &RegistryCall) -> Result<(), RegistryError> {
+    let is_containerd = call
+        .header(header::USER_AGENT)
+        .is_some_and(|agent| agent.starts_with("containerd/"));
+    if is_containerd && call.method() == Method::HEAD && call.header(header::AUTHORIZATION).is_none() {
+        return Err(token_needed());
+    }
+    Ok(())
+}
+
+fn token_needed() -> RegistryError {
+    let why = format!("pulls need no login, and pushes do; clients get a bearer token at {TOKEN_PATH}");
+    RegistryError::new(RegistryCode::Unauthorized, why)
 }
 
 /// Tells a client that was refused with 401 where it gets a token.

@@ -118,7 +118,8 @@ impl RegistryState {
         call.authority()?;
         match (call.route()?, audience) {
             (RegistryRoute::Repository(name, route), _) => self.in_repository(audience, call, name, route, body).await,
-            // containerd tries OAuth's `POST` at the token endpoint, and `GET` after a 405.
+            // containerd tries OAuth's `POST` first, and `GET` after a 404.
+            (RegistryRoute::Token, _) if !call.reads() => Err(call.wrong_method().with_status(StatusCode::NOT_FOUND)),
             _ if !call.reads() => Err(call.wrong_method()),
             (RegistryRoute::Ping, _) => self.ping(audience, call).await,
             (RegistryRoute::Token, _) => self.issue_token(audience, call).await,
@@ -136,6 +137,9 @@ impl RegistryState {
         body: &mut PacedBody,
     ) -> RegistryAnswer {
         let mirrored = self.mirror.resolve(name, call.parameter("ns"))?;
+        if let (None, RegistryAudience::Local(_), RepositoryRoute::Manifest(_)) = (&mirrored, audience, &route) {
+            login::challenge_containerd(call)?;
+        }
         if call.reads() && matches!(route, RepositoryRoute::Manifest(_) | RepositoryRoute::Blob(_)) {
             let repository = match mirrored {
                 Some(mirrored) => PulledRepository::Mirrored {

@@ -131,7 +131,7 @@ impl RepositoryWrite<'_> {
         }
         let why = format!(
             "a blob of {size_bytes} bytes is above the cluster's limit of {} MiB: make the layer smaller, or raise \
-             `content.maxBlobMiB` in the declaration",
+             strategy.content.maxBlobMiB in the declaration",
             strategy.blob_mib_max
         );
         Err(RegistryError::new(RegistryCode::SizeInvalid, why).with_status(StatusCode::PAYLOAD_TOO_LARGE))

@@ -57,8 +57,13 @@ async fn the_challenge_leads_to_a_token_that_any_node_accepts() {
         let answer = test.send(line, &[("host", "[::1]:7")], "").await.is(401);
         assert_eq!(answer.header("www-authenticate"), format!("{challenge}{scope}"));
     }
-    test.send("POST /v2/token", &[], "").await.is(405);
+    test.send("POST /v2/token", &[], "").await.is(404);
     let anonymous = test.bearer(&[]).await;
+    let containerd = [("user-agent", "containerd/1.6.20"), ("authorization", &anonymous)];
+    test.send("HEAD /v2/shop/manifests/1", &containerd[..1], "")
+        .await
+        .is(401);
+    test.send("HEAD /v2/shop/manifests/1", &containerd, "").await.is(404);
     test.send("GET /v2/", &[("authorization", &anonymous)], "")
         .await
         .is(200);

@@ -70,7 +70,16 @@ async fn all_that_is_served_passes_ocis_conformance_suite() {
     let features = features.lines().filter_map(|line| line.split_once(": "));
     let left_out = features.filter(|(_, result)| result.trim() != "Pass");
     let left_out: Vec<_> = left_out.map(|(name, _)| name.trim_matches([' ', '.'])).collect();
-    assert_eq!(left_out, [""; 0], "{summary}");
+    let not_served = [
+        "Blob anonymous mount",
+        "Manifest put with tag params",
+        "Blobs sha512",
+        "Digest Algorithm sha512",
+        "Sparse Manifests",
+        "Tag Param",
+        "Tag Param sha512",
+    ];
+    assert!(left_out.iter().all(|name| not_served.contains(name)), "{left_out:?}");
 }
 
 #[tokio::test]

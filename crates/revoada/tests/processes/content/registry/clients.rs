@@ -24,6 +24,7 @@ impl ImageTool {
         fs::write(folder.join("registries.conf"), settings).unwrap();
         let engine = "[engine]\ncgroup_manager = \"cgroupfs\"\nevents_logger = \"none\"\nlock_type = \"file\"\n";
         fs::write(folder.join("containers.conf"), engine).unwrap();
+        fs::write(folder.join("auth.json"), r#"{"auths": {}}"#).unwrap();
         let in_folder = |word: &str| word.replace("FOLDER", folder.to_str().unwrap());
         Self {
             program,
@@ -34,7 +35,8 @@ impl ImageTool {
 
     /// Runs it with arguments that spaces separate. Returns its output, or its error.
     fn run(&self, arguments: &str) -> Result<String, String> {
-        let output = Command::new(self.program)
+        let output = Command::new("timeout")
+            .args(["120", self.program])
             .args(&self.options)
             .args(arguments.split(' '))
             .current_dir(&self.folder)
@@ -188,7 +190,7 @@ async fn containerd_pulls_and_pushes() {
             cluster.token
         )
     };
-    // The blobs are mounted. For the second tag only the manifest is sent, so its own request meets the challenge.
+    // The blobs are mounted. For the second tag only the manifest is sent, so no upload meets the challenge before it.
     for tag in ["1", "2"] {
         ctr.run(&push(&format!("shop:{tag}"))).unwrap();
         assert!(registry.pull("shop", tag).await.unwrap() == image);
