@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// A program or the path of a file, and the Debian package that brings it.
-const TOOLS: [(&str, &str); 25] = [
+const TOOLS: [(&str, &str); 26] = [
     ("strace", "strace"),
     ("nft", "nftables"),
     ("ip", "iproute2"),
@@ -23,6 +23,7 @@ const TOOLS: [(&str, &str); 25] = [
     ("runc", "runc"),
     ("busybox", "busybox-static"),
     ("dockerd", "docker.io"),
+    ("docker-registry", "docker-registry"),
     ("iptables", "iptables"),
     ("host-local", "containernetworking-plugins"),
     ("ssh-keygen", "openssh-client"),

@@ -47,8 +47,9 @@ impl MirrorPull {
     pub async fn manifest_by_digest(&self, digest: ImageDigest) -> Result<MirroredManifest, RegistryError> {
         let resource = UpstreamResource::Manifest(digest);
         let stored = self.stored_manifest(&ImageReference::Digest(digest)).await;
-        if let Ok(Some(found)) = stored {
+        if let Ok(Some(mut found)) = stored {
             self.authorize(resource, digest).await?;
+            self.keep_manifest(&mut found, &[]).await;
             return Ok(found.manifest);
         }
         let failed = |error| self.failed(resource, &error);
@@ -68,7 +69,6 @@ impl MirrorPull {
         let known = self.stored_manifest(&reference).await;
         // Without a quorum, each further request to the cluster would only wait in vain.
         let (has_cluster, known) = (known.is_ok(), known.unwrap_or_default());
-        let known_digest = known.as_ref().map(|known| known.manifest.digest);
         let wait = if known.is_some() { SHORT_WAIT } else { LONG_WAIT };
         let current = async {
             let grant = self.ask(resource, wait).await?;
@@ -79,8 +79,13 @@ impl MirrorPull {
         let answer = match (current.await, known) {
             (Ok((mut found, audience)), _) => {
                 let digest = found.manifest.digest;
-                if has_cluster && self.admit(audience, digest).await && known_digest != Some(digest) {
-                    has_written = self.keep_manifest(&mut found, &[tag.to_owned()]).await;
+                if has_cluster && self.admit(audience, digest).await {
+                    // Another node may have moved the tag while upstream answered.
+                    let before = self.node.content.manifest(&self.name, &reference).await;
+                    let moves = before
+                        .unwrap_or_default()
+                        .is_none_or(|before| before.blob.digest != digest);
+                    has_written = self.keep_manifest(&mut found, &[tag.to_owned()]).await && moves;
                 }
                 Ok(found.manifest)
             }
@@ -188,7 +193,8 @@ impl MirrorPull {
         })
     }
 
-    /// Stores a manifest, and points these tags at it. Returns false if the cluster cannot; the pull continues then.
+    /// Stores a manifest or restarts its retention, and points these tags at it. Returns false if the cluster cannot; the pull
+    /// continues then.
     async fn keep_manifest(&self, found: &mut FoundManifest, tags: &[String]) -> bool {
         let (content, manifest) = (&self.node.content, &found.manifest);
         let kept = async {

@@ -1,0 +1,158 @@
+//! The mirror between real peers: skopeo as its client, and Docker's registry as its upstream.
+
+use std::fs;
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use revoada_content::ImageDigest;
+use serde_json::json;
+
+use super::images::{RegistryClient, TestImage};
+use crate::support::{PATIENCE, TestCluster, free_address, own_loopback, patient, until};
+
+const RIGHT: &str = "ana:right-password";
+const WRONG: &str = "ana:wrong-password";
+/// The first of them, as `htpasswd -B` writes it.
+const HTPASSWD: &str = "ana:$2b$04$ebu0UexwN84EeNvIFMFpfe65PDHM7acyeNhqOy1g1j2CD2PskJfZi\n";
+
+/// A process of Docker's registry. Dropping it ends it.
+struct RealUpstream {
+    address: SocketAddr,
+    process: Child,
+}
+
+impl RealUpstream {
+    async fn start(folder: &Path, address: SocketAddr, is_private: bool) -> Self {
+        let folder = folder.join(address.port().to_string());
+        fs::create_dir(&folder).unwrap();
+        let storage = json!({"filesystem": {"rootdirectory": folder.join("data")}});
+        let mut config = json!({"version": "0.1", "storage": storage, "http": {"addr": address}});
+        if is_private {
+            fs::write(folder.join("htpasswd"), HTPASSWD).unwrap();
+            config["auth"] = json!({"htpasswd": {"realm": "test", "path": folder.join("htpasswd")}});
+        }
+        fs::write(folder.join("config.yml"), config.to_string()).unwrap();
+        let mut command = Command::new("docker-registry");
+        command.arg("serve").arg(folder.join("config.yml"));
+        let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let upstream = Self { address, process };
+        until("upstream listens", PATIENCE, async || {
+            TcpStream::connect(address).map_err(|error| error.to_string())
+        })
+        .await;
+        upstream
+    }
+}
+
+impl Drop for RealUpstream {
+    fn drop(&mut self) {
+        self.process.kill().ok();
+        self.process.wait().ok();
+    }
+}
+
+/// skopeo, with its configuration in a folder.
+struct MirrorUser(PathBuf);
+
+impl MirrorUser {
+    fn copy(&self, options: &[&str], from: &str, to: &str) -> Result<(), String> {
+        let output = Command::new("skopeo")
+            .args(["--insecure-policy", "copy", "--preserve-digests"])
+            .args(options)
+            .args([from, to])
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap())
+            .env("HOME", &self.0)
+            .env("REGISTRY_AUTH_FILE", self.0.join("auth.json"))
+            .env("CONTAINERS_REGISTRIES_CONF", self.0.join("registries.conf"))
+            .output()
+            .unwrap();
+        let error = || String::from_utf8_lossy(&output.stderr).into_owned();
+        output.status.success().then_some(()).ok_or_else(error)
+    }
+
+    fn push(&self, upstream: &RealUpstream, image: &TestImage) {
+        let folder = tempfile::tempdir_in(&self.0).unwrap();
+        fs::write(folder.path().join("manifest.json"), &image.manifest).unwrap();
+        for blob in [&image.config, &image.layer] {
+            let name = ImageDigest::of(blob).to_string().replace("sha256:", "");
+            fs::write(folder.path().join(name), blob).unwrap();
+        }
+        let from = format!("dir:{}", folder.path().display());
+        let to = format!("docker://{}/team/app:1", upstream.address);
+        let options = ["--dest-tls-verify=false", "--dest-creds", RIGHT];
+        self.copy(&options, &from, &to).unwrap();
+    }
+
+    /// Pulls an image by upstream's name, with a node as its mirror and with credentials for that. Returns its digest.
+    fn pull(&self, upstream: SocketAddr, node: &RegistryClient, login: Option<&str>) -> Result<ImageDigest, String> {
+        let mirror = format!("{}/{}_{}", node.host(), upstream.ip(), upstream.port());
+        // skopeo falls back to upstream, which fails for lack of TLS: only the mirror can serve the image.
+        let registries = format!(
+            "[[registry]]\nlocation = \"{upstream}\"\n[[registry.mirror]]\nlocation = \"{mirror}\"\ninsecure = true\n"
+        );
+        fs::write(self.0.join("registries.conf"), registries).unwrap();
+        // The login to the cluster stays beside it.
+        let mut auths = json!({node.host(): {"auth": STANDARD.encode(format!("revoada:{}", node.token))}});
+        if let Some(login) = login {
+            auths[&mirror] = json!({"auth": STANDARD.encode(login)});
+        }
+        fs::write(self.0.join("auth.json"), json!({"auths": auths}).to_string()).unwrap();
+        let folder = tempfile::tempdir_in(&self.0).unwrap();
+        let to = format!("dir:{}", folder.path().display());
+        self.copy(&[], &format!("docker://{upstream}/team/app:1"), &to)?;
+        Ok(ImageDigest::of(&fs::read(folder.path().join("manifest.json")).unwrap()))
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs docker-registry, skopeo"]
+async fn nodes_mirror_public_and_private_images_and_serve_them_while_upstream_is_down() {
+    let [open, closed] = [(); 2].map(|()| free_address(own_loopback()).unwrap());
+    let mut cluster = TestCluster::prepare_as("quorum-3", 3, |draft| {
+        patient(draft);
+        draft.strategy.content.upstreams = vec![format!("http://{open}"), format!("http://{closed}")];
+    });
+    let nodes = RegistryClient::enable(&mut cluster);
+    cluster.start_all();
+    let folder = tempfile::tempdir().unwrap();
+    let user = MirrorUser(folder.path().to_owned());
+    fs::write(folder.path().join("registries.conf"), "").unwrap();
+    let public = RealUpstream::start(folder.path(), open, false).await;
+    let private = RealUpstream::start(folder.path(), closed, true).await;
+    let [old, new, secret] = [1, 2, 3].map(|byte| TestImage::of_file(&vec![byte; 1 << 20]));
+    user.push(&public, &old);
+    user.push(&private, &secret);
+    cluster.settled().await;
+    for node in &nodes {
+        node.ready().await;
+    }
+
+    assert_eq!(user.pull(open, &nodes[0], None), Ok(old.digest()));
+    user.push(&public, &new);
+    assert_eq!(user.pull(open, &nodes[1], None), Ok(new.digest()));
+    assert_eq!(user.pull(closed, &nodes[0], Some(RIGHT)), Ok(secret.digest()));
+    for (login, expected) in [(Some(WRONG), "does not accept these"), (None, "is private or does not")] {
+        let error = user.pull(closed, &nodes[1], login).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+
+    drop((public, private));
+    for (upstream, login, image) in [(open, None, &new), (closed, Some(RIGHT), &secret)] {
+        // A slow cluster may store a layer after its pull has ended.
+        let pulled = until("the cluster serves its copy", PATIENCE, async || user.pull(upstream, &nodes[2], login));
+        assert_eq!(pulled.await, image.digest());
+    }
+    for login in [Some(WRONG), None] {
+        let error = user.pull(closed, &nodes[2], login).unwrap_err();
+        assert!(error.contains("needs credentials that it has accepted before"), "{error}");
+    }
+    let said = format!("serving the newest known {open}/team/app:1, which is {}", new.digest());
+    assert!(cluster.nodes[2].log_text().contains(&said));
+    for log in cluster.nodes.iter().map(|node| node.log_text()) {
+        assert!(!log.contains("-password") && !log.contains(&STANDARD.encode(RIGHT)));
+    }
+}
