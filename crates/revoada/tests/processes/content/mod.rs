@@ -2,4 +2,5 @@
 
 mod files;
 mod images;
+mod mirror;
 mod registry;
