@@ -82,6 +82,7 @@ async fn a_blob_with_a_wrong_digest_never_arrives_whole_and_is_not_stored() {
 async fn a_cut_download_is_resumed() {
     for ignores_ranges in [false, true] {
         let (upstream, image, mirror) = start(MockLogin::Token, 9000).await;
+        mirror.tag("1", NOBODY).await.unwrap();
         upstream.state().ignores_ranges = ignores_ranges;
         upstream.state().faults = [MockFault::Cut(1000), MockFault::Status(502), MockFault::Cut(2000)].into();
         mirror.pull(&image, NOBODY).await;
