@@ -8,6 +8,7 @@
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
 mod assignment;
+mod extension;
 mod forwarding;
 mod heartbeat;
 mod leader;
@@ -18,6 +19,7 @@ mod resources;
 mod roster;
 mod service;
 
+pub use extension::{AskingNode, ExtensionHandler};
 pub use forwarding::{NOMAD_PATH, nomad_refusal};
 pub use leader::LeaderSettings;
 pub use revoada_agent::AgentSettings;

@@ -69,3 +69,9 @@ pub const FRAME_BYTES_MAX: usize = 32 << 10;
 pub const PING_AFTER: Duration = Duration::from_secs(4);
 /// The most allocations whose nodes are remembered for connections between allocations.
 pub const LOCATIONS_MAX: usize = 4_096;
+/// The most requests of one node that the extensions answer at a time. Each may hold a window of unsent bytes.
+pub const EXTENSION_REQUESTS_MAX: usize = 32;
+/// The most trusted nodes that one request to an extension is sent to.
+pub const EXTENSION_NODES_TRIED_MAX: usize = 5;
+/// The time for which a node that has not answered such a request is asked last.
+pub const FAILED_NODE_PAUSE: Duration = Duration::from_secs(10);

@@ -52,6 +52,14 @@ impl From<WorkLinkError> for io::Error {
     }
 }
 
+/// One of the connections to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WorkLane {
+    Heartbeats,
+    Users,
+    Extensions,
+}
+
 type SharedSender = Arc<tokio::sync::Mutex<Option<SendRequest<Body>>>>;
 
 /// The connections of one node.
@@ -59,8 +67,7 @@ pub struct WorkLinks {
     transport: Arc<NodeTransport>,
     roster: Arc<dyn WorkRoster>,
     handler: WorkHandler,
-    /// By node; with true, the one for heartbeats.
-    senders: Mutex<BTreeMap<(NodeId, bool), SharedSender>>,
+    senders: Mutex<BTreeMap<(NodeId, WorkLane), SharedSender>>,
     stop: CancellationToken,
 }
 
@@ -85,12 +92,20 @@ impl WorkLinks {
     }
 
     /// Sends a request. Both bodies are streams.
-    pub async fn send(&self, to: NodeId, mut request: Request) -> Result<Response, WorkLinkError> {
+    pub async fn send(&self, to: NodeId, request: Request) -> Result<Response, WorkLinkError> {
+        let lane = match request.uri().path() {
+            path::HEARTBEAT | path::ASSIGNMENT | path::LEADER => WorkLane::Heartbeats,
+            _ => WorkLane::Users,
+        };
+        self.send_on(lane, to, request).await
+    }
+
+    /// Sends a request on the given connection.
+    pub async fn send_on(&self, lane: WorkLane, to: NodeId, mut request: Request) -> Result<Response, WorkLinkError> {
         if to == self.me() {
             return Ok((self.handler)(to, request).await);
         }
-        let is_vital = matches!(request.uri().path(), path::HEARTBEAT | path::ASSIGNMENT | path::LEADER);
-        let mut sender = self.sender(to, is_vital).await.map_err(WorkLinkError::NotSent)?;
+        let mut sender = self.sender(to, lane).await.map_err(WorkLinkError::NotSent)?;
         *request.uri_mut() = reroot(request.uri(), "", "http://node");
         *request.version_mut() = Version::HTTP_2;
         match sender.try_send_request(request).await {
@@ -106,8 +121,8 @@ impl WorkLinks {
         }
     }
 
-    async fn sender(&self, to: NodeId, is_vital: bool) -> io::Result<SendRequest<Body>> {
-        let shared = self.senders.lock().entry((to, is_vital)).or_default().clone();
+    async fn sender(&self, to: NodeId, lane: WorkLane) -> io::Result<SendRequest<Body>> {
+        let shared = self.senders.lock().entry((to, lane)).or_default().clone();
         // Callers do not queue up behind one failing attempt after the other.
         let mut slot = tokio::time::timeout(2 * CONNECT_WAIT_MAX, shared.lock()).await?;
         if let Some(sender) = slot.as_ref().filter(|sender| !sender.is_closed()) {

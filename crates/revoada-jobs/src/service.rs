@@ -16,6 +16,7 @@ use revoada_mesh::transport::{ConnectionHandler, NodeTransport};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::extension::{AskingNode, WorkExtensions};
 use crate::heartbeat::AgentLink;
 use crate::leader::{self, LeaderSettings, LeadingTerm};
 use crate::limits::LOCATIONS_MAX;
@@ -45,6 +46,7 @@ struct SharedJobsService {
     term: watch::Sender<Option<Arc<LeadingTerm>>>,
     /// The nodes of allocations that this node has connected to; none where the leader has to relay.
     locations: Mutex<BTreeMap<WorkId, Option<NodeId>>>,
+    extensions: WorkExtensions,
     stop: CancellationToken,
 }
 
@@ -93,6 +95,7 @@ impl JobsService {
             settings: leader.map(Arc::new),
             term: watch::Sender::new(None),
             locations: Mutex::default(),
+            extensions: WorkExtensions::default(),
             stop,
         });
         weak.0.get_or_init(|| Arc::downgrade(&shared));
@@ -126,6 +129,7 @@ impl JobsService {
     /// the cluster.
     pub async fn stop(&self, has_left: bool) {
         self.0.stop.cancel();
+        self.0.extensions.clear();
         match has_left {
             true => Box::pin(self.0.link.agent.stop_tasks()).await,
             false => Box::pin(self.0.link.agent.detach()).await,
@@ -139,6 +143,10 @@ impl JobsService {
 
     pub(crate) fn links(&self) -> &Arc<WorkLinks> {
         &self.0.link.links
+    }
+
+    pub(crate) fn extensions(&self) -> &WorkExtensions {
+        &self.0.extensions
     }
 
     pub(crate) fn roster(&self) -> &dyn WorkRoster {
@@ -165,6 +173,14 @@ impl JobsService {
         }
         if request.uri().path() == path::LEADER {
             return encode(&self.roster().leader()).into_response();
+        }
+        if let (Some(handler), Some(standing)) = (self.0.extensions.handler(request.uri().path()), &standing) {
+            let (id, standing) = (peer, standing.clone());
+            return self
+                .0
+                .extensions
+                .answer(handler, AskingNode { id, standing }, request)
+                .await;
         }
         let term = self.0.term.borrow().clone().filter(|term| term.is_current());
         match (term, standing) {

@@ -95,6 +95,12 @@ impl NodeJobs {
         })
     }
 
+    /// Returns the service, whose links carry the requests of extensions.
+    #[cfg(feature = "content")]
+    pub fn service(&self) -> &JobsService {
+        &self.service
+    }
+
     /// Returns the handler of the protocol `Work`.
     pub fn handler(&self) -> ConnectionHandler {
         self.service.handler()
