@@ -67,6 +67,8 @@ pub struct AgentSettings {
     pub memory_mb: Option<u64>,
     /// The container engine; by default docker if it answers, otherwise podman.
     pub engine: Option<PathBuf>,
+    /// The registry of the cluster, if this node serves one.
+    pub registry: Option<crate::LoopbackRegistry>,
     /// The device that resets the machine if exclusive work cannot be killed.
     pub watchdog: Option<PathBuf>,
     /// The way to other allocations.

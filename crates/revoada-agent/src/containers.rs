@@ -17,6 +17,9 @@ mod names;
 mod network;
 mod nftables;
 mod options;
+mod private_images;
+mod pulls;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -43,9 +46,10 @@ use tokio::sync::{OnceCell, watch};
 
 use self::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use self::environment::EngineVariables;
-use self::images::ImagePulls;
 use self::network::SharedNetwork;
 use self::options::ContainerOptions;
+use self::pulls::ImagePulls;
+pub use self::sources::LoopbackRegistry;
 use crate::agent::AgentSettings;
 use crate::driver::{CommandLine, ContainerControl, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage};
 use crate::duplex::ByteStream;

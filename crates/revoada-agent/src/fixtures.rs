@@ -103,6 +103,7 @@ fn settings(folder: &std::path::Path) -> AgentSettings {
         cpu_mhz: None,
         memory_mb: None,
         engine: None,
+        registry: None,
         watchdog: None,
         peers: Arc::new(|_| Box::pin(std::future::pending())),
     }

@@ -39,5 +39,6 @@ mod task_paths;
 mod templates;
 
 pub use agent::{AgentSettings, NodeAgent, PeerDialer, TaskLease};
+pub use containers::LoopbackRegistry;
 pub use duplex::{body_of, stream_of};
 pub use helpers::{delete_volumes, helper_main, kill_tasks};

@@ -15,6 +15,7 @@ pub mod audit;
 mod calls;
 pub mod certs;
 mod endpoint;
+pub mod engine_login;
 mod error;
 mod failure;
 mod framed;

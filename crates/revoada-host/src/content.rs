@@ -5,28 +5,38 @@
 #[cfg(not(feature = "content"))]
 mod absent;
 #[cfg(feature = "content")]
+mod containerd;
+#[cfg(feature = "content")]
+mod image_names;
+#[cfg(feature = "content")]
 mod listener;
+#[cfg(feature = "content")]
+mod login;
 #[cfg(feature = "content")]
 mod needs;
 #[cfg(feature = "content")]
 mod peers;
 #[cfg(feature = "content")]
 mod present;
+#[cfg(all(feature = "content", feature = "jobs"))]
+mod untrusted;
 
 use std::sync::Arc;
 
 use revoada_core::genesis::Genesis;
 use revoada_mesh::membership::GossipView;
 use revoada_node::member::ClusterMember;
-use revoada_store::Keyspace;
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
+use revoada_store::{Keyspace, StoreBackend};
 use tokio::sync::watch;
 
 #[cfg(not(feature = "content"))]
 pub(crate) use absent::NoContent as NodeContent;
 #[cfg(feature = "content")]
 pub(crate) use present::NodeContent;
+#[cfg(all(feature = "content", feature = "jobs"))]
+pub(crate) use untrusted::forward_registry;
 
 use crate::node::NodeOptions;
 
@@ -41,6 +51,8 @@ pub(crate) struct ContentSurroundings<'a> {
     pub member: &'a ClusterMember,
     pub view: watch::Receiver<GossipView>,
     pub keyspace: Arc<dyn Keyspace>,
+    /// The resources of the declared backend.
+    pub resources: Arc<dyn StoreBackend>,
     pub access: AccessControl,
     pub audit: AuditTrail,
 }

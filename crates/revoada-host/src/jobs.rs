@@ -13,6 +13,7 @@ mod roster;
 
 use std::sync::Arc;
 
+use revoada_core::declaration::UpstreamRegistry;
 use revoada_core::genesis::Genesis;
 use revoada_mesh::membership::GossipView;
 use revoada_node::joining::directory::StoredDirectory;
@@ -29,6 +30,9 @@ pub(crate) use present::NodeJobs;
 
 use crate::https::NodeCertificates;
 use crate::node::NodeOptions;
+
+/// Returns the registries that the cluster mirrors. It may block.
+pub(crate) type MirroredRegistries = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Send + Sync>;
 
 /// Parts of a trusted node that its jobs use.
 #[cfg_attr(not(feature = "jobs"), expect(dead_code, reason = "nothing uses them"))]

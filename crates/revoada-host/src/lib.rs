@@ -11,6 +11,7 @@ pub mod backup;
 mod boot;
 pub mod config;
 mod content;
+pub mod engine_files;
 mod faces;
 mod group;
 mod https;

@@ -11,6 +11,7 @@ mod assignment;
 mod extension;
 mod forwarding;
 mod heartbeat;
+mod images;
 mod leader;
 mod limits;
 mod links;
@@ -21,8 +22,9 @@ mod service;
 
 pub use extension::{AskingNode, ExtensionHandler};
 pub use forwarding::{NOMAD_PATH, nomad_refusal};
+pub use images::images_of_jobs;
 pub use leader::LeaderSettings;
-pub use revoada_agent::AgentSettings;
+pub use revoada_agent::{AgentSettings, LoopbackRegistry};
 pub use revoada_core::jobs::{HostVolume, WorkId};
 pub use revoada_nomad::JobsMember;
 pub use roster::{WorkRoster, WorkStanding};

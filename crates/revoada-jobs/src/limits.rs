@@ -75,3 +75,7 @@ pub const EXTENSION_REQUESTS_MAX: usize = 32;
 pub const EXTENSION_NODES_TRIED_MAX: usize = 5;
 /// The time for which a node that has not answered such a request is asked last.
 pub const FAILED_NODE_PAUSE: Duration = Duration::from_secs(10);
+/// The most variables that are replaced in the name of an image.
+pub const IMAGE_VARIABLES_MAX: usize = 32;
+/// The longest name of an image while they are replaced.
+pub const IMAGE_NAME_BYTES_MAX: usize = 2_048;

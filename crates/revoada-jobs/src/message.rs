@@ -29,6 +29,8 @@ pub mod path {
     pub const RESOURCE: &str = "/resource";
     /// Asks the leader for the node of the allocation in the body, to which the sender may connect directly.
     pub const LOCATE: &str = "/locate";
+    /// Asks the leader for the images of the work of the node in the body.
+    pub const IMAGES: &str = "/images";
     /// Prefix of a request of Nomad's API, to the leader.
     pub const API: &str = "/api";
     /// Prefix of a connection to an allocation, which the leader relays.

@@ -48,6 +48,8 @@ impl PackagedFile {
 const PROGRAM: &str = "usr/bin/revoada";
 /// The configuration of a program that Ubuntu has.
 pub const NEEDRESTART: &str = "etc/needrestart/conf.d/revoada.conf";
+/// The beginning of the paths of podman's and containerd's files. The scripts write those, and spare an operator's own.
+const ENGINE_FILES: &str = "etc/container";
 /// The data of nodes.
 pub const DATA: &str = "var/lib/revoada";
 const MANUAL: &str = "usr/share/man/";
@@ -75,6 +77,7 @@ pub fn collect(program: &Path, runnable: &Path, target: &Path) -> Result<Vec<Pac
         PackagedFile::readable("usr/share/doc/revoada/copyright", copyright()?.into_bytes()),
     ];
     read(&stage, "", &mut files)?;
+    files.retain(|file| !file.path.starts_with(ENGINE_FILES));
     for file in &mut files {
         finish(file, program)?;
     }

@@ -14,12 +14,14 @@ use serde_json::{Value, json};
 use super::engine::EngineClient;
 use super::images::{DOCKER_HUB, ImageName};
 use super::options::ContainerOptions;
-use super::{invalid, unwritable, write_private};
+use super::{unwritable, write_private};
 use crate::driver::{CommandLine, TaskSetupError};
 use crate::task::TaskContext;
 
 /// The name under which Docker keeps the credentials of its own registry.
 const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
+/// The user without a password, whom the cluster's registry takes for a client without a login.
+const NOBODY: &str = "revoada:";
 /// The file with credentials, in Docker's folder.
 const CONFIG_FILE: &str = "config.json";
 
@@ -28,28 +30,74 @@ pub(super) struct PullCredentials {
     folder: PathBuf,
 }
 
+/// The credentials that apply to a pull.
+#[derive(Clone)]
+pub(super) enum RegistryLogin {
+    /// The files have no entry, and the engine may have other ways.
+    Unknown,
+    /// The pull shows none, whatever the files have.
+    Anonymous,
+    /// `USER:PASSWORD` in base64.
+    Password(String),
+    /// A configuration for the engine with a helper or an identity token, which are of use only at their own registry.
+    Bound(Value),
+}
+
+impl RegistryLogin {
+    /// Returns the login of the node's user for an image. It blocks.
+    pub fn of_node(engine: &EngineClient, image: &ImageName) -> Self {
+        let key = key_of(engine, &image.registry);
+        let Some(config) = files(&engine.env)
+            .iter()
+            .find_map(|file| select(&read(file), image, key))
+        else {
+            return Self::Unknown;
+        };
+        let entry = &config["auths"][key];
+        match entry["auth"].as_str() {
+            Some(auth) if entry["identitytoken"].as_str().is_none_or(str::is_empty) => Self::Password(auth.to_owned()),
+            _ => Self::Bound(config),
+        }
+    }
+
+    /// Returns the login to show to the mirror, which passes it on; none if that would not work.
+    pub fn for_mirror(&self) -> Option<Self> {
+        match self {
+            Self::Unknown | Self::Anonymous => Some(Self::Anonymous),
+            Self::Password(_) => Some(self.clone()),
+            Self::Bound(_) => None,
+        }
+    }
+}
+
+/// Returns the key of a registry in the engine's file.
+fn key_of<'a>(engine: &EngineClient, registry: &'a str) -> &'a str {
+    match registry == DOCKER_HUB && !engine.is_podman {
+        true => DOCKER_HUB_KEY,
+        false => registry,
+    }
+}
+
 impl PullCredentials {
-    /// Writes the credentials for an image, or with `is_anonymous` a file without any. Returns none if nothing is known about
-    /// its registry. It blocks.
+    /// Writes a login for a registry. Returns none if nothing is known about it. It blocks.
     pub fn write(
         engine: &EngineClient,
         task: &TaskContext,
-        image: &ImageName,
-        is_anonymous: bool,
+        registry: &str,
+        login: &RegistryLogin,
     ) -> Result<Option<Self>, TaskSetupError> {
-        let is_hub = image.registry == DOCKER_HUB && !engine.is_podman;
-        let key = if is_hub { DOCKER_HUB_KEY } else { &image.registry };
-        let mut config = if is_anonymous {
-            json!({"auths": {key: {}}})
-        } else if let Some(auth) = of_task(ContainerOptions(&task.spec.config)).map_err(invalid)? {
-            json!({"auths": {key: {"auth": auth}}})
-        } else if let Some(config) = files(&engine.env)
-            .iter()
-            .find_map(|file| select(&read(file), image, key))
-        {
-            config
-        } else {
-            return Ok(None);
+        let key = key_of(engine, registry);
+        let own = task.of.settings.registry.as_ref();
+        let is_own = own.is_some_and(|own| registry == format!("localhost:{}", own.port));
+        let mut config = match login {
+            RegistryLogin::Unknown => return Ok(None),
+            // After an empty entry, podman goes on to the files of the node's user.
+            RegistryLogin::Anonymous if is_own && engine.is_podman => {
+                json!({"auths": {key: {"auth": STANDARD.encode(NOBODY)}}})
+            }
+            RegistryLogin::Anonymous => json!({"auths": {key: {}}}),
+            RegistryLogin::Password(auth) => json!({"auths": {key: {"auth": auth}}}),
+            RegistryLogin::Bound(config) => config.clone(),
         };
         let folder = super::task_files(task).join("registry");
         // Docker's folder also says which engine the command talks to.
@@ -88,7 +136,7 @@ impl Drop for PullCredentials {
 }
 
 /// Returns the user and the password of the `auth` block, as the files have them.
-fn of_task(options: ContainerOptions<'_>) -> Result<Option<String>, String> {
+pub(super) fn of_task(options: ContainerOptions<'_>) -> Result<Option<String>, String> {
     let Some(auth) = options.block("auth")? else {
         return Ok(None);
     };

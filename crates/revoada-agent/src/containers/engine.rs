@@ -289,6 +289,12 @@ impl CallOutput {
         })))
     }
 
+    /// Forgets the output of earlier calls.
+    pub fn clear(&self) {
+        self.stdout.lock().clear();
+        self.stderr.lock().clear();
+    }
+
     /// Returns the newest line that says something, from the errors if there are any.
     pub fn last_line(&self) -> Option<String> {
         [&self.stderr, &self.stdout].into_iter().find_map(|stream| {

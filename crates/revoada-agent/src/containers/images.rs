@@ -1,30 +1,15 @@
-//! Images: their names, and pulls.
+//! Images: their names, and those that the engine has.
 //!
-//! An image that is present is used as it is unless the job forces a pull, so that a restart needs no registry. Tasks that need
-//! the same image wait for one pull. Rejected: letting `create` pull, which has no progress and no time limit of its own.
+//! The agent completes every name itself. Rejected: leaving short names to the engine, whose answer depends on the machine's
+//! configuration and on the images of other jobs.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-use std::sync::{Arc, Weak};
-use std::time::Duration;
-
-use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::time::Instant;
 
-use super::credentials::PullCredentials;
-use super::engine::{CallOutput, EngineCallError, EngineClient};
-use super::options::ContainerOptions;
-use super::{blocking, invalid, recoverable};
-use crate::driver::{TaskProgress, TaskSetupError};
-use crate::task::TaskContext;
+use super::engine::EngineClient;
+use super::invalid;
+use super::private_images::MARK_PREFIX;
+use crate::driver::TaskSetupError;
 
-/// The default of `image_pull_timeout`, as in Nomad.
-const PULL_TIME: Duration = Duration::from_secs(300);
-/// The longest `image_pull_timeout`.
-const PULL_TIME_MAX: Duration = Duration::from_secs(86_400);
-/// Time between two events about a pull.
-const PROGRESS_PERIOD: Duration = Duration::from_secs(60);
 /// The longest name of an image.
 const NAME_BYTES_MAX: usize = 512;
 /// The length of an image's id.
@@ -60,7 +45,8 @@ impl ImageName {
         let (tagged, digest) = path.split_once('@').unwrap_or((path, "none"));
         let (repository, tag) = tagged.split_once(':').unwrap_or((tagged, "latest"));
         let mut words = repository.split('/').chain(digest.split(':')).chain([host, tag]);
-        if given.len() > NAME_BYTES_MAX || port.parse::<u16>().is_err() || !words.all(is_word) {
+        let is_mark = given.starts_with(MARK_PREFIX) || format!("localhost/{given}").starts_with(MARK_PREFIX);
+        if is_mark || given.len() > NAME_BYTES_MAX || port.parse::<u16>().is_err() || !words.all(is_word) {
             return Err(format!(
                 "{text:?} is not the name of an image, such as nginx:1.27 or registry.example.com/team/app:2"
             ));
@@ -82,41 +68,65 @@ impl ImageName {
     pub fn full(&self) -> String {
         format!("{}/{}", self.registry, self.path)
     }
+
+    /// Returns the name with its registry, and without its tag and its digest. The mirror's name for an image has the
+    /// same one.
+    pub fn repository(&self) -> String {
+        let path = self.path.split([':', '@']).next().unwrap_or_default();
+        let has_prefix = path
+            .split_once('/')
+            .is_some_and(|(first, _)| first.contains(['.', '_']));
+        match has_prefix && self.registry.starts_with("localhost:") {
+            true => path.to_owned(),
+            false => format!("{}/{path}", self.registry.replace(':', "_")),
+        }
+    }
+
+    /// Returns true if the job has given the id of an image in place of a name.
+    pub fn is_id(&self) -> bool {
+        let digits = self.given.strip_prefix("sha256:").unwrap_or(&self.given);
+        digits.len() == ID_DIGITS && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+    }
+
+    /// Returns true if the name can come to stand for another image: it is no id, and has no digest.
+    pub fn is_tag(&self) -> bool {
+        !self.is_id() && !self.path.contains('@')
+    }
 }
 
 /// An image that the engine has.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct PresentImage {
     /// Its id.
     pub id: String,
     /// The signal that stops its containers.
     pub stop_signal: String,
+    /// Its names with tags, and then those with digests.
+    pub tags: Vec<String>,
+    /// It was found under podman's name for an image that was built on the machine.
+    pub is_built_here: bool,
 }
 
-/// Returns the image that a job names, if the engine has it.
-///
-/// The engine never gets a short name. podman would answer with an image of that name from any registry, and Docker with one
-/// whose id begins like it; any other job can have pulled those.
-async fn find(engine: &EngineClient, image: &ImageName) -> Result<Option<PresentImage>, TaskSetupError> {
-    let digits = image.given.strip_prefix("sha256:").unwrap_or(&image.given);
-    let is_id = digits.len() == ID_DIGITS && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let present = inspect(engine, &if is_id { image.given.clone() } else { image.full() }).await?;
-    if present.is_none() && engine.is_podman && !image.given.starts_with(&format!("{}/", image.registry)) {
-        // podman gives this name to an image that was built on the machine.
-        return inspect(engine, &format!("localhost/{}", image.given)).await;
+impl PresentImage {
+    /// Returns the repositories of its names.
+    pub fn repositories(&self) -> impl Iterator<Item = String> {
+        let names = self.tags.iter().filter_map(|tag| ImageName::parse(tag).ok());
+        names.map(|name| name.repository())
     }
-    Ok(present)
 }
 
 /// Returns an image if the engine has it.
 pub(super) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<PresentImage>, TaskSetupError> {
-    let question = ["image", "inspect", "--format={{.Id}} {{json .Config}}", name];
+    let format = "--format={{.Id}} {{json .RepoTags}} {{json .RepoDigests}} {{json .Config}}";
+    let question = ["image", "inspect", format, name];
     let answer = match engine.ask(&question).await {
         Ok(answer) => answer,
         Err(error) if error.mentions(&["no such image", "image not known", "no such object"]) => return Ok(None),
         Err(error) => return Err(error.during(&format!("look for the image {name}"))),
     };
-    let (id, config) = answer.split_once(' ').unwrap_or((&answer, ""));
+    let mut parts = answer.splitn(4, ' ');
+    let [id, tags, digests, config] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+    let names = |list| serde_json::from_str::<Vec<String>>(list).unwrap_or_default();
     let config: Value = serde_json::from_str(config).unwrap_or_default();
     // podman would fill in such a variable, or with `*` all of them, from the node's environment.
     let mut variables = config["Env"].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -133,175 +143,7 @@ pub(super) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<
     Ok(Some(PresentImage {
         id: id.to_owned(),
         stop_signal,
+        tags: [names(tags), names(digests)].concat(),
+        is_built_here: false,
     }))
-}
-
-/// The pulls in progress, each with the time at which the last one of its image succeeded.
-#[derive(Default)]
-pub(super) struct ImagePulls(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<Option<Instant>>>>>);
-
-impl ImagePulls {
-    /// Returns a task's image, after a pull if that is needed.
-    pub async fn ensure(
-        &self,
-        engine: &Arc<EngineClient>,
-        task: &TaskContext,
-        progress: TaskProgress<'_>,
-    ) -> Result<PresentImage, TaskSetupError> {
-        let asked = Instant::now();
-        let options = ContainerOptions(&task.spec.config);
-        let name = options.text("image").map_err(invalid)?.unwrap_or_default();
-        let image = ImageName::parse(&name).map_err(invalid)?;
-        // No registry has the images of `localhost`: they were built on this machine.
-        let is_local = image.registry == "localhost";
-        if (is_local || !options.flag("force_pull").map_err(invalid)?)
-            && let Some(present) = find(engine, &image).await?
-        {
-            return Ok(present);
-        }
-        let limit = pull_time(options).map_err(invalid)?;
-        if let Some(file) = options.text("load").map_err(invalid)? {
-            return Box::pin(load(engine, task, &file, &image, limit)).await;
-        }
-        progress("Downloading image".to_owned());
-        let (turn, output) = (self.turn(&image), CallOutput::default());
-        let pulling = async {
-            let mut pulled = turn.lock().await;
-            if pulled.is_none_or(|time| time < asked) {
-                pull(engine, task, &image, &output).await?;
-                *pulled = Some(Instant::now());
-            }
-            Ok(())
-        };
-        tokio::select! {
-            result = Box::pin(pulling) => result?,
-            () = report(&output, progress) => {}
-            () = tokio::time::sleep(limit) => return Err(recoverable(format!(
-                "Failed to pull `{name}` within {}; check the node's way to {}, or raise image_pull_timeout",
-                humantime::format_duration(limit),
-                image.registry
-            ))),
-        }
-        let present = inspect(engine, &image.full()).await?;
-        present.ok_or_else(|| recoverable(format!("The image `{name}` was deleted right after its pull")))
-    }
-
-    fn turn(&self, image: &ImageName) -> Arc<tokio::sync::Mutex<Option<Instant>>> {
-        let mut pulls = self.0.lock();
-        pulls.retain(|_, turn| turn.strong_count() > 0);
-        let entry = pulls.entry(image.full()).or_default();
-        let turn = entry.upgrade().unwrap_or_default();
-        *entry = Arc::downgrade(&turn);
-        turn
-    }
-}
-
-/// Loads an image from an archive in the task's `local` folder.
-async fn load(
-    engine: &EngineClient,
-    task: &TaskContext,
-    file: &str,
-    image: &ImageName,
-    limit: Duration,
-) -> Result<PresentImage, TaskSetupError> {
-    let (own_task, path) = (task.clone(), Path::new("local").join(file));
-    let archive = blocking(move || super::mounts::resolve(&own_task, &path, false, "image").map_err(invalid)).await?;
-    let command = engine.command(&["load", &format!("--input={}", archive.display())]);
-    let loaded = engine.call(&command, limit).await;
-    loaded.map_err(|error| error.during(&format!("load the image from {file:?}")))?;
-    let present = find(engine, image).await?;
-    present.ok_or_else(|| invalid(format!("the archive {file:?} has no image {}", image.given)))
-}
-
-/// Returns the platform that the options `os`, `arch` and `variant` ask for.
-fn platform(options: ContainerOptions<'_>) -> Result<Option<String>, String> {
-    let system = options.text("os")?.unwrap_or_else(|| "linux".to_owned());
-    let variant = options
-        .text("variant")?
-        .map(|variant| format!("/{variant}"))
-        .unwrap_or_default();
-    Ok(options.text("arch")?.map(|arch| format!("{system}/{arch}{variant}")))
-}
-
-fn pull_time(options: ContainerOptions<'_>) -> Result<Duration, String> {
-    let Some(text) = options.text("image_pull_timeout")? else {
-        return Ok(PULL_TIME);
-    };
-    let limit = humantime::parse_duration(&text).map(|limit| limit.min(PULL_TIME_MAX));
-    limit.map_err(|_| format!("image_pull_timeout is {text:?}, which is no duration such as \"10m\""))
-}
-
-/// Reports the progress of a pull, until it is dropped.
-async fn report(output: &CallOutput, progress: TaskProgress<'_>) {
-    loop {
-        tokio::time::sleep(PROGRESS_PERIOD).await;
-        let line = output.last_line();
-        progress(format!(
-            "Image pull progress: {}",
-            line.as_deref()
-                .unwrap_or("waiting for the registry, or for another task's pull")
-        ));
-    }
-}
-
-async fn pull(
-    engine: &Arc<EngineClient>,
-    task: &TaskContext,
-    image: &ImageName,
-    output: &CallOutput,
-) -> Result<(), TaskSetupError> {
-    let reference = if engine.is_podman {
-        format!("docker://{}", image.full())
-    } else {
-        image.full()
-    };
-    let options = ContainerOptions(&task.spec.config);
-    let platform = platform(options).map_err(invalid)?;
-    let attempt = async |is_anonymous: bool| {
-        let (own_engine, task, image) = (Arc::clone(engine), task.clone(), image.clone());
-        let written = blocking(move || PullCredentials::write(&own_engine, &task, &image, is_anonymous));
-        let credentials = written.await?;
-        let mut command = engine.command(&["pull", &reference]);
-        command
-            .arguments
-            .splice(1..1, platform.iter().map(|platform| format!("--platform={platform}")));
-        if let Some(credentials) = &credentials {
-            credentials.apply(engine, &mut command);
-        }
-        Ok::<_, TaskSetupError>(output.run(&command).await.map(drop))
-    };
-    let mut result = attempt(false).await?;
-    if result.is_err() && options.flag("auth_soft_fail").map_err(invalid)? {
-        result = attempt(true).await?;
-    }
-    result.map_err(|error| pull_failure(image, &error))
-}
-
-fn pull_failure(image: &ImageName, error: &EngineCallError) -> TaskSetupError {
-    let is_missing = error.mentions(&["manifest unknown", "name unknown", "not found: manifest", ": not found"]);
-    let advice = if is_missing {
-        "the image does not exist; check its name and tag".to_owned()
-    } else if error.mentions(&["no space left"]) {
-        "the node's disk is full; free some space, for example by pruning images".to_owned()
-    } else if error.mentions(&[
-        "denied: ",
-        "access denied",
-        "is denied",
-        "unauthorized",
-        "auth",
-        "invalid username",
-    ]) {
-        let registry = &image.registry;
-        format!(
-            "the image does not exist or is private; check its name, and add an auth block or log in to {registry} on the node"
-        )
-    } else if image.registry == "localhost" {
-        "this node does not have the image; build or load it there".to_owned()
-    } else {
-        format!("check the image's name, and the node's way to {}", image.registry)
-    };
-    TaskSetupError {
-        message: format!("Failed to pull `{}`: {advice} ({error})", image.given),
-        is_recoverable: !is_missing,
-    }
 }

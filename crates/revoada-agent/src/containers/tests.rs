@@ -1,5 +1,6 @@
 //! The driver against a script that plays the engine, and its parts as data.
 
+mod pulls;
 mod real;
 
 use std::net::Ipv4Addr;
@@ -21,7 +22,7 @@ const ENGINE_SCRIPT: &str = r#"#!/bin/sh
 cd "$HOME"; echo "$*" >> calls
 case $1 in
 info) echo '{"host": {"cgroupControllers": ["cpu", "memory"]}, "version": {"Version": "4.3.1"}}';;
-image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo 'IMAGE {"StopSignal": "quit"'"$(cat present)}";;
+image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo "IMAGE $(cat tags || echo null) []" '{"StopSignal": "quit"'"$(cat present)}";;
 pull) cat "$DOCKER_CONFIG/config.json" > credentials; [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
 create) for word; do case $word in --env-file=*) cat "${word#*=}" > variables;; esac; done; env > inherited; echo ID;;
 volume) [ "$2" = rm ] || cat volumes;;
@@ -63,6 +64,7 @@ impl TestMachine {
             cpu_mhz: None,
             memory_mb: None,
             engine,
+            registry: None,
             watchdog: None,
             peers,
         };

@@ -101,6 +101,7 @@ impl AgentBench {
             cpu_mhz: None,
             memory_mb: None,
             engine: Some(place.path().join("no-engine")),
+            registry: None,
             watchdog: None,
             peers: Arc::new(|_| Box::pin(async { Err(std::io::ErrorKind::NotConnected.into()) })),
         };

@@ -11,9 +11,10 @@ use revoada_mesh::transport::{ConnectionHandler, NodeConnection};
 use revoada_registry::{ImageRegistry, RegistrySettings};
 use tokio_util::sync::CancellationToken;
 
+use super::containerd::KubeletRuntime;
 use super::needs::DeclaredImages;
 use super::peers::MemberPeers;
-use super::{CONTENT_FOLDER, ContentSurroundings, listener};
+use super::{CONTENT_FOLDER, ContentSurroundings, listener, login};
 use crate::boot::BootError;
 use crate::listen::ListenerOrigins;
 
@@ -25,6 +26,7 @@ pub(crate) struct NodeContent {
     /// The address of the registry, unless that is off.
     address: Option<SocketAddr>,
     origins: ListenerOrigins,
+    runtime: Option<KubeletRuntime>,
 }
 
 impl NodeContent {
@@ -51,6 +53,7 @@ impl NodeContent {
                 path: folder,
                 source: io::Error::other(error),
             })?;
+        let runtime = KubeletRuntime::of(&node);
         let registry = ImageRegistry::new(RegistrySettings {
             content: service.clone(),
             access: node.access,
@@ -61,6 +64,7 @@ impl NodeContent {
             registry,
             address: config.registry.clone().unwrap_or_default().address(),
             origins: ListenerOrigins::of(node.options),
+            runtime,
         }))
     }
 
@@ -73,9 +77,25 @@ impl NodeContent {
         })
     }
 
-    /// Returns the routes of the native API for files.
+    /// Gives untrusted nodes the images of their work.
+    #[cfg(feature = "jobs")]
+    pub fn serve_work(&self, jobs: &revoada_jobs::JobsService) {
+        let registry = super::untrusted::WorkRegistry {
+            content: self.service.clone(),
+            registry: self.registry.clone(),
+            jobs: jobs.clone(),
+            upstreams: self.service.strategy().upstream_registries(),
+        };
+        registry.register();
+    }
+
+    /// Returns the routes of the native API for files, and for logins to the registry.
     pub fn routes(&self) -> Router {
-        self.service.routes()
+        let login = login::routes(
+            self.registry.engine_logins().clone(),
+            self.address.map(|address| address.port()),
+        );
+        self.service.routes().merge(login)
     }
 
     /// Returns the task of the content. Its listener ends with `stop`.
@@ -95,8 +115,18 @@ impl NodeContent {
         let registry = self.registry.clone();
         let answer: listener::RegistryHandler = Arc::new(move |client, request| {
             let registry = registry.clone();
-            Box::pin(async move { registry.answer(client, request).await })
+            Box::pin(async move {
+                match login::challenge_of(&request) {
+                    Some(challenge) => login::prove(registry.engine_logins(), address.port(), &challenge).await,
+                    None => registry.answer(client, request).await,
+                }
+            })
         });
-        listener::serve(address, &self.origins, answer, stop).await;
+        let configure = async {
+            if let Some(runtime) = self.runtime.clone() {
+                runtime.configure(address.port()).await;
+            }
+        };
+        futures::join!(listener::serve(address, &self.origins, answer, stop), configure);
     }
 }

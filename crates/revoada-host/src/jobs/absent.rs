@@ -10,7 +10,7 @@ use revoada_node::untrusted::UntrustedNode;
 use revoada_store::versions::ResourceVersions;
 use tokio_util::sync::CancellationToken;
 
-use super::JobsSurroundings;
+use super::{JobsSurroundings, MirroredRegistries};
 use crate::boot::BootError;
 use crate::config::NodeConfig;
 
@@ -26,6 +26,7 @@ impl NoJobs {
         _: &NodeConfig,
         _: &str,
         _: &OwnAddress,
+        _: MirroredRegistries,
         _: (Arc<UntrustedNode>, Arc<NodeTransport>),
     ) -> Result<Self, BootError> {
         let what = "an untrusted node only runs jobs, which this build does not support".to_owned();

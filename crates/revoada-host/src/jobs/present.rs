@@ -12,7 +12,8 @@ use revoada_attest::NodeId;
 use revoada_core::declaration::FaceSpec;
 use revoada_core::error::ErrorKind;
 use revoada_jobs::{
-    AgentSettings, HostVolume, JobsService, JobsSettings, LeaderSettings, NOMAD_PATH, WorkId, WorkRoster,
+    AgentSettings, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, NOMAD_PATH, WorkId,
+    WorkRoster,
 };
 use revoada_mesh::transport::{ConnectionHandler, NodeTransport};
 use revoada_store::access::AuthenticatedCaller;
@@ -39,6 +40,7 @@ pub(crate) struct AgentPlace<'a> {
     pub address: IpAddr,
     pub transport: Arc<NodeTransport>,
     pub roster: Arc<dyn WorkRoster>,
+    pub upstreams: super::MirroredRegistries,
 }
 
 impl NodeJobs {
@@ -49,12 +51,14 @@ impl NodeJobs {
             return Ok(None);
         };
         let listeners = NomadListeners::bind(node.options, node.access.clone(), node.certificates).await?;
+        let content = declaration.strategy().content.clone();
         let place = AgentPlace {
             config: &node.options.config,
             region,
             address: node.member.address().get().ip(),
             transport: node.member.transport().clone(),
             roster: Arc::new(MemberRoster::new(node.member, node.genesis, node.directory, node.view)),
+            upstreams: Arc::new(move || content.upstream_registries()),
         };
         let leader = LeaderSettings {
             consensus: node.member.consensus().clone(),
@@ -161,6 +165,13 @@ fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Re
         };
         Ok((name, volume))
     });
+    let registry = config.registry.clone().unwrap_or_default().address();
+    let registry = registry
+        .filter(|_| cfg!(feature = "content"))
+        .map(|address| LoopbackRegistry {
+            port: address.port(),
+            upstreams: place.upstreams.clone(),
+        });
     Ok(AgentSettings {
         node: WorkId::of_bytes(node.as_bytes()),
         name: config.name.clone(),
@@ -176,6 +187,7 @@ fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Re
         cpu_mhz: jobs.cpu_mhz,
         memory_mb: jobs.memory_mb,
         engine: jobs.engine,
+        registry,
         watchdog: config.watchdog.clone(),
         peers: Arc::new(|_| Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })),
     })

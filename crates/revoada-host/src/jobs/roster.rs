@@ -179,6 +179,7 @@ impl NodeJobs {
         config: &NodeConfig,
         region: &str,
         address: &OwnAddress,
+        upstreams: super::MirroredRegistries,
         (node, transport): (Arc<UntrustedNode>, Arc<NodeTransport>),
     ) -> Result<Self, BootError> {
         let place = AgentPlace {
@@ -187,6 +188,7 @@ impl NodeJobs {
             address: address.get().ip(),
             transport,
             roster: Arc::new(UntrustedRoster(node)),
+            upstreams,
         };
         Self::start_agent(place, None).await
     }

@@ -343,13 +343,14 @@ impl NodeServices {
         let access = access::open(options, member.consensus(), keyspace.clone(), api_token);
         let audit = AuditTrail::new(audit, &access);
         let store = access.in_snapshots_of(store);
-        let mut versions = versions::of(options, &genesis, &access, keyspace.clone(), plain);
+        let mut versions = versions::of(options, &genesis, &access, keyspace.clone(), plain.clone());
         let content = NodeContent::start(ContentSurroundings {
             options,
             genesis: &genesis,
             member: &member,
             view: gossip.view(),
             keyspace: keyspace.clone(),
+            resources: plain,
             access: access.clone(),
             audit: audit.clone(),
         })
@@ -375,6 +376,10 @@ impl NodeServices {
             versions = jobs.running_resources_of(versions);
             handlers.insert(NodeProtocol::Work, jobs.handler());
             routes = routes.merge(jobs.routes());
+            #[cfg(all(feature = "content", feature = "jobs"))]
+            if let Some(content) = &content {
+                content.serve_work(jobs.service());
+            }
         }
         let backends = CallerBackends {
             versions,

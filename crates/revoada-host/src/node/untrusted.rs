@@ -1,4 +1,4 @@
-//! The services of an untrusted node: its agent, its port for members, and a control socket that knows only this node.
+//! The services of an untrusted node: its agent, its registry, its port for members, and a control socket that knows only this node.
 //!
 //! Nothing else starts: no log, no gossip, no API. Root on the machine is nobody in the cluster, so the control socket
 //! refuses everything that concerns the cluster. Rejected: passing requests on to a member, which would have to believe
@@ -13,7 +13,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use revoada_core::declaration::FaceSpec;
+use revoada_core::declaration::{ClusterDeclaration, FaceSpec};
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
 use revoada_mesh::addresses::OwnAddress;
@@ -34,7 +34,7 @@ use super::folder::{check_cluster, read_genesis};
 use super::retry::ServicesFailure;
 use crate::addresses::{self, ConfiguredAddresses};
 use crate::boot::BootError;
-use crate::jobs::NodeJobs;
+use crate::jobs::{MirroredRegistries, NodeJobs};
 use crate::listen::ServiceSlot;
 
 /// The parts of an untrusted node that its control socket uses.
@@ -100,7 +100,14 @@ pub(super) async fn run(
     let transport = Arc::new(NodeTransport::new(&key, node.clone()).map_err(BootError::Tls)?);
     let (mut tasks, mut handlers, mut jobs) = (JoinSet::new(), BTreeMap::new(), None);
     if let Some(region) = region {
-        let started = NodeJobs::start_untrusted(config, &region, &address, (node.clone(), transport.clone())).await?;
+        let (upstreams, links) = (upstreams(options, &genesis), (node.clone(), transport.clone()));
+        let started = NodeJobs::start_untrusted(config, &region, &address, upstreams, links).await?;
+        #[cfg(all(feature = "content", feature = "jobs"))]
+        tasks.spawn(crate::content::forward_registry(
+            options,
+            started.service(),
+            stop.clone(),
+        ));
         handlers.insert(NodeProtocol::Work, started.handler());
         tasks.spawn(jobs.insert(started).run(stop.clone()));
     }
@@ -141,12 +148,33 @@ pub(super) async fn run(
 
 /// Returns the region of the jobs; none if the cluster no longer declares the Nomad API.
 fn region(genesis: &Genesis, membership: &UntrustedMembership) -> Option<String> {
-    let changed = membership.directory.declared.as_ref();
-    let changed = changed.and_then(|declared| genesis.read_declaration(&declared.change.text).ok());
-    match &changed.as_ref().unwrap_or(genesis.declaration()).face().spec {
+    match &declaration(genesis, membership).face().spec {
         FaceSpec::Nomad { region } => Some(region.clone()),
         _ => None,
     }
+}
+
+/// Returns the newest declaration that the node has received.
+fn declaration(genesis: &Genesis, membership: &UntrustedMembership) -> ClusterDeclaration {
+    let changed = membership.directory.declared.as_ref();
+    let changed = changed.and_then(|declared| genesis.read_declaration(&declared.change.text).ok());
+    changed.unwrap_or_else(|| genesis.declaration().clone())
+}
+
+/// The services of an untrusted node run on when the declaration changes, so each call reads it again.
+fn upstreams(options: &NodeOptions, genesis: &Genesis) -> MirroredRegistries {
+    let (files, folder, genesis) = (
+        options.log.files.clone(),
+        options.config.folder.clone(),
+        genesis.clone(),
+    );
+    Arc::new(move || match UntrustedMembership::read(&*files, &folder) {
+        Ok(membership) => declaration(&genesis, &membership)
+            .strategy()
+            .content
+            .upstream_registries(),
+        Err(_) => Vec::new(),
+    })
 }
 
 fn routes(parts: UntrustedParts) -> Router {

@@ -79,6 +79,7 @@ impl LeadingTerm {
             path::HEARTBEAT => term.heartbeat(peer, standing, request.into_body()).await,
             path::ASSIGNMENT => term.assignment(node, &standing).await,
             path::LOCATE => term.locate(node, &standing, request.into_body()).await,
+            path::IMAGES => term.images(request.into_body()).await,
             path::RESOURCE => term.run_resource(request.into_body()).await,
             other if other.starts_with(path::RELAY) => term.relay(node, request).await,
             other if other.starts_with(path::API) => return self.answer_user(request).await,

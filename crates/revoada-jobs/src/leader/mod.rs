@@ -7,6 +7,7 @@ mod agents;
 mod batch;
 #[cfg(test)]
 mod fixtures;
+mod images;
 mod liveness;
 mod storage;
 mod term;
@@ -33,7 +34,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::agents::connected_allocation;
 use self::batch::ExecutedBatch;
-use self::storage::WorkStorage;
+pub(crate) use self::storage::WorkStorage;
 pub(crate) use self::term::LeadingTerm;
 use self::term::TermState;
 use self::untrusted::UntrustedShares;

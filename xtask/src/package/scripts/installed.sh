@@ -4,6 +4,7 @@ fi
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
 fi
+/usr/bin/revoada install --registry-only >/dev/null || :
 if [ -f /etc/systemd/system/revoada.service ]; then
     echo 'revoada: /etc/systemd/system/revoada.service starts another program. `/usr/bin/revoada join` replaces it.'
 fi

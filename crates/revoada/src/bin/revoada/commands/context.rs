@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::logins::{ContextFolder, SavedContext};
+use crate::logins::{ContextFolder, SavedContext, forget_engine_logins};
 use crate::output::{TableCell, TextTable, note};
 
 /// Lists, selects and deletes the saved logins
@@ -38,7 +38,7 @@ pub enum ContextCommand {
         #[arg(long, conflicts_with = "name")]
         none: bool,
     },
-    /// Deletes a context; its user and its credential stay valid
+    /// Deletes a context, and its login of podman and docker; its credential stays valid
     Delete {
         /// Name of the context
         name: String,
@@ -63,6 +63,9 @@ pub fn run(context: &CommandContext, arguments: &ContextArguments) -> CommandOut
             }
         }
         ContextCommand::Delete { name } => {
+            if let Ok(saved) = folder.read(name) {
+                forget_engine_logins(&|login| login.cluster == saved.digest && login.user == saved.user)?;
+            }
             folder.delete(name)?;
             let told = || format!("the context {name} is deleted\n");
             context.out.value(&json!({"deleted": name}), told)?;

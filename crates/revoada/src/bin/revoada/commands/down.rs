@@ -12,6 +12,7 @@ use crate::local::folder::LocalClusterFolder;
 use crate::local::lock::UpLock;
 use crate::local::process::LocalNodeProcess;
 use crate::local::{jobs, make, start};
+use crate::logins::forget_engine_logins;
 use crate::output::note;
 
 /// Stops all nodes of the cluster in DIR
@@ -53,6 +54,12 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
             jobs::delete_volumes(&folder.node(name)).await?;
         }
         purge(&folder)?;
+        if let Err(error) = forget_engine_logins(&|login| login.cluster == record.genesis) {
+            note(format!(
+                "warning: podman and docker keep their login: {}",
+                error.failure.message
+            ));
+        }
     }
     tell(context, &running, arguments.purge)
 }

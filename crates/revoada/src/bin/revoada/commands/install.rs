@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use clap::Args;
+use revoada::node::config::NodeConfig;
+use revoada::node::engine_files::{self, EngineFile};
 use revoada_core::error::ErrorKind;
 use serde_json::json;
 use tokio::process::Command;
@@ -28,8 +30,9 @@ Examples:
   revoada install --root ./image   for a package, or the image of a machine
 
 It copies the program to /usr/local/bin, and adds a systemd unit, the system
-user revoada, manual pages, and completions for bash, zsh and fish. Nothing
-starts before `revoada init` or `revoada join`.
+user revoada, manual pages, and completions for bash, zsh and fish. It registers
+the registry localhost:5555 with podman and containerd. Nothing starts before
+`revoada init` or `revoada join`.
 
 To upgrade, run it with the new program. A running node continues with the old
 one until `systemctl restart revoada`: restart one node after the other, and
@@ -40,12 +43,18 @@ pub struct InstallArguments {
     /// Stops the node of this machine, and deletes what `install` has written
     #[arg(long, conflicts_with = "root")]
     pub remove: bool,
-    /// Writes the files below DIR/usr, and changes nothing else
+    /// Writes the files below DIR, and changes nothing else
     #[arg(long, value_name = "DIR")]
     pub root: Option<PathBuf>,
+    /// Only registers the registry with podman and containerd, or removes that
+    #[arg(long)]
+    pub registry_only: bool,
 }
 
 pub async fn run(context: &CommandContext, arguments: &InstallArguments) -> CommandOutcome {
+    if arguments.registry_only {
+        return register_only(context, arguments);
+    }
     if let Some(root) = &arguments.root {
         return stage(context, root);
     }
@@ -56,8 +65,47 @@ pub async fn run(context: &CommandContext, arguments: &InstallArguments) -> Comm
     }
 }
 
+fn register_only(context: &CommandContext, arguments: &InstallArguments) -> CommandOutcome {
+    let root = arguments.root.as_deref().unwrap_or(Path::new("/"));
+    let registry = match arguments.remove {
+        true => unregister(root).map(|()| None)?,
+        false => register(root)?,
+    };
+    context.out.value(&json!({"registry": registry}), || match &registry {
+        Some(registry) => format!("podman and containerd know the registry {registry}\n"),
+        None => "podman and containerd have no registry of revoada\n".to_owned(),
+    })?;
+    Ok(CommandExit::Done)
+}
+
+/// Registers the registry with the engines of the machine whose `/` is `root`. Returns its name; none if its node has none.
+fn register(root: &Path) -> Result<Option<String>, CliError> {
+    let config = NodeConfig::load(&root.join(CONFIG_FOLDER.trim_start_matches('/')).join("node.yaml"));
+    let registry = config.ok().and_then(|config| config.registry).unwrap_or_default();
+    let Some(port) = registry.address().map(|address| address.port()) else {
+        return Ok(None);
+    };
+    let podman = EngineFile::for_podman(&root.join("etc/containers"), port);
+    for file in [podman, EngineFile::for_containerd(root, port)] {
+        let (written, path) = (file.write(), file.path.display());
+        if !written.map_err(|error| CliError::file(format!("cannot write {path}"), &error))? {
+            note(format!("{path} is not revoada's, and stays as it is"));
+        }
+    }
+    if let Some(advice) = engine_files::containerd_advice(root) {
+        note(advice);
+    }
+    Ok(Some(format!("localhost:{port}")))
+}
+
+fn unregister(root: &Path) -> Result<(), CliError> {
+    engine_files::delete_all(root)
+        .map_err(|error| CliError::file("cannot delete a file of podman or containerd", &error))
+}
+
 fn stage(context: &CommandContext, root: &Path) -> CommandOutcome {
     Installation::of_package(root).write()?;
+    register(root)?;
     let value = json!({"root": root, "version": env!("CARGO_PKG_VERSION")});
     context
         .out
@@ -101,6 +149,9 @@ async fn install(context: &CommandContext) -> CommandOutcome {
     folders.create()?;
     note("the system user is revoada");
     note("manual pages and completions are in /usr/local/share");
+    if let Some(registry) = register(Path::new("/"))? {
+        note(format!("podman and containerd know the registry {registry}"));
+    }
     let version = env!("CARGO_PKG_VERSION");
     let (has_node, is_running) = (folders.has_node(), service::is_running().await);
     let value = json!({"version": version, "program": program, "unit": unit, "running": is_running});
@@ -144,6 +195,7 @@ async fn uninstall(context: &CommandContext) -> CommandOutcome {
         return Err(CliError::new(ErrorKind::NotFound, message));
     }
     service::disable().await?;
+    unregister(Path::new("/"))?;
     installation.delete()?;
     service::reload().await?;
     let kept = [CONFIG_FOLDER, DATA_FOLDER]

@@ -13,19 +13,23 @@ use revoada_core::error::ErrorKind;
 use revoada_core::{Digest, limits};
 use revoada_net::tls::{self, ServerTrust};
 use revoada_store::access::login::LoginInfo;
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::confirm::confirm;
 use super::context::{describe, warn_if_hidden};
 use crate::connect::{CommandContext, options};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::logins::{ContextFolder, SavedContext, SavedCredential, SshKeySource, is_name_character};
+use crate::logins::{
+    ContextFolder, EngineSetUp, SavedContext, SavedCredential, SshKeySource, forget_engine_logins, is_name_character,
+    set_up_engines,
+};
 use crate::output::note;
 
 /// The most characters of a user's or a cluster's name in the name of a context.
 const NAME_PART_MAX: usize = 48;
 
-/// Logs in to a cluster, and saves it as a context
+/// Logs in to a cluster and to its registry
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -33,35 +37,47 @@ Examples:
   revoada login https://db-1 --key work_key --name prod
   revoada login https://db-1 --token ci.token --ca ca.crt
   revoada login https://db-1 --cert ada.crt --cert-key ada.key
+  revoada login                              only podman and docker
 
 `revoada user add` prints this command with --cluster and --ca-sha256. Without
 --key, --token and --cert, it tries the keys of the ssh-agent, then ~/.ssh/id_*.
 The context has all endpoints, the CA and the place of the credential, and
-becomes the current one.")]
+becomes the current one.
+
+On a machine with a trusted node of the cluster, it also sets podman and docker
+up for `podman push localhost:5555/NAME`, for 90 days. Without a URL it does
+only that, for the cluster that other commands use: as root on a node, or after
+`revoada up`.")]
 pub struct LoginArguments {
     /// Any node of the cluster: https://HOST[:PORT], by default at port 7200
-    pub url: String,
+    pub url: Option<String>,
     /// Digest of the cluster file; any other cluster is refused
-    #[arg(long, value_name = "DIGEST")]
+    #[arg(long, value_name = "DIGEST", requires = "url")]
     pub cluster: Option<Digest>,
     /// SHA-256 of the cluster's CA, instead of --ca or the question
-    #[arg(long, value_name = "HEX", value_parser = sha256)]
+    #[arg(long, value_name = "HEX", value_parser = sha256, requires = "url")]
     pub ca_sha256: Option<String>,
     /// Private SSH key, or the .pub file of a key in the ssh-agent
-    #[arg(long, value_name = "FILE", conflicts_with = "cert")]
+    #[arg(long, value_name = "FILE", conflicts_with = "cert", requires = "url")]
     pub key: Option<PathBuf>,
     /// Client certificate, whose common name is the user
-    #[arg(long, value_name = "FILE", requires = "cert_key")]
+    #[arg(long, value_name = "FILE", requires = "cert_key", requires = "url")]
     pub cert: Option<PathBuf>,
     /// Private key of the client certificate
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub cert_key: Option<PathBuf>,
     /// Name of the context [default: the cluster's name]
-    #[arg(long, value_name = "CONTEXT")]
+    #[arg(long, value_name = "CONTEXT", requires = "url")]
     pub name: Option<String>,
     /// Trusts the CA that the node shows, without asking
     #[arg(long)]
     pub yes: bool,
+    /// Leaves the settings of podman and docker as they are
+    #[arg(long, requires = "url")]
+    pub no_registry: bool,
+    /// Takes every login that this command has given from podman and docker
+    #[arg(long, conflicts_with = "url")]
+    pub remove: bool,
 }
 
 /// Reads a SHA-256, also as OpenSSL prints it.
@@ -72,13 +88,19 @@ fn sha256(text: &str) -> Result<String, &'static str> {
 }
 
 pub async fn run(context: &CommandContext, arguments: LoginArguments) -> CommandOutcome {
+    let Some(url) = &arguments.url else {
+        return match arguments.remove {
+            true => log_engines_out(context),
+            false => log_engines_in(context).await,
+        };
+    };
     if context.is_named_by_flag() {
         return Err(CliError::invalid("`login` accepts neither --endpoint nor --context")
             .hint("pass the URL as its argument, and name the context by --name"));
     }
-    let url = match Endpoint::is_url(&arguments.url) {
-        true => Endpoint::login_url(&arguments.url),
-        false => Endpoint::login_url(&format!("https://{}", arguments.url)),
+    let url = match Endpoint::is_url(url) {
+        true => Endpoint::login_url(url),
+        false => Endpoint::login_url(&format!("https://{url}")),
     };
     let url = url.map_err(ClientError::Endpoint)?;
     let folder = ContextFolder::of_user()?;
@@ -96,8 +118,8 @@ pub async fn run(context: &CommandContext, arguments: LoginArguments) -> Command
         ca,
         is_cluster_ca: true,
     };
-    let (credential, info) = match given {
-        Some(credential) => attempt.with(&credential).await.map(|info| (credential, info))?,
+    let (credential, (client, info)) = match given {
+        Some(credential) => attempt.with(&credential).await.map(|accepted| (credential, accepted))?,
         None => attempt.with_any_key().await?,
     };
     if info.cluster != digest {
@@ -120,11 +142,53 @@ pub async fn run(context: &CommandContext, arguments: LoginArguments) -> Command
     let name = arguments.name.unwrap_or_else(|| default_name(&saved, &known));
     folder.save(&name, &saved)?;
     folder.select(Some(&name))?;
-    context.out.value(&describe(&name, &saved, true), || {
+    let mut described = describe(&name, &saved, true);
+    let engines = match arguments.no_registry {
+        true => None,
+        false => Some(set_up_engines(&client, digest).await),
+    };
+    if let Some(Ok(EngineSetUp::Done(login))) = &engines {
+        described["registry"] = login.registry().into();
+    }
+    context.out.value(&described, || {
         let SavedContext { cluster, user, .. } = &saved;
         format!("logged in to {cluster:?} as {user:?}; the current context is {name}\n")
     })?;
+    match engines {
+        Some(Ok(EngineSetUp::Done(login))) => note(login.describe().trim_end()),
+        // The context works without them.
+        Some(Err(error)) => note(error.text(false).replacen("error", "warning", 1).trim_end()),
+        Some(Ok(EngineSetUp::NoRegistry(_))) | None => {}
+    }
     warn_if_hidden(context, &name);
+    Ok(CommandExit::Done)
+}
+
+/// Runs `login` without a URL.
+async fn log_engines_in(context: &CommandContext) -> CommandOutcome {
+    let found = context.find().await;
+    let found = found.map_err(|error| match error.kind() {
+        ErrorKind::Denied => error.hint("log in as a user: `revoada login https://NODE:7200`"),
+        _ => error,
+    })?;
+    let cluster = found.client.login_info().await?.cluster;
+    let login = match set_up_engines(&found.client, cluster).await? {
+        EngineSetUp::Done(login) => login,
+        EngineSetUp::NoRegistry(why) => return Err(why),
+    };
+    let value = json!({"registry": login.registry(), "user": login.user, "expires_ms": login.expires_ms});
+    context.out.value(&value, || login.describe())?;
+    Ok(CommandExit::Done)
+}
+
+fn log_engines_out(context: &CommandContext) -> CommandOutcome {
+    let removed = forget_engine_logins(&|_| true)?;
+    context
+        .out
+        .value(&json!({"removed": removed}), || match removed.is_empty() {
+            true => "podman and docker have no login of revoada\n".to_owned(),
+            false => format!("podman and docker are logged out of {}\n", removed.join(", ")),
+        })?;
     Ok(CommandExit::Done)
 }
 
@@ -273,7 +337,7 @@ struct LoginAttempt {
 }
 
 impl LoginAttempt {
-    async fn with(&mut self, credential: &SavedCredential) -> Result<LoginInfo, CliError> {
+    async fn with(&mut self, credential: &SavedCredential) -> Result<(Client, LoginInfo), CliError> {
         let credential = credential.load(self.digest)?;
         loop {
             let login = ClusterLogin {
@@ -282,21 +346,22 @@ impl LoginAttempt {
                 credential: credential.clone(),
             };
             let endpoint = Endpoint::with_login(&self.url, Arc::new(login)).map_err(ClientError::Endpoint)?;
-            match Client::new(endpoint, options())?.login_info().await {
+            let client = Client::new(endpoint, options())?;
+            match client.login_info().await {
                 // The CA file may be for the node's own certificate, which it shows for its host name.
                 Err(ClientError::Connect { .. }) if self.is_cluster_ca => self.is_cluster_ca = false,
-                answer => return Ok(answer?),
+                answer => return Ok((client, answer?)),
             }
         }
     }
 
     /// Tries the user's SSH keys until one is accepted.
-    async fn with_any_key(&mut self) -> Result<(SavedCredential, LoginInfo), CliError> {
+    async fn with_any_key(&mut self) -> Result<(SavedCredential, (Client, LoginInfo)), CliError> {
         let mut refusals = Vec::new();
         for source in SshKeySource::all() {
             let credential = source.saved();
             match self.with(&credential).await {
-                Ok(info) => return Ok((credential, info)),
+                Ok(accepted) => return Ok((credential, accepted)),
                 Err(error) if error.kind() == ErrorKind::Unauthenticated => {
                     let place = source.file.as_ref().map(|file| file.display().to_string());
                     let place = place.unwrap_or_else(|| format!("{} in the agent", source.key.fingerprint()));

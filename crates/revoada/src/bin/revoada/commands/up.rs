@@ -18,6 +18,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
 use revoada_core::roles::NodeState;
 use revoada_store::admin::{ClusterStatus, NodeStatus};
+use serde::Serialize;
 use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -32,7 +33,7 @@ use crate::local::folder::LocalClusterFolder;
 use crate::local::lock::UpLock;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::{LocalClusterRecord, NodeEntry};
-use crate::local::{config, jobs, make, members, ports, start};
+use crate::local::{config, jobs, make, members, ports, registry, start};
 use crate::output::{OutputFormat, note};
 
 const NODES_DEFAULT: usize = 5;
@@ -65,7 +66,8 @@ starts the nodes that do not run. With another --nodes, --topology or
 
 A node that dies while `up` runs is not restarted: a worker takes over. DIR
 contains nodes/NAME/config.yaml, node.log and node.key; genesis.json, which is
-the cluster file; and token.")]
+the cluster file; and token. The nodes share the registry localhost:5555, or one
+with another port if that is in use.")]
 pub struct UpArguments {
     /// Number of nodes [default: 5]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
@@ -118,12 +120,14 @@ pub async fn run(context: &CommandContext, arguments: UpArguments) -> CommandOut
             make::make(&folder, &planned)?
         }
     };
+    let _registry_port = registry::claim_port(&folder, &mut record)?;
     let mut children = start_all(&folder, &record).await?;
     if arguments.detach {
         let status = formed(context, &folder, &mut record, &mut children, &arguments).await?;
         let nomad = environment::when_ready(context, &folder, &mut record).await?;
+        let registry = registry::when_served(&folder, &record, &status).await;
         drop(lock);
-        announce(context, &folder, &record, &status, nomad.as_ref())?;
+        announce(context, &folder, &record, &status, nomad.as_ref(), registry.as_deref())?;
         return Ok(CommandExit::Done);
     }
     let outcome = foreground(context, &folder, record, &mut children, &arguments).await;
@@ -385,12 +389,22 @@ async fn stop_all(folder: &LocalClusterFolder, record: &LocalClusterRecord) -> R
     jobs::stop_tasks(folder, &names).await
 }
 
+/// The status of a cluster, with the name of its registry.
+#[derive(Serialize)]
+struct StatusWithRegistry<'a> {
+    #[serde(flatten)]
+    status: &'a ClusterStatus,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    registry: Option<&'a str>,
+}
+
 fn announce(
     context: &CommandContext,
     folder: &LocalClusterFolder,
     record: &LocalClusterRecord,
     status: &ClusterStatus,
     nomad: Option<&NomadEnvironment>,
+    registry: Option<&str>,
 ) -> Result<(), CliError> {
     if context.out.format(OutputFormat::Table) == OutputFormat::Table {
         let text = format!(
@@ -414,12 +428,12 @@ fn announce(
                 backend.name, backend.detail
             ));
         }
-        note(next_steps(context, record, status, true).trim_end());
+        note(next_steps(context, record, status, registry, true).trim_end());
         return Ok(());
     }
     context.out.value(
         &WithNomadEnvironment {
-            result: status,
+            result: &StatusWithRegistry { status, registry },
             environment: nomad,
         },
         String::new,
@@ -447,7 +461,13 @@ fn settles(status: &ClusterStatus) -> Option<String> {
 }
 
 /// Suggests the next commands.
-fn next_steps(context: &CommandContext, record: &LocalClusterRecord, status: &ClusterStatus, detached: bool) -> String {
+fn next_steps(
+    context: &CommandContext,
+    record: &LocalClusterRecord,
+    status: &ClusterStatus,
+    registry: Option<&str>,
+    detached: bool,
+) -> String {
     let dir = if context.dir.as_os_str() == "./.revoada" || std::env::var_os("REVOADA_DIR").is_some() {
         String::new()
     } else {
@@ -475,10 +495,13 @@ fn next_steps(context: &CommandContext, record: &LocalClusterRecord, status: &Cl
         true => "runs a job file, a Compose file or a Deployment",
         false => "stores resources",
     };
+    let push = registry.map_or_else(String::new, |registry| {
+        format!("  revoada{dir} login             for `podman push {registry}/NAME`\n")
+    });
     let elsewhere = if detached { "" } else { ", in another terminal" };
     format!(
         "Next{elsewhere}:\n  revoada{dir} status            shows the nodes\n  \
-         revoada{dir} apply -f FILE     {applies}\n{kubernetes}{kill}{stop}"
+         revoada{dir} apply -f FILE     {applies}\n{push}{kubernetes}{kill}{stop}"
     )
 }
 
@@ -499,15 +522,17 @@ async fn foreground(
     let shown = async {
         let status = formed(context, folder, &mut record, children, arguments).await?;
         let nomad = environment::when_ready(context, folder, &mut record).await?;
+        let registry = registry::when_served(folder, &record, &status).await;
+        let next_steps = next_steps(context, &record, &status, registry.as_deref(), false);
         if context.out.format(OutputFormat::Table) == OutputFormat::Table {
             // Above the table, whose lines end with the terminal's.
             context.out.text(&for_clients(&status, nomad.as_ref()))?;
         } else if nomad.is_some() {
-            announce(context, folder, &record, &status, nomad.as_ref())?;
+            announce(context, folder, &record, &status, nomad.as_ref(), registry.as_deref())?;
         }
-        live.footer = format!("\n{}", next_steps(context, &record, &status, false));
+        live.footer = format!("\n{next_steps}");
         if !live.is_terminal() {
-            note(next_steps(context, &record, &status, false).trim_end());
+            note(next_steps.trim_end());
         }
         live.show(Ok(status))?;
         loop {

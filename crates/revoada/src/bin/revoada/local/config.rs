@@ -110,6 +110,10 @@ pub fn config(
         let addresses = addresses.filter_map(|(name, address)| Some((name.to_owned(), text(address?.to_string()))));
         fields.insert("jobs".to_owned(), NodeConfigValue::Fields(addresses.collect()));
     }
+    if let Some(port) = record.registry_port {
+        let port = BTreeMap::from([("port".to_owned(), NodeConfigValue::Number(port.into()))]);
+        fields.insert("registry".to_owned(), NodeConfigValue::Fields(port));
+    }
     if !folder.control_is_at_home(&node.name) {
         let control = folder.control(&node.name);
         fields.insert("control".to_owned(), text(control.to_string_lossy()));
@@ -136,6 +140,7 @@ pub fn check_arguments(folder: &LocalClusterFolder, node_args: &[String]) -> Res
         declaration: Digest::default(),
         genesis: Digest::default(),
         node_args: node_args.to_vec(),
+        registry_port: None,
         nodes: vec![NodeEntry {
             name: "node-1".to_owned(),
             id: NodeId::from_bytes([0; 32]),
@@ -199,6 +204,7 @@ mod tests {
             declaration: revoada_core::Digest::default(),
             genesis: revoada_core::Digest::default(),
             node_args: node_args.iter().map(ToString::to_string).collect(),
+            registry_port: None,
             nodes: vec![node(1), node(2)],
         }
     }
@@ -213,6 +219,7 @@ mod tests {
         assert_eq!(back, config);
         assert_eq!(back["seeds"], NodeConfigValue::List(vec![text("127.0.0.1:7102")]));
         assert_eq!(back["zone"], text("a"));
+        assert!(!back.contains_key("registry"), "older versions refuse it");
         assert!(
             matches!(&back["kubernetes"], NodeConfigValue::Fields(fields) if fields["address"] == text("127.0.0.1:6443"))
         );

@@ -16,7 +16,8 @@ use super::process::LocalNodeProcess;
 use super::record::{LocalClusterRecord, NodeEntry};
 use crate::failure::CliError;
 
-fn running_pids(folder: &LocalClusterFolder, record: &LocalClusterRecord) -> Vec<u32> {
+/// Returns the processes of the nodes that run.
+pub fn running_pids(folder: &LocalClusterFolder, record: &LocalClusterRecord) -> Vec<u32> {
     let pid = |node: &NodeEntry| Some(LocalNodeProcess::find(folder, &node.name)?.pid());
     record.nodes.iter().filter_map(pid).collect()
 }

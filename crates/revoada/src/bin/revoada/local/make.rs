@@ -10,7 +10,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use revoada::node::config::KubernetesConfig;
+use revoada::node::config::{KubernetesConfig, RegistryConfig};
 use revoada_core::declaration::{ClusterDeclaration, FaceKind};
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::{Genesis, InitialMember};
@@ -138,6 +138,7 @@ pub fn make(folder: &LocalClusterFolder, plan: &LocalClusterPlan) -> Result<Loca
         declaration: plan.declaration.digest(),
         genesis: genesis.digest(),
         node_args: plan.node_args.clone(),
+        registry_port: Some(RegistryConfig::USUAL_PORT),
         nodes: founders
             .into_iter()
             .enumerate()

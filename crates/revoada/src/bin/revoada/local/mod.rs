@@ -27,6 +27,7 @@ pub mod ports;
 )]
 pub mod process;
 pub mod record;
+pub mod registry;
 pub mod service;
 #[expect(
     unsafe_code,

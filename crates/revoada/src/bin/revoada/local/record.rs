@@ -32,6 +32,9 @@ pub struct LocalClusterRecord {
     /// Fields that are set in every node's config, as `K=V`.
     #[serde(default)]
     pub node_args: Vec<String>,
+    /// The port of the registry that all nodes share; none if a version without one has made the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub registry_port: Option<u16>,
     /// The nodes, in the order of their numbers.
     pub nodes: Vec<NodeEntry>,
 }
@@ -200,6 +203,7 @@ mod tests {
             declaration: Digest::from_bytes([0xd1; 32]),
             genesis: Digest::from_bytes([0xc1; 32]),
             node_args: vec!["backup.keep=3".to_owned()],
+            registry_port: None,
             nodes: vec![NodeEntry {
                 name: "node-1".to_owned(),
                 id: NodeId::from_bytes([0xe1; 32]),

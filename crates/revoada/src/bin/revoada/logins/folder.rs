@@ -106,6 +106,11 @@ impl ContextFolder {
         Ok(self.0.join("contexts").join(format!("{name}.json")))
     }
 
+    /// Returns the folder with the records of the logins that podman and docker have.
+    pub(super) fn registries(&self) -> PathBuf {
+        self.0.join("registries")
+    }
+
     fn current_file(&self) -> PathBuf {
         self.0.join("current-context")
     }
@@ -202,7 +207,7 @@ fn missing(name: &str) -> CliError {
         .hint("`revoada context list` shows the contexts, and `revoada login URL` adds one")
 }
 
-fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
+pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     let folder = durable_file::folder_of(path);
     let write = || {
         let created: Vec<&Path> = folder.ancestors().take_while(|above| !above.exists()).collect();

@@ -4,13 +4,16 @@
 //! that refreshes its endpoints could undo a login in another terminal.
 
 mod active;
+mod auth_files;
 mod choice;
 mod credential;
+mod engines;
 mod folder;
 
 pub use active::ActiveLogin;
 pub use choice::{ClusterChoice, ClusterSource, ClusterVariables, TargetFlags};
 pub use credential::{SavedCredential, SshKeySource, read_token};
+pub use engines::{EngineSetUp, forget_engine_logins, set_up_engines};
 pub use folder::{ContextFolder, SavedContext, is_name_character};
 
 /// Returns an environment variable, unless it is empty.

@@ -1,0 +1,379 @@
+//! Pulls of images.
+//!
+//! The cluster's registry is asked for a tag at each start, and the present image is used while it cannot answer. Any other
+//! image that is present is used as it is, so that a restart needs no registry. Tasks that need the same image wait for one
+//! pull. Rejected: letting `create` pull, which has no progress and no time limit of its own.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::credentials::{self, PullCredentials, RegistryLogin};
+use super::engine::{CHANGE_TIME, CallOutput, EngineCallError, EngineClient};
+use super::images::{ImageName, PresentImage, inspect};
+use super::options::ContainerOptions;
+use super::private_images::{ImageClaim, UnmarkedPulls};
+use super::sources::ImageSource;
+use super::{blocking, invalid, recoverable};
+use crate::driver::{TaskProgress, TaskSetupError};
+use crate::task::TaskContext;
+
+/// The default of `image_pull_timeout`, as in Nomad.
+const PULL_TIME: Duration = Duration::from_secs(300);
+/// The longest `image_pull_timeout`.
+const PULL_TIME_MAX: Duration = Duration::from_secs(86_400);
+/// Time between two events about a pull.
+const PROGRESS_PERIOD: Duration = Duration::from_secs(60);
+
+/// The last pull of an image that succeeded, with the time of its start. A task holds the lock while it pulls.
+type PullTurn = tokio::sync::Mutex<Option<(Instant, PresentImage)>>;
+
+/// The pulls in progress.
+#[derive(Default)]
+pub(super) struct ImagePulls {
+    /// By the image's name and the task's credentials.
+    turns: Mutex<BTreeMap<(String, Option<String>), Weak<PullTurn>>>,
+    unmarked: UnmarkedPulls,
+}
+
+/// The pull of one task.
+struct TaskPull<'a> {
+    engine: &'a Arc<EngineClient>,
+    task: &'a TaskContext,
+    source: ImageSource,
+    /// The user and the password of the task's `auth` block.
+    credentials: Option<String>,
+    unmarked: &'a UnmarkedPulls,
+    output: CallOutput,
+}
+
+impl ImagePulls {
+    /// Returns a task's image, after a pull if that is needed.
+    pub async fn ensure(
+        &self,
+        engine: &Arc<EngineClient>,
+        task: &TaskContext,
+        progress: TaskProgress<'_>,
+    ) -> Result<PresentImage, TaskSetupError> {
+        let (asked, options) = (Instant::now(), ContainerOptions(&task.spec.config));
+        let name = options.text("image").map_err(invalid)?.unwrap_or_default();
+        let (image, registry) = (
+            ImageName::parse(&name).map_err(invalid)?,
+            task.of.settings.registry.clone(),
+        );
+        let pull = TaskPull {
+            engine,
+            task,
+            source: blocking(move || Ok(ImageSource::of(image, registry.as_ref()))).await?,
+            credentials: credentials::of_task(options).map_err(invalid)?,
+            unmarked: &self.unmarked,
+            output: CallOutput::default(),
+        };
+        let (source, archive) = (&pull.source, options.text("load").map_err(invalid)?);
+        // No registry has the images of `localhost`: they were built on this machine.
+        let is_forced = source.name.registry != "localhost" && options.flag("force_pull").map_err(invalid)?;
+        let present = if is_forced { None } else { Box::pin(pull.find()).await? };
+        let may_have_moved = source.in_cluster.is_some() && source.name.is_tag() && archive.is_none();
+        if let Some(present) = present
+            .as_ref()
+            .filter(|present| !may_have_moved || present.is_built_here)
+        {
+            return Ok(present.clone());
+        }
+        let limit = pull_time(options).map_err(invalid)?;
+        if let Some(file) = archive {
+            return Box::pin(pull.load(&file, limit)).await;
+        }
+        if present.is_none() {
+            progress("Downloading image".to_owned());
+        }
+        tokio::select! {
+            result = Box::pin(self.pull_in_turn(&pull, asked, present, progress)) => result,
+            never = report(&pull.output, progress) => match never {},
+            () = tokio::time::sleep(limit) => Err(recoverable(format!(
+                "Failed to pull `{name}` within {}; check the node's way to {}, or raise image_pull_timeout",
+                humantime::format_duration(limit),
+                source.name.registry
+            ))),
+        }
+    }
+
+    /// Pulls, unless a pull that began after `asked` has succeeded. Returns `present` if no registry can give a newer image.
+    async fn pull_in_turn(
+        &self,
+        pull: &TaskPull<'_>,
+        asked: Instant,
+        present: Option<PresentImage>,
+        progress: TaskProgress<'_>,
+    ) -> Result<PresentImage, TaskSetupError> {
+        let (source, name) = (&pull.source, &pull.source.name);
+        let keep = |present, why: &str| {
+            progress(format!("Using the image that this node has, which may be old: {why}"));
+            Ok(present)
+        };
+        let turn = self.turn(pull);
+        let is_served = match (&source.in_cluster, &pull.task.of.settings.registry) {
+            (Some(_), Some(registry)) => registry.answers().await,
+            _ => false,
+        };
+        if let Some(present) = present.clone().filter(|_| source.is_own() && !is_served) {
+            return keep(present, &format!("{} does not answer", name.registry));
+        }
+        let mut last = turn.lock().await;
+        if let Some((_, image)) = last.as_ref().filter(|(began, _)| *began > asked) {
+            return Ok(image.clone());
+        }
+        let began = Instant::now();
+        let error = match pull.run(is_served).await? {
+            Ok(image) => return Ok(last.insert((began, image)).1.clone()),
+            Err(error) => error,
+        };
+        let may_stay = |present: &PresentImage| match PullRefusal::of(&error) {
+            PullRefusal::Denied => !pull.claim().is_marked(present),
+            PullRefusal::DiskFull => false,
+            PullRefusal::Missing | PullRefusal::Other => true,
+        };
+        match present.filter(may_stay) {
+            Some(present) => keep(present, &error.message),
+            None => Err(pull_failure(source, &error)),
+        }
+    }
+
+    fn turn(&self, pull: &TaskPull<'_>) -> Arc<PullTurn> {
+        let mut turns = self.turns.lock();
+        turns.retain(|_, turn| turn.strong_count() > 0);
+        let entry = turns
+            .entry((pull.source.name.full(), pull.credentials.clone()))
+            .or_default();
+        let turn = entry.upgrade().unwrap_or_default();
+        *entry = Arc::downgrade(&turn);
+        turn
+    }
+}
+
+impl TaskPull<'_> {
+    fn claim(&self) -> ImageClaim<'_> {
+        ImageClaim {
+            name: &self.source.name,
+            credentials: self.credentials.as_deref(),
+        }
+    }
+
+    /// Returns the image if the engine has it, and the task may use it.
+    ///
+    /// The engine never gets a short name. podman would answer with an image of that name from any registry, and Docker with one
+    /// whose id begins like it; any other job can have pulled those.
+    async fn find(&self) -> Result<Option<PresentImage>, TaskSetupError> {
+        let (engine, name, mut unmarked) = (self.engine, &self.source.name, self.unmarked.repositories());
+        let mut present = inspect(engine, &if name.is_id() { name.given.clone() } else { name.full() }).await?;
+        // A digest cannot be given another name, so it has that of the mirror.
+        if let (None, Some(mirrored), false) =
+            (&present, &self.source.in_cluster, name.is_tag() || self.source.is_own())
+        {
+            present = inspect(engine, &mirrored.full()).await?;
+        }
+        let is_short = name.registry == super::images::DOCKER_HUB && !name.given.contains("docker.io/");
+        if present.is_none() && engine.is_podman && is_short {
+            // podman gives this name to an image that was built on the machine.
+            present = inspect(engine, &format!("localhost/{}", name.given)).await?;
+            present.iter_mut().for_each(|image| image.is_built_here = true);
+        }
+        unmarked.extend(self.unmarked.repositories());
+        let claim = self.claim();
+        let may_lack_mark = |image: &PresentImage| match name.is_tag() {
+            true => unmarked.contains(&name.repository()) && !image.is_built_here,
+            false => image.repositories().any(|own| unmarked.contains(&own)),
+        };
+        Ok(present.filter(|image| claim.allows(image) && (claim.is_marked(image) || !may_lack_mark(image))))
+    }
+
+    /// Loads the image from an archive in the task's `local` folder.
+    async fn load(&self, file: &str, limit: Duration) -> Result<PresentImage, TaskSetupError> {
+        let (task, path) = (self.task.clone(), Path::new("local").join(file));
+        let archive = blocking(move || super::mounts::resolve(&task, &path, false, "image").map_err(invalid)).await?;
+        let command = self
+            .engine
+            .command(&["load", &format!("--input={}", archive.display())]);
+        let loaded = self.engine.call(&command, limit).await;
+        loaded.map_err(|error| error.during(&format!("load the image from {file:?}")))?;
+        let missing = || invalid(format!("the archive {file:?} has no image {}", self.source.name.given));
+        self.find().await?.ok_or_else(missing)
+    }
+
+    /// Pulls with the credentials that apply, and without any after that if the task allows it.
+    async fn run(&self, is_served: bool) -> Result<Result<PresentImage, EngineCallError>, TaskSetupError> {
+        let _unmarked = (self.credentials.as_ref()).map(|_| self.unmarked.begin(self.source.name.repository()));
+        let (engine, name) = (Arc::clone(self.engine), self.source.name.clone());
+        let login = match &self.credentials {
+            Some(credentials) => RegistryLogin::Password(credentials.clone()),
+            // A login of the node's user to the cluster is that of a person, and not for every job.
+            None if self.source.is_own() => RegistryLogin::Anonymous,
+            None => blocking(move || Ok(RegistryLogin::of_node(&engine, &name))).await?,
+        };
+        let (mut claim, mut pulled) = (self.claim(), self.pull_from_any(&login, is_served).await?);
+        if pulled.is_err()
+            && ContainerOptions(&self.task.spec.config)
+                .flag("auth_soft_fail")
+                .map_err(invalid)?
+        {
+            claim.credentials = None;
+            pulled = self.pull_from_any(&RegistryLogin::Anonymous, is_served).await?;
+        }
+        let (pulled, name) = match pulled {
+            Ok(pulled) => (pulled, &self.source.name),
+            Err(error) => return Ok(Err(error)),
+        };
+        let deleted = || recoverable(format!("The image `{}` was deleted right after its pull", name.given));
+        let image = inspect(self.engine, &pulled.full()).await?.ok_or_else(deleted)?;
+        claim.mark(self.engine, &image).await?;
+        if pulled != name && name.is_tag() {
+            let command = self.engine.command(&["tag", &image.id, &name.full()]);
+            let named = self.engine.call(&command, CHANGE_TIME).await;
+            named.map_err(|error| error.during("name the image"))?;
+        }
+        Ok(Ok(image))
+    }
+
+    /// Pulls through the mirror, or else from the image's own registry. Returns the name that it has pulled.
+    async fn pull_from_any(
+        &self,
+        login: &RegistryLogin,
+        is_served: bool,
+    ) -> Result<Result<&ImageName, EngineCallError>, TaskSetupError> {
+        let (source, mut refusal) = (&self.source, None);
+        let mirror = source.in_cluster.as_ref().filter(|_| is_served && !source.is_own());
+        if let Some((mirror, login)) = mirror.zip(login.for_mirror()) {
+            match self.pull(mirror, login, false).await? {
+                Ok(()) => return Ok(Ok(mirror)),
+                Err(error) if PullRefusal::of(&error) == PullRefusal::Other => {}
+                Err(error) => refusal = Some(error),
+            }
+        }
+        let pulled = self.pull(&source.name, login.clone(), source.has_tls).await?;
+        // The node may have no way of its own to the registry, and the mirror has its answer.
+        Ok(pulled.map(|()| &source.name).map_err(|error| refusal.unwrap_or(error)))
+    }
+
+    async fn pull(
+        &self,
+        name: &ImageName,
+        login: RegistryLogin,
+        has_tls: bool,
+    ) -> Result<Result<(), EngineCallError>, TaskSetupError> {
+        let (engine, task, registry) = (Arc::clone(self.engine), self.task.clone(), name.registry.clone());
+        let credentials = blocking(move || PullCredentials::write(&engine, &task, &registry, &login)).await?;
+        let mut command = self.engine.command(&["pull"]);
+        let platform = platform(ContainerOptions(&self.task.spec.config)).map_err(invalid)?;
+        command
+            .arguments
+            .extend(platform.map(|platform| format!("--platform={platform}")));
+        // Docker has no such flag, and needs none on loopback.
+        if self.engine.is_podman && !has_tls {
+            command.arguments.push("--tls-verify=false".to_owned());
+        }
+        let scheme = if self.engine.is_podman { "docker://" } else { "" };
+        command.arguments.push(format!("{scheme}{}", name.full()));
+        if let Some(credentials) = &credentials {
+            credentials.apply(self.engine, &mut command);
+        }
+        self.output.clear();
+        Ok(self.output.run(&command).await.map(drop))
+    }
+}
+
+/// Returns the platform that the options `os`, `arch` and `variant` ask for.
+fn platform(options: ContainerOptions<'_>) -> Result<Option<String>, String> {
+    let system = options.text("os")?.unwrap_or_else(|| "linux".to_owned());
+    let variant = options
+        .text("variant")?
+        .map(|variant| format!("/{variant}"))
+        .unwrap_or_default();
+    Ok(options.text("arch")?.map(|arch| format!("{system}/{arch}{variant}")))
+}
+
+fn pull_time(options: ContainerOptions<'_>) -> Result<Duration, String> {
+    let Some(text) = options.text("image_pull_timeout")? else {
+        return Ok(PULL_TIME);
+    };
+    let limit = humantime::parse_duration(&text).map(|limit| limit.min(PULL_TIME_MAX));
+    limit.map_err(|_| format!("image_pull_timeout is {text:?}, which is no duration such as \"10m\""))
+}
+
+/// Reports the progress of a pull, until it is dropped.
+async fn report(output: &CallOutput, progress: TaskProgress<'_>) -> std::convert::Infallible {
+    loop {
+        tokio::time::sleep(PROGRESS_PERIOD).await;
+        let line = output.last_line();
+        progress(format!(
+            "Image pull progress: {}",
+            line.as_deref()
+                .unwrap_or("waiting for the registry, or for another task's pull")
+        ));
+    }
+}
+
+/// The reason of a failed pull, as far as the engine's words show it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PullRefusal {
+    Missing,
+    DiskFull,
+    Denied,
+    Other,
+}
+
+impl PullRefusal {
+    fn of(error: &EngineCallError) -> Self {
+        let denials = [
+            "denied: ",
+            "access denied",
+            "is denied",
+            "unauthorized",
+            "authenticat",
+            "authoriz",
+            "basic auth",
+            "invalid username",
+            "403 forbidden",
+        ];
+        if error.mentions(&["manifest unknown", "name unknown", "not found: manifest", ": not found"]) {
+            Self::Missing
+        } else if error.mentions(&["no space left"]) {
+            Self::DiskFull
+        } else if error.mentions(&denials) {
+            Self::Denied
+        } else {
+            Self::Other
+        }
+    }
+}
+
+fn pull_failure(source: &ImageSource, error: &EngineCallError) -> TaskSetupError {
+    let (refusal, registry) = (PullRefusal::of(error), &source.name.registry);
+    let advice = match refusal {
+        _ if source.name.is_id() => {
+            "this node has no image with that id, or it came with other credentials; name it by its registry".to_owned()
+        }
+        PullRefusal::Missing if source.is_own() => {
+            "the image does not exist; check its name and tag, or push it".to_owned()
+        }
+        PullRefusal::Missing => "the image does not exist; check its name and tag".to_owned(),
+        PullRefusal::DiskFull => "the node's disk is full; free some space, for example by pruning images".to_owned(),
+        PullRefusal::Denied | PullRefusal::Other if source.is_own() => {
+            "the cluster's registry does not give it to this node; see `revoada status`".to_owned()
+        }
+        PullRefusal::Denied => format!(
+            "the image does not exist or is private; check its name, and add an auth block or log in to {registry} on the node"
+        ),
+        PullRefusal::Other if registry == "localhost" => {
+            "this node does not have the image; build or load it there".to_owned()
+        }
+        PullRefusal::Other => format!("check the image's name, and the node's way to {registry}"),
+    };
+    TaskSetupError {
+        message: format!("Failed to pull `{}`: {advice} ({error})", source.name.given),
+        is_recoverable: refusal != PullRefusal::Missing,
+    }
+}

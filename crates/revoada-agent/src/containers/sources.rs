@@ -1,0 +1,114 @@
+//! The place from which a node pulls an image: the cluster's registry, its mirror of another one, or that registry itself.
+//!
+//! The agent names the mirror in its pull, so the engine needs no configuration. Rejected: the engines' own settings for
+//! mirrors. They belong to the machine's operator, and podman gives a mirror none of the credentials for its upstream.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{Request, header};
+use revoada_core::declaration::UpstreamRegistry;
+use tokio::net::TcpStream;
+
+use super::images::ImageName;
+
+/// The port that names the cluster's registry in an image, whichever port this node has.
+const USUAL_PORT: u16 = 5555;
+/// The longest wait for the registry to show that it runs.
+const PROBE_TIME: Duration = Duration::from_secs(5);
+/// The longest answer to that request.
+const PROBE_BYTES_MAX: usize = 64 << 10;
+
+/// Returns the registries that the cluster mirrors. It may block.
+pub type DeclaredUpstreams = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Send + Sync>;
+
+/// The cluster's registry on this machine.
+#[derive(Clone)]
+pub struct LoopbackRegistry {
+    /// Its port.
+    pub port: u16,
+    /// The registries that it mirrors.
+    pub upstreams: DeclaredUpstreams,
+}
+
+/// The ways to an image.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct ImageSource {
+    /// The name under which the engine keeps it.
+    pub name: ImageName,
+    /// Its name in the cluster's registry, if that has or mirrors it.
+    pub in_cluster: Option<ImageName>,
+    /// The registry of `name` is reached with TLS.
+    pub has_tls: bool,
+}
+
+impl ImageSource {
+    /// Finds the ways to the image that a job names. It blocks.
+    pub fn of(image: ImageName, registry: Option<&LoopbackRegistry>) -> Self {
+        let direct = |name| Self {
+            name,
+            in_cluster: None,
+            has_tls: true,
+        };
+        let Some(registry) = registry else { return direct(image) };
+        let renamed = |registry: String, path: &str| ImageName {
+            given: image.given.clone(),
+            registry,
+            path: path.to_owned(),
+        };
+        let here = |path: &str| renamed(format!("localhost:{}", registry.port), path);
+        let mirrored = |upstream: &UpstreamRegistry, path: &str| Self {
+            name: renamed(upstream.name.clone(), path),
+            in_cluster: Some(here(&format!("{}/{path}", upstream.prefix()))),
+            has_tls: upstream.has_tls,
+        };
+        let upstreams = (registry.upstreams)();
+        if let Some(upstream) = upstreams.iter().find(|upstream| upstream.name == image.registry) {
+            return mirrored(upstream, &image.path);
+        }
+        if !registry.is_named(&image.registry) {
+            return direct(image);
+        }
+        // The mirror's name for an image is that image, with the same rules.
+        let of_mirror = image.path.split_once('/').and_then(|(prefix, path)| {
+            let upstream = upstreams.iter().find(|upstream| upstream.prefix() == prefix)?;
+            let name = ImageName::parse(&format!("{}/{path}", upstream.name)).ok()?;
+            Some(mirrored(upstream, &name.path))
+        });
+        of_mirror.unwrap_or_else(|| Self {
+            name: here(&image.path),
+            in_cluster: Some(here(&image.path)),
+            has_tls: false,
+        })
+    }
+
+    /// Returns true for an image that was pushed to the cluster's registry.
+    pub fn is_own(&self) -> bool {
+        self.in_cluster.as_ref() == Some(&self.name)
+    }
+}
+
+impl LoopbackRegistry {
+    fn is_named(&self, registry: &str) -> bool {
+        let (host, port) = registry.split_once(':').unwrap_or_default();
+        (host.eq_ignore_ascii_case("localhost") || host == "127.0.0.1")
+            && port
+                .parse()
+                .is_ok_and(|port: u16| port == self.port || port == USUAL_PORT)
+    }
+
+    /// Returns true if it answers. An engine would find out only after its own attempts, or never.
+    pub async fn answers(&self) -> bool {
+        let asking = async {
+            let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await.ok()?;
+            let request = Request::get("/v2/").header(header::HOST, format!("localhost:{}", self.port));
+            let request = request.body(Body::empty()).ok()?;
+            let answer = revoada_net::http_client::exchange(stream, request, PROBE_BYTES_MAX).await;
+            Some(answer.ok()?.status())
+        };
+        let status = tokio::time::timeout(PROBE_TIME, Box::pin(asking)).await;
+        matches!(status, Ok(Some(status)) if !status.is_server_error())
+    }
+}

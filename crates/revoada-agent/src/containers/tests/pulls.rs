@@ -1,0 +1,115 @@
+//! Pulls from the cluster's registry and its mirror, and images that came with credentials.
+
+use revoada_core::declaration::UpstreamRegistry;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::task::JoinHandle;
+
+use super::*;
+use crate::LoopbackRegistry;
+
+/// Returns a machine whose cluster mirrors `docker.io`, the port of its registry, and the task that answers there.
+async fn with_registry() -> (TestMachine, u16, JoinHandle<()>) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let server = tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            assert!(stream.read(&mut [0; 512]).await.unwrap() > 0);
+            let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+            stream.write_all(answer).await.unwrap();
+        }
+    });
+    let upstreams = Arc::new(|| vec![UpstreamRegistry::parse("docker.io").unwrap()]);
+    let mut machine = TestMachine::scripted();
+    let settings = AgentSettings {
+        registry: Some(LoopbackRegistry { port, upstreams }),
+        ..AgentSettings::clone(&machine.drivers.settings)
+    };
+    let (assignment, env) = (machine.assignment.subscribe(), machine.drivers.env.clone());
+    machine.drivers = ContainerDrivers::with_environment(Arc::new(settings), assignment, env);
+    (machine, port, server)
+}
+
+async fn start(machine: &TestMachine, config: Value) -> Result<TaskLaunch, TaskSetupError> {
+    machine.prepare(&machine.task(json!({"Config": config}), 0)).await
+}
+
+#[tokio::test]
+async fn a_tag_of_the_cluster_is_pulled_at_each_start_without_the_login_of_the_node() {
+    let (machine, port, server) = with_registry().await;
+    let logins = json!({"auths": {format!("localhost:{port}"): {"auth": "cm9vdA=="}}});
+    machine.write(".docker/config.json", &logins.to_string());
+    let shop = json!({"image": "localhost:5555/shop:1"});
+    start(&machine, shop.clone()).await.unwrap();
+    let pull = machine.calls("pull").remove(0);
+    assert!(
+        pull.ends_with(&format!("--tls-verify=false docker://localhost:{port}/shop:1")),
+        "{pull}"
+    );
+    let nobody = json!({"auths": {format!("localhost:{port}"): {"auth": "cmV2b2FkYTo="}}});
+    assert_eq!(machine.read("credentials"), nobody.to_string());
+    start(&machine, json!({"image": "localhost:5555/shop@sha256:12"}))
+        .await
+        .unwrap();
+    machine.write(
+        "refusal",
+        "Error: received unexpected HTTP status: 503 Service Unavailable",
+    );
+    start(&machine, shop.clone()).await.unwrap();
+    server.abort();
+    server.await.unwrap_err();
+    start(&machine, shop).await.unwrap();
+    assert_eq!(machine.calls("pull").len(), 2);
+}
+
+#[tokio::test]
+async fn an_image_of_a_declared_upstream_comes_through_the_mirror_or_else_directly() {
+    let (machine, port, _server) = with_registry().await;
+    let config = json!({"force_pull": true, "auth": [{"username": "me", "password": "hidden"}]});
+    start(&machine, config.clone()).await.unwrap();
+    let login = json!({"auths": {format!("localhost:{port}"): {"auth": "bWU6aGlkZGVu"}}});
+    assert_eq!(machine.read("credentials"), login.to_string());
+    assert_eq!(machine.calls("tag")[1], "tag IMAGE docker.io/library/nginx:1");
+    machine.write("refusal", "Error: 502 Bad Gateway");
+    start(&machine, config).await.unwrap_err();
+    let calls = machine.calls("pull");
+    let pulled: Vec<_> = calls
+        .iter()
+        .filter_map(|call| call.rsplit("docker://").next())
+        .collect();
+    let mirrored = format!("localhost:{port}/docker.io/library/nginx:1");
+    assert_eq!(
+        pulled,
+        [mirrored.as_str(), mirrored.as_str(), "docker.io/library/nginx:1"]
+    );
+}
+
+#[tokio::test]
+async fn an_image_that_came_with_credentials_is_refused_to_tasks_without_them_by_any_name() {
+    let (machine, _, _server) = with_registry().await;
+    let with = |password: &str| json!({"image": "team/app:1", "auth": [{"username": "me", "password": password}]});
+    start(&machine, with("right")).await.unwrap();
+    let mark = machine.calls("tag")[0].replace("tag IMAGE ", "");
+    assert!(!mark.contains("right"));
+    machine.write("tags", &json!([mark]).to_string());
+    machine.write("refusal", "Error: connection refused");
+    start(&machine, with("right")).await.unwrap();
+    start(&machine, with("wrong")).await.unwrap_err();
+    let id = "a".repeat(64);
+    let names = [
+        "team/app:1",
+        "localhost:5555/docker.io/team/app:1",
+        "localhost/any@sha256:12",
+        &id,
+        &mark,
+    ];
+    for image in names.into_iter().chain(mark.strip_prefix("localhost/")) {
+        assert!(start(&machine, json!({"image": image})).await.is_err(), "{image}");
+    }
+    machine.write("refusal", "Error: unauthorized");
+    start(&machine, with("right")).await.unwrap_err();
+
+    // The image turns out to be public.
+    std::fs::remove_file(machine.home.path().join("refusal")).unwrap();
+    start(&machine, json!({"image": "team/app:1"})).await.unwrap();
+    assert!(machine.calls("tag").iter().any(|call| call.ends_with("/all:IMAGE")));
+}

@@ -1,0 +1,146 @@
+//! The images that jobs name.
+//!
+//! A name may have variables, which are replaced as far as the job and the node's record decide them. Rejected: asking the agent
+//! for the name. An untrusted one could ask for any image that way.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use revoada_attest::NodeId;
+use revoada_core::jobs::{Allocation, JobDocument, JobVersion, TaskGroup, TaskSpec, WorkId, WorkNode, WorkState};
+use revoada_core::keyspace::KeyspaceView;
+use revoada_store::StoreError;
+
+use crate::leader::WorkStorage;
+use crate::limits::{IMAGE_NAME_BYTES_MAX, IMAGE_VARIABLES_MAX};
+use crate::message::{encode, path, post, read_json};
+use crate::service::JobsService;
+
+/// A task, with everything that its variables come from.
+struct PlacedTask<'a> {
+    job: &'a JobDocument,
+    group: &'a TaskGroup,
+    task: &'a TaskSpec,
+    node: Option<&'a WorkNode>,
+}
+
+impl PlacedTask<'_> {
+    /// Returns its image; none if it has none, or if a variable in the name is unknown here.
+    fn image(&self) -> Option<String> {
+        let mut name = self.task.config.get("image")?.as_str()?.to_owned();
+        for _ in 0..IMAGE_VARIABLES_MAX {
+            let Some((before, rest)) = name.split_once("${") else {
+                return Some(name);
+            };
+            let (variable, after) = rest.split_once('}')?;
+            name = [before, self.value(variable)?, after].concat();
+            if name.len() > IMAGE_NAME_BYTES_MAX {
+                break;
+            }
+        }
+        None
+    }
+
+    fn value(&self, variable: &str) -> Option<&str> {
+        let machine = self.node.map(|node| &node.fingerprint);
+        let value = if let Some(value) = self.task.env.get(variable) {
+            value
+        } else if let Some(key) = variable.strip_prefix("NOMAD_META_") {
+            let mut meta = [&self.task.meta, &self.group.meta, &self.job.meta]
+                .into_iter()
+                .flatten();
+            meta.find(|(name, _)| *name == key || name.to_uppercase() == key)?.1
+        } else if let Some(key) = variable.strip_prefix("meta.") {
+            machine?.meta.get(key)?
+        } else if let Some(key) = variable.strip_prefix("attr.") {
+            machine?.attributes.get(key)?
+        } else {
+            match variable {
+                "NOMAD_JOB_ID" => &self.job.id,
+                "NOMAD_JOB_NAME" => &self.job.name,
+                "NOMAD_NAMESPACE" => &self.job.namespace,
+                "NOMAD_GROUP_NAME" => &self.group.name,
+                "NOMAD_TASK_NAME" => &self.task.name,
+                "NOMAD_DC" | "node.datacenter" => &machine?.datacenter,
+                "node.class" => &machine?.class,
+                "node.pool" => &machine?.pool,
+                "node.unique.name" => &self.node?.name,
+                _ => return None,
+            }
+        };
+        Some(value)
+    }
+}
+
+fn add_group(job: &JobDocument, group: &TaskGroup, node: Option<&WorkNode>, images: &mut BTreeSet<String>) {
+    let placed = |task| PlacedTask { job, group, task, node };
+    images.extend(group.tasks.iter().filter_map(|task| placed(task).image()));
+}
+
+fn add_allocation(state: &WorkState, allocation: &Allocation, images: &mut BTreeSet<String>) {
+    if !allocation.state.status.is_terminal()
+        && let Some(version) = state.version_of(allocation)
+        && let Some(group) = version.job.group(&allocation.group)
+    {
+        let node = state.get::<WorkNode>(&allocation.node).map(|node| &**node);
+        add_group(&version.job, group, node, images);
+    }
+}
+
+/// Returns the images of the allocations of a node that have not ended.
+pub(crate) fn images_of_node(state: &WorkState, node: WorkId) -> BTreeSet<String> {
+    let mut images = BTreeSet::new();
+    for allocation in state.allocations_of_node(node) {
+        add_allocation(state, allocation, &mut images);
+    }
+    images
+}
+
+/// Returns the images of all kept versions of all jobs, and of their allocations. It takes a while for many.
+///
+/// # Errors
+/// A record cannot be read.
+pub fn images_of_jobs(view: &KeyspaceView) -> Result<BTreeSet<String>, StoreError> {
+    let (state, mut images) = (WorkStorage::load(view, [0; 32])?, BTreeSet::new());
+    for version in state.all::<JobVersion>() {
+        for group in &version.job.task_groups {
+            add_group(&version.job, group, None, &mut images);
+        }
+    }
+    for allocation in state.all::<Allocation>() {
+        add_allocation(&state, allocation, &mut images);
+    }
+    Ok(images)
+}
+
+impl JobsService {
+    /// Asks the leader for the images of a node's work. Every allocation that the node has received counts.
+    ///
+    /// # Errors
+    /// No leader has answered.
+    pub async fn images_of(&self, node: NodeId) -> io::Result<BTreeSet<String>> {
+        let body = encode(&WorkId::of_bytes(node.as_bytes()));
+        let answer = self.ask_leader(&mut || post(path::IMAGES, body.clone()), true).await;
+        if !answer.status().is_success() {
+            return Err(io::Error::other("no leader answers"));
+        }
+        read_json(answer.into_body()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_variables_of_a_name_are_replaced_and_a_name_with_unknown_ones_is_left_out() {
+        let task = |image: &str| json!({"Name": "web", "Config": {"image": image}, "Env": {"A": "${A}", "TAG": "v${NOMAD_META_v}"}});
+        let images = ["${NOMAD_TASK_NAME}:${TAG}", "plain", "${meta.rack}", "${A}", "${"];
+        let job = json!({"Meta": {"v": "2"}, "TaskGroups": [{"Name": "g", "Tasks": images.map(task)}]});
+        let (job, mut images) = (JobDocument::parse(job).unwrap(), BTreeSet::new());
+        add_group(&job, &job.task_groups[0], None, &mut images);
+        assert_eq!(Vec::from_iter(images), ["plain", "web:v2"]);
+    }
+}
