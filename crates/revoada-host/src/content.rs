@@ -20,6 +20,8 @@ mod peers;
 mod present;
 #[cfg(all(feature = "content", feature = "jobs"))]
 mod untrusted;
+#[cfg(feature = "content")]
+mod reads;
 
 use std::sync::Arc;
 
@@ -32,11 +34,13 @@ use revoada_store::{Keyspace, StoreBackend};
 use tokio::sync::watch;
 
 #[cfg(not(feature = "content"))]
-pub(crate) use absent::NoContent as NodeContent;
+pub(crate) use absent::{NoContent as NodeContent, with_record_reads};
 #[cfg(feature = "content")]
 pub(crate) use present::NodeContent;
 #[cfg(all(feature = "content", feature = "jobs"))]
 pub(crate) use untrusted::forward_registry;
+#[cfg(feature = "content")]
+pub(crate) use reads::with_record_reads;
 
 use crate::node::NodeOptions;
 
