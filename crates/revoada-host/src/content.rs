@@ -18,10 +18,10 @@ mod needs;
 mod peers;
 #[cfg(feature = "content")]
 mod present;
-#[cfg(all(feature = "content", feature = "jobs"))]
-mod untrusted;
 #[cfg(feature = "content")]
 mod reads;
+#[cfg(all(feature = "content", feature = "jobs"))]
+mod untrusted;
 
 use std::sync::Arc;
 
@@ -37,10 +37,10 @@ use tokio::sync::watch;
 pub(crate) use absent::{NoContent as NodeContent, with_record_reads};
 #[cfg(feature = "content")]
 pub(crate) use present::NodeContent;
-#[cfg(all(feature = "content", feature = "jobs"))]
-pub(crate) use untrusted::forward_registry;
 #[cfg(feature = "content")]
 pub(crate) use reads::with_record_reads;
+#[cfg(all(feature = "content", feature = "jobs"))]
+pub(crate) use untrusted::forward_registry;
 
 use crate::node::NodeOptions;
 

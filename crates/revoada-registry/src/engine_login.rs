@@ -17,7 +17,7 @@ use revoada_store::access::{AccessControl, AuthenticatedCaller, CallerApi, Crede
 use serde::{Deserialize, Serialize};
 
 /// The beginning of a token, by which scanners for secrets find it.
-pub(crate) const ENGINE_TOKEN_PREFIX: &str = "rvr_";
+pub(crate) const ENGINE_TOKEN_PREFIX: &str = "rve_";
 /// The record with the key.
 const KEY_RECORD: &str = "engine-login-key";
 /// The lifetime of a token.
@@ -130,7 +130,11 @@ impl EngineLogins {
             }
         };
         let expires_ms = self.access.node().now_ms().saturating_add(life_ms);
-        let claims = EngineTokenClaims { user, origin, expires_ms };
+        let claims = EngineTokenClaims {
+            user,
+            origin,
+            expires_ms,
+        };
         let challenge = Digest::from_bytes(self.random()?).to_string();
         Ok(IssuedEngineToken {
             token: claims.sign(key),
@@ -150,8 +154,13 @@ impl EngineLogins {
     }
 
     /// Returns the user of a token.
-    pub(crate) async fn authenticate(&self, token: &str, address: Arc<str>) -> Result<AuthenticatedCaller, ContentError> {
-        let refused = |why: &str| ContentError::new(ErrorKind::Unauthenticated, format!("{why}: run `revoada login` again"));
+    pub(crate) async fn authenticate(
+        &self,
+        token: &str,
+        address: Arc<str>,
+    ) -> Result<AuthenticatedCaller, ContentError> {
+        let refused =
+            |why: &str| ContentError::new(ErrorKind::Unauthenticated, format!("{why}: run `revoada login` again"));
         let claims = self.key().await?.and_then(|key| EngineTokenClaims::verify(token, key));
         let claims = claims.ok_or_else(|| refused("this login is not one of this cluster"))?;
         if claims.expires_ms <= self.access.node().now_ms() {
@@ -162,7 +171,10 @@ impl EngineLogins {
             LoginOrigin::SshKey(key) => Credential::SshKey(key),
             LoginOrigin::Certificate(name) => Credential::Certificate(name),
         };
-        let caller = self.access.authenticate(credential, address, CallerApi::Registry).await?;
+        let caller = self
+            .access
+            .authenticate(credential, address, CallerApi::Registry)
+            .await?;
         match *caller.user() == claims.user {
             true => Ok(caller),
             false => Err(refused("the key of this login now belongs to another user")),
@@ -187,10 +199,17 @@ mod tests {
             expires_ms: 7,
         };
         let token = claims.sign(&[1; 32]);
-        assert_eq!(token, "rvr_eyJ1c2VyIjoiYWRhIiwib3JpZ2luIjp7InNzaC1rZXkiOiJBQUFBIn0sImV4cGlyZXNfbXMiOjd9.2304ffadb5d6d2de696cd63de3086fc06c241e21d0649c7877bf5b99d19d7c30");
+        assert_eq!(
+            token,
+            "rve_eyJ1c2VyIjoiYWRhIiwib3JpZ2luIjp7InNzaC1rZXkiOiJBQUFBIn0sImV4cGlyZXNfbXMiOjd9.23e22e7d44691eb0c0276a8d0ba2ead6a9af38704f046b07ba773d7d2ec196b1"
+        );
         assert_eq!(EngineTokenClaims::verify(&token, &[1; 32]), Some(claims));
         assert_eq!(EngineTokenClaims::verify(&token, &[2; 32]), None);
-        for changed in [&token.replacen("ImFkYS", "ImJvYi", 1), &token[..token.len() - 1], "rvr_."] {
+        for changed in [
+            &token.replacen("ImFkYS", "ImJvYi", 1),
+            &token[..token.len() - 1],
+            "rve_.",
+        ] {
             assert_eq!(EngineTokenClaims::verify(changed, &[1; 32]), None, "{changed}");
         }
     }

@@ -6,6 +6,7 @@
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
 mod body;
+mod engine_login;
 mod error;
 mod limits;
 mod lists;
@@ -22,5 +23,6 @@ mod tests;
 mod uploads;
 mod work;
 
+pub use engine_login::{EngineLogins, IssuedEngineToken};
 pub use error::{RegistryCode, RegistryError};
 pub use registry::{ImageRegistry, RegistrySettings};

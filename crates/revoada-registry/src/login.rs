@@ -19,6 +19,7 @@ use revoada_store::access::users::TOKEN_PREFIX;
 use revoada_store::access::{AuthenticatedCaller, CallerApi, Credential};
 use serde_json::json;
 
+use crate::engine_login::ENGINE_TOKEN_PREFIX;
 use crate::mirror::{MirroredRepository, UpstreamCredentials};
 use crate::registry::{RegistryAudience, RegistryState};
 use crate::reply::{RegistryAnswer, set_header};
@@ -30,7 +31,7 @@ const LOGIN_USER: &str = "revoada";
 /// The beginning of the bearer tokens of the token endpoint.
 const BEARER_PREFIX: &str = "rvr_";
 /// The beginnings of the other secrets of a cluster.
-const SECRET_PREFIXES: [&str; 3] = [TOKEN_PREFIX, BEARER_PREFIX, "revoada-kube."];
+const SECRET_PREFIXES: [&str; 4] = [TOKEN_PREFIX, BEARER_PREFIX, ENGINE_TOKEN_PREFIX, "revoada-kube."];
 /// The length of the cluster's own token, which is hexadecimal and has no prefix.
 const OPERATOR_TOKEN_CHARS: usize = 64;
 /// The time after which a client asks for its bearer token again.
@@ -119,6 +120,9 @@ impl RegistryState {
     }
 
     async fn authenticate(&self, client: &Arc<str>, login: &ClientLogin) -> Result<AuthenticatedCaller, RegistryError> {
+        if login.password.starts_with(ENGINE_TOKEN_PREFIX) {
+            return Ok(Box::pin(self.engine_logins.authenticate(&login.password, client.clone())).await?);
+        }
         let credential = Credential::Token(login.digest());
         let caller = self
             .access

@@ -14,6 +14,7 @@ use revoada_store::audit::AuditTrail;
 use tokio::sync::Semaphore;
 
 use crate::body::PacedBody;
+use crate::engine_login::EngineLogins;
 use crate::limits::MANIFEST_PUSHES_MAX;
 use crate::mirror::{MirroredRepository, RegistryMirror};
 use crate::pull::PulledRepository;
@@ -45,6 +46,7 @@ pub(crate) struct RegistryState {
     pub content: ContentService,
     pub access: AccessControl,
     pub audit: AuditTrail,
+    pub engine_logins: EngineLogins,
     pub mirror: RegistryMirror,
     pub uploads: OpenUploads,
     pub manifest_turns: Semaphore,
@@ -67,6 +69,7 @@ impl ImageRegistry {
         let clock = access.clone();
         Self(Arc::new(RegistryState {
             mirror: RegistryMirror::new(content.clone(), Arc::new(move || clock.node().now_ms())),
+            engine_logins: EngineLogins::new(content.clone(), access.clone()),
             content,
             access,
             audit,
@@ -74,6 +77,11 @@ impl ImageRegistry {
             manifest_turns: Semaphore::new(MANIFEST_PUSHES_MAX),
             served_tags: ServedTags::default(),
         }))
+    }
+
+    /// Returns the issuer of the tokens of `revoada login`.
+    pub fn engine_logins(&self) -> &EngineLogins {
+        &self.0.engine_logins
     }
 
     /// Ends abandoned uploads, until it is dropped.
