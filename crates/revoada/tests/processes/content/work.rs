@@ -122,7 +122,7 @@ impl ShellHost {
             .replace("NODE", node)
             .replace("SECONDS", seconds);
         fs::write(self.home.join("job.nomad.hcl"), job).unwrap();
-        self.does("revoada --dir node job run --detach job.nomad.hcl");
+        self.does("revoada --dir node apply -f job.nomad.hcl");
         until(&format!("{name} prints {version}"), 3 * PATIENCE, async || {
             let output = self.run(&format!(
                 "revoada --dir node logs job/{name} || :; revoada --dir node job status {name}"
