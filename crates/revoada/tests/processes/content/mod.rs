@@ -3,3 +3,4 @@
 mod files;
 mod images;
 mod registry;
+mod work;
