@@ -159,7 +159,7 @@ mod tests {
         for (name, expected) in [
             ("localhost:5555/shop:1", "shop 1"),
             ("docker://127.0.0.1:7000/team/shop", "team/shop latest"),
-            (&format!("localhost:5555/shop:1@{digest}"), &format!("shop {digest}")),
+            (&*format!("localhost:5555/shop:1@{digest}"), &*format!("shop {digest}")),
             ("nginx:1", "docker.io/library/nginx 1"),
             ("localhost:5555/docker.io/nginx:1", "docker.io/library/nginx 1"),
             ("localhost:5000/a/b:2", "localhost_5000/a/b 2"),

@@ -51,6 +51,9 @@ pub(crate) fn forward_registry(
     let answer: listener::RegistryHandler = Arc::new(move |_, request| Box::pin(forward(jobs.clone(), request)));
     Box::pin(async move {
         if let Some(address) = address {
+            // Open connections end with this task, also when the node goes on as a trusted one.
+            let stop = stop.child_token();
+            let _ends_connections = stop.clone().drop_guard();
             listener::serve(address, &origins, answer, stop).await;
         }
     })

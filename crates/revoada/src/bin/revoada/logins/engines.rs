@@ -133,7 +133,7 @@ pub fn forget_engine_logins(is_chosen: &dyn Fn(&EngineLoginRecord) -> bool) -> R
     let files = folder.and_then(|folder| fs::read_dir(folder.registries()).ok());
     let mut registries = Vec::new();
     for file in files.into_iter().flatten().flatten() {
-        let record = serde_json::from_slice(&fs::read(file.path()).unwrap_or_default());
+        let record = serde_json::from_slice::<EngineLoginRecord>(&fs::read(file.path()).unwrap_or_default());
         if let Some(record) = record.ok().filter(is_chosen) {
             record.delete()?;
             registries.push(record.registry());
