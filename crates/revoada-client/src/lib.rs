@@ -16,6 +16,7 @@ mod calls;
 pub mod certs;
 pub mod content;
 mod endpoint;
+pub mod engine_login;
 mod error;
 mod failure;
 mod framed;

@@ -8,8 +8,10 @@
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
 mod assignment;
+mod extension;
 mod forwarding;
 mod heartbeat;
+mod images;
 mod leader;
 mod limits;
 mod links;
@@ -18,9 +20,11 @@ mod resources;
 mod roster;
 mod service;
 
+pub use extension::{AskingNode, ExtensionHandler};
 pub use forwarding::{NOMAD_PATH, nomad_refusal};
+pub use images::images_of_jobs;
 pub use leader::LeaderSettings;
-pub use revoada_agent::AgentSettings;
+pub use revoada_agent::{AgentSettings, LoopbackRegistry};
 pub use revoada_core::jobs::{HostVolume, WorkId};
 pub use revoada_nomad::JobsMember;
 pub use roster::{WorkRoster, WorkStanding};

@@ -4,3 +4,4 @@ mod files;
 mod images;
 mod mirror;
 mod registry;
+mod work;
