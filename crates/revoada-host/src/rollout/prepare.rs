@@ -1,0 +1,214 @@
+//! Fetches the program of a rollout, verifies its signature, and only then asks it whether it can run this node.
+//!
+//! Rejected: the leader's word for the signature. Whoever can write the record could then run anything on every machine.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use revoada_content::BlobInfo;
+use revoada_core::error::ErrorChain;
+use revoada_net::backoff::Backoff;
+use revoada_net::durable_file::{DurableFile, FileReaders};
+use revoada_node::VERSION;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::time::timeout;
+
+use super::choice::ProgramFolder;
+use super::follower::RolloutSource;
+use super::limits::{FETCH_ATTEMPTS, FETCH_STALL_MAX, PROBE_BYTES_MAX, PROBE_WAIT_MAX, REPORT_PAUSE_MAX};
+use super::model::{ProgramDescription, SignedRelease};
+use super::signature::verify_release;
+
+/// Runs work that blocks on another thread.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+/// The preparation of one node for one rollout.
+pub(super) struct ProgramPreparation {
+    pub source: Arc<dyn RolloutSource>,
+    pub folder: ProgramFolder,
+    pub config: &'static Path,
+    pub release: SignedRelease,
+    pub feature_level: u32,
+}
+
+impl ProgramPreparation {
+    /// Returns the version of the program, or the reason why this node does not take it.
+    pub async fn run(&self) -> Result<String, String> {
+        let failed = |action: &str, error: io::Error| format!("cannot {action}: {}", ErrorChain(&error));
+        let fetched = self.fetch_patiently().await;
+        let file = fetched.map_err(|error| failed("fetch the program", error))?;
+        let keys = self.source.release_keys().await;
+        let signature = self.release.signature.clone();
+        // The file gets its name, and becomes executable, only if it is signed.
+        let verified = blocking(move || {
+            verify_release(file.temporary_path(), &signature, &keys).map_err(io::Error::other)?;
+            check_processor(file.temporary_path())?;
+            // Containers of jobs run it as other users.
+            fs::set_permissions(file.temporary_path(), Permissions::from_mode(0o755))?;
+            file.commit()
+        });
+        verified.await.map_err(|error| failed("take the program", error))?;
+        let described = timeout(PROBE_WAIT_MAX, self.probe()).await;
+        let late = || format!("the program has not answered within {} s", PROBE_WAIT_MAX.as_secs());
+        let program = described.map_err(|_| late())?;
+        let program = program.map_err(|error| failed("run the program", error))?;
+        check_version(&program, VERSION, self.feature_level, self.release.allow_older).map(|()| program.version)
+    }
+
+    async fn fetch_patiently(&self) -> io::Result<DurableFile> {
+        let mut backoff = Backoff::new(Duration::from_secs(1), REPORT_PAUSE_MAX);
+        for _ in 1..FETCH_ATTEMPTS {
+            match self.fetch(self.release.program).await {
+                Err(error) if error.kind() != io::ErrorKind::StorageFull => {
+                    tracing::info!(%error, "cannot fetch the new program yet");
+                }
+                fetched => return fetched,
+            }
+            backoff.wait().await;
+        }
+        self.fetch(self.release.program).await
+    }
+
+    async fn fetch(&self, blob: BlobInfo) -> io::Result<DurableFile> {
+        let folder = self.folder.clone();
+        let mut file = blocking(move || {
+            folder.make_room(blob.address)?;
+            DurableFile::create(&folder.program(blob.address), FileReaders::Owner)
+        })
+        .await?;
+        let stream = timeout(FETCH_STALL_MAX, self.source.read(blob)).await?;
+        let mut stream = stream.map_err(io::Error::other)?;
+        let mut left = blob.size_bytes;
+        while let Some(bytes) = timeout(FETCH_STALL_MAX, stream.next()).await? {
+            let bytes = bytes.map_err(io::Error::other)?;
+            left = left.checked_sub(bytes.len() as u64).ok_or(io::ErrorKind::FileTooLarge)?;
+            file = blocking(move || file.write_all(&bytes).map(|()| file)).await?;
+        }
+        match left {
+            0 => Ok(file),
+            _ => Err(io::ErrorKind::UnexpectedEof.into()),
+        }
+    }
+
+    /// Lets the program read this node's configuration, and describe itself.
+    async fn probe(&self) -> io::Result<ProgramDescription> {
+        let mut child = tokio::process::Command::new(self.folder.program(self.release.program.address))
+            .args(["node", "--check", "-o", "json", "--config"])
+            .arg(self.config)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()?;
+        let (stdout, stderr) = (beginning(child.stdout.take()), beginning(child.stderr.take()));
+        let (stdout, stderr, status) = tokio::try_join!(stdout, stderr, child.wait())?;
+        if !status.success() {
+            let why = format!("`revoada node --check` ended with {status}: {}", complaint(&stderr));
+            return Err(io::Error::other(why));
+        }
+        serde_json::from_slice(&stdout).map_err(|_| io::Error::other("it is not revoada 0.7.0 or later"))
+    }
+}
+
+async fn beginning(output: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if let Some(output) = output {
+        output.take(PROBE_BYTES_MAX).read_to_end(&mut bytes).await?;
+    }
+    Ok(bytes)
+}
+
+/// Returns a program's error output on one line, in words if it is an error of revoada in JSON.
+fn complaint(stderr: &[u8]) -> String {
+    let json: serde_json::Value = serde_json::from_slice(stderr).unwrap_or_default();
+    let causes = json["error"]["causes"].as_array().into_iter().flatten();
+    let parts = [&json["error"]["message"]].into_iter().chain(causes);
+    let parts: Vec<&str> = parts.filter_map(serde_json::Value::as_str).collect();
+    let text = match parts.is_empty() {
+        true => String::from_utf8_lossy(stderr).into_owned(),
+        false => parts.join(": "),
+    };
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Refuses a program for another processor, which an emulator on the machine might run all the same.
+fn check_processor(program: &Path) -> io::Result<()> {
+    // `e_machine` of elf(5).
+    let processor = |path: &Path| {
+        let mut header = [0; 20];
+        File::open(path).and_then(|mut file| file.read_exact(&mut header)).ok()?;
+        header.starts_with(b"\x7fELF").then_some([header[18], header[19]])
+    };
+    match (processor(program), processor(Path::new("/proc/self/exe"))) {
+        (Some(its), Some(own)) if its != own => Err(io::Error::other(format!(
+            "it is built for another processor than this machine's {}",
+            std::env::consts::ARCH
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn check_version(program: &ProgramDescription, running: &str, level: u32, allow_older: bool) -> Result<(), String> {
+    let ProgramDescription { version, feature_level } = program;
+    if *feature_level < level {
+        return Err(format!(
+            "{version} supports feature levels up to {feature_level}, and the cluster has {level}: take a newer version"
+        ));
+    }
+    if version_order(version) < version_order(running) && !allow_older {
+        return Err(format!(
+            "{version} is older than {running}, which the node runs: pass --allow-older if you mean that"
+        ));
+    }
+    Ok(())
+}
+
+/// Orders versions by their numbers. An unknown one is older than all others.
+pub fn version_order(version: &str) -> Vec<u64> {
+    let numbers = version.split('-').next().unwrap_or_default().split('.');
+    numbers.filter_map(|number| number.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_version_needs_the_flag_and_a_lower_level_is_always_refused() {
+        let check = |version: &str, feature_level, allow_older| {
+            let version = version.to_owned();
+            check_version(&ProgramDescription { version, feature_level }, "0.9.1", 6, allow_older)
+        };
+        assert_eq!(check("0.10.0", 7, false), Ok(()));
+        assert_eq!(check("0.9.1", 6, false), Ok(()));
+        assert!(check("0.9.0", 6, false).unwrap_err().contains("--allow-older"));
+        assert_eq!(check("0.9.0", 6, true), Ok(()));
+        assert!(check("0.6.0", 5, true).unwrap_err().contains("the cluster has 6"));
+    }
+
+    #[test]
+    fn a_program_for_another_processor_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0\x02\0\x16\0").unwrap();
+        let error = check_processor(file.path()).unwrap_err();
+        assert!(error.to_string().contains("another processor"), "{error}");
+        check_processor(Path::new("/proc/self/exe")).unwrap();
+    }
+
+    #[test]
+    fn the_error_of_a_program_is_quoted_in_words() {
+        let json = br#"{"error":{"kind":"invalid","message":"no","causes":["unknown field"]}}"#;
+        assert_eq!(complaint(json), "no: unknown field");
+        assert_eq!(complaint(b"not\nfound\n"), "not found");
+    }
+}

@@ -1,0 +1,236 @@
+//! Rollouts on a trusted node: its requests to the leader, and its routes.
+//!
+//! | method and path | function |
+//! |---|---|
+//! | `GET /v1/rollout` | the last rollout, or `null` |
+//! | `POST /v1/rollout` | starts one |
+//! | `POST /v1/rollout/revert` | sends the nodes back |
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use revoada_attest::NodeId;
+use revoada_content::{BlobInfo, BlobStream, ContentError};
+use revoada_core::error::ErrorKind;
+use revoada_mesh::consensus::{Consensus, EXTRA_VERBS, ProposeError};
+use revoada_node::features::{NodeFeature, NodeFeatures};
+use tokio::time::timeout;
+
+use super::choice::{ProgramFolder, launcher};
+use super::follower::{EMBEDDED, RolloutFollower, RolloutSource};
+use super::leader::RolloutLeader;
+use super::limits::REQUEST_WAIT_MAX;
+use super::model::{RolloutAnswer, RolloutCall, RolloutOrder, RolloutReport, RolloutStep};
+use super::{RolloutSurroundings, StartedRollout};
+use crate::listen::error_response;
+
+/// The number of a [`RolloutCall`] among the requests between nodes.
+pub(super) const ROLLOUT_VERB: u8 = EXTRA_VERBS + 18;
+
+/// The rollouts of a trusted node. It answers other nodes once it is started, and does not keep the node's parts alive.
+#[derive(Clone, Default)]
+pub(crate) struct NodeRollout(Arc<OnceLock<Weak<RolloutService>>>);
+
+impl NodeRollout {
+    /// Returns a node's features with this one.
+    pub fn added_to(&self, features: &NodeFeatures) -> NodeFeatures {
+        let own: Arc<dyn NodeFeature> = Arc::new(self.clone());
+        features.iter().cloned().chain([own]).collect()
+    }
+
+    /// Returns the routes and the task. A node without content only says that it takes part in no rollout.
+    pub fn start(&self, node: RolloutSurroundings<'_>) -> StartedRollout {
+        let service = node.content.map(|content| {
+            Arc::new(RolloutService {
+                leader: RolloutLeader::new(
+                    node.member.key().id(),
+                    node.member.consensus().clone(),
+                    content.service().clone(),
+                    node.admin.clone(),
+                    node.options.clock_ms.clone(),
+                ),
+            })
+        });
+        let routes = Router::new()
+            .route("/v1/rollout", get(status).post(start))
+            .route("/v1/rollout/revert", post(revert))
+            .with_state(self.clone());
+        let Some(service) = service else {
+            let task = Box::pin(async {});
+            return StartedRollout { routes, task };
+        };
+        self.0.get_or_init(|| Arc::downgrade(&service));
+        #[cfg(feature = "jobs")]
+        if let Some(jobs) = node.jobs {
+            super::untrusted::serve(jobs, self.clone());
+        }
+        let folder = ProgramFolder::of(&node.options.config.folder);
+        let follow = RolloutFollower::run(service.clone(), folder, node.components);
+        let task = Box::pin(async move {
+            futures::join!(Box::pin(service.leader.run()), Box::pin(follow));
+        });
+        StartedRollout { routes, task }
+    }
+
+    pub(super) fn service(&self) -> Result<Arc<RolloutService>, ContentError> {
+        let service = self.0.get().and_then(Weak::upgrade);
+        service.ok_or_else(|| ContentError::new(ErrorKind::Unavailable, "this node is starting or stopping"))
+    }
+
+    async fn respond(&self, call: RolloutCall) -> Response {
+        if launcher().is_none() {
+            return error_response(ErrorKind::Unsupported, EMBEDDED);
+        }
+        match async { self.service()?.call_leader(call).await }.await {
+            Ok(RolloutAnswer::Status(status)) => Json(status).into_response(),
+            Ok(_) => error_response(ErrorKind::Unsupported, OTHER_VERSION),
+            Err(error) => error_response(error.kind, &error.message),
+        }
+    }
+}
+
+async fn status(State(node): State<NodeRollout>) -> Response {
+    node.respond(RolloutCall::Status).await
+}
+
+async fn start(State(node): State<NodeRollout>, body: Bytes) -> Response {
+    match serde_json::from_slice(&body) {
+        Ok(request) => node.respond(RolloutCall::Start(request)).await,
+        Err(error) => error_response(ErrorKind::Invalid, &format!("the request is not valid: {error}")),
+    }
+}
+
+async fn revert(State(node): State<NodeRollout>) -> Response {
+    node.respond(RolloutCall::Revert).await
+}
+
+impl NodeFeature for NodeRollout {
+    fn answer(&self, verb: u8, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
+        if verb != ROLLOUT_VERB {
+            return None;
+        }
+        let (service, call) = (self.service(), serde_json::from_slice(body).ok()?);
+        Some(Box::pin(async move {
+            let answer = async { service?.answer(call).await }.await;
+            let answer = serde_json::to_vec(&answer.unwrap_or_else(RolloutAnswer::from));
+            answer.expect("an answer has string keys only").into()
+        }))
+    }
+}
+
+const OTHER_VERSION: &str = "the leader runs a version without rollouts: upgrade the nodes by hand this time";
+
+/// Sends a request to another node.
+pub(super) async fn send(
+    consensus: &Consensus,
+    node: NodeId,
+    call: &RolloutCall,
+) -> Result<RolloutAnswer, ContentError> {
+    let body = serde_json::to_vec(call).expect("a request has string keys only");
+    let changes = matches!(call, RolloutCall::Start(_) | RolloutCall::Revert);
+    let answer = consensus.ask(node, ROLLOUT_VERB, body.into(), REQUEST_WAIT_MAX).await;
+    let answer = answer.map_err(|error| match error {
+        ProposeError::OutcomeUnknown(why) if changes => ContentError::new(ErrorKind::OutcomeUnknown, why),
+        error => ContentError::new(ErrorKind::Unavailable, error.to_string()),
+    })?;
+    match serde_json::from_slice(&answer) {
+        Ok(RolloutAnswer::Refused { kind, message }) => Err(ContentError::new(kind, message)),
+        Ok(answer) => Ok(answer),
+        Err(_) => Err(ContentError::new(ErrorKind::Unsupported, OTHER_VERSION)),
+    }
+}
+
+/// The parts of a trusted node that has started.
+pub(super) struct RolloutService {
+    pub leader: RolloutLeader,
+}
+
+impl RolloutService {
+    fn answer(&self, call: RolloutCall) -> BoxFuture<'_, Result<RolloutAnswer, ContentError>> {
+        let leader = &self.leader;
+        Box::pin(async move {
+            match call {
+                RolloutCall::Wake => {
+                    leader.woken.notify_one();
+                    return Ok(RolloutAnswer::Woken);
+                }
+                _ if !leader.leads() => {
+                    return Err(ContentError::new(ErrorKind::Unavailable, "the leader has changed"));
+                }
+                RolloutCall::Report { node, report } => {
+                    return leader.answer(node, report).await.map(RolloutAnswer::Order);
+                }
+                RolloutCall::Start(request) => leader.start(request).await?,
+                RolloutCall::Revert => leader.revert().await?,
+                RolloutCall::Status => return leader.status().await.map(RolloutAnswer::Status),
+            }
+            // The change is committed, so this failure must not look like one of the request.
+            let unknown = |error: ContentError| ContentError::new(ErrorKind::OutcomeUnknown, error.message);
+            leader.status().await.map(RolloutAnswer::Status).map_err(unknown)
+        })
+    }
+
+    async fn call_leader(&self, call: RolloutCall) -> Result<RolloutAnswer, ContentError> {
+        match self.leader.consensus.leader() {
+            Some(leader) if leader == self.leader.me => self.answer(call).await,
+            Some(leader) => send(&self.leader.consensus, leader, &call).await,
+            None => Err(ContentError::new(
+                ErrorKind::Unavailable,
+                "there is no leader: a majority of the voters may be unreachable",
+            )),
+        }
+    }
+
+    /// Sends the leader the report of this node, or of an untrusted one.
+    pub async fn forward(&self, node: NodeId, report: RolloutReport) -> Result<RolloutOrder, ContentError> {
+        match self.call_leader(RolloutCall::Report { node, report }).await {
+            Ok(RolloutAnswer::Order(order)) => Ok(order),
+            Err(error) if error.kind != ErrorKind::Unsupported => Err(error),
+            // A leader that supports rollouts wakes the node.
+            _ => Ok(RolloutOrder {
+                step: RolloutStep::Rest,
+                pause_ms: 0,
+            }),
+        }
+    }
+}
+
+#[async_trait]
+impl RolloutSource for RolloutService {
+    async fn report(&self, report: RolloutReport) -> Result<RolloutOrder, ContentError> {
+        let (me, consensus) = (self.leader.me, &self.leader.consensus);
+        let reported = async {
+            // A replica serves only if it follows the log.
+            let raft = consensus.view();
+            if report.state.has_switched()
+                && (raft.voters.contains(&me) || raft.learners.contains(&me))
+                && let Err(error) = consensus.newest().await
+                && !consensus.is_left_out().await
+            {
+                return Err(ContentError::new(ErrorKind::Unavailable, error.to_string()));
+            }
+            self.forward(me, report).await
+        };
+        let late = |_| ContentError::new(ErrorKind::Unavailable, "the leader has not answered in time");
+        timeout(REQUEST_WAIT_MAX, reported).await.map_err(late)?
+    }
+
+    async fn rest(&self, _: Duration) {
+        self.leader.woken.notified().await;
+    }
+
+    async fn read(&self, blob: BlobInfo) -> Result<BlobStream, ContentError> {
+        self.leader.content.read(&blob, 0..blob.size_bytes).await
+    }
+
+    async fn release_keys(&self) -> Vec<String> {
+        self.leader.content.strategy().release_keys.clone()
+    }
+}
