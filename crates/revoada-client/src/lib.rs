@@ -29,6 +29,7 @@ mod pinned;
 #[cfg(test)]
 mod pinned_file;
 pub mod pods;
+mod rollout;
 mod snapshot;
 mod transport;
 mod upgrade;

@@ -24,6 +24,7 @@ mod node;
 #[cfg(test)]
 mod pinned_file;
 mod process_metrics;
+pub mod rollout;
 mod roster;
 mod served;
 mod versions;

@@ -87,7 +87,10 @@ pub(crate) struct StartedRollout {
 
 /// Returns at once: an untrusted node of this build takes part in no rollout.
 #[cfg(not(all(feature = "content", feature = "jobs")))]
-pub(crate) fn follow_untrusted(_: &NodeOptions, 
-    _: &revoada_core::genesis::Genesis, _: &NodeJobs) -> BoxFuture<'static, ()> {
+pub(crate) fn follow_untrusted(
+    _: &NodeOptions,
+    _: &revoada_core::genesis::Genesis,
+    _: &NodeJobs,
+) -> BoxFuture<'static, ()> {
     Box::pin(async {})
 }

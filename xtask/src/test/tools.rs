@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// A program or the path of a file, and the Debian package that brings it.
-const TOOLS: [(&str, &str); 22] = [
+const TOOLS: [(&str, &str); 23] = [
     ("strace", "strace"),
     ("nft", "nftables"),
     ("ip", "iproute2"),
@@ -25,6 +25,7 @@ const TOOLS: [(&str, &str); 22] = [
     ("ssh-keygen", "openssh-client"),
     ("zstd", "zstd"),
     ("jq", "jq"),
+    ("minisign", "minisign"),
     ("python3", "python3"),
     ("nsenter", "util-linux"),
     ("flock", "util-linux"),

@@ -61,7 +61,7 @@ impl RoutePermission {
             (true, "status" | "health" | "members" | "login", "", _) => Self::AnyUser,
             (true, ..) if path == "/metrics" => last_known(METRICS),
             (true, "history" | "events" | "chain", ..) => last_known(NODES),
-            (true, "declaration", ..) => confirmed(Get, CLUSTERS),
+            (true, "declaration" | "rollout", ..) => confirmed(Get, CLUSTERS),
             (true, "snapshot", ..) => confirmed(Get, SNAPSHOTS),
             (true, "audit", ..) => confirmed(Get, AUDIT_LOGS),
             (true, "certs", ..) | (true, "kubernetes", "certs", _) => confirmed(Get, CERTIFICATES),

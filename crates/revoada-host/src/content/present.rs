@@ -64,6 +64,11 @@ impl NodeContent {
         }))
     }
 
+    /// Returns the blobs and records.
+    pub fn service(&self) -> &ContentService {
+        &self.service
+    }
+
     /// Returns the handler of the protocol `Content`.
     pub fn handler(&self) -> ConnectionHandler {
         let service = self.service.clone();

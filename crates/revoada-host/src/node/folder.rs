@@ -19,6 +19,7 @@ use crate::boot::BootError;
 use crate::config::{JobsConfig, NodeConfig};
 use crate::content::CONTENT_FOLDER;
 use crate::kubernetes::FENCE_FILE;
+use crate::rollout::PROGRAMS_FOLDER;
 
 /// The entries of a node's folder that nodes write, without those of a backend and without backups.
 const ENTRIES: &[&str] = &[
@@ -50,6 +51,7 @@ const ENTRIES: &[&str] = &[
     "node.log",
     "node.pid",
     "positions.json",
+    PROGRAMS_FOLDER,
     REMOVED_FILE,
     "spool",
     UntrustedMembership::FILE,

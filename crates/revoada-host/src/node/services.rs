@@ -49,6 +49,7 @@ use crate::kubernetes::{self, Kubernetes, KubernetesSettings, KubernetesSurround
 use crate::listen::{self, ControlSocket, EtcdListener, ListenerOrigins, ServiceSlot};
 use crate::login_secret;
 use crate::process_metrics;
+use crate::rollout::{NodeRollout, RolloutSurroundings};
 use crate::roster::{self, EtcdMemberSettings};
 use crate::served::unserved;
 use crate::{access, versions};
@@ -311,8 +312,9 @@ impl NodeServices {
         let runs = programs.clone();
         let features = kubernetes::features(&member, &fencing, &passed_on, kubernetes.is_some());
         let https_keeper = HttpsKeeper::new(options, &member, &genesis, gossip.view(), https.as_ref());
+        let rollout = NodeRollout::default();
         let features = backends::with_audit_pages(
-            &https_keeper.added_to(&features),
+            &rollout.added_to(&https_keeper.added_to(&features)),
             &config.folder,
             options.clock_ms.clone(),
         );
@@ -376,6 +378,15 @@ impl NodeServices {
             handlers.insert(NodeProtocol::Work, jobs.handler());
             routes = routes.merge(jobs.routes());
         }
+        let rollout = rollout.start(RolloutSurroundings {
+            options,
+            member: &member,
+            admin: admin.clone(),
+            content: content.as_ref(),
+            jobs: jobs.as_ref(),
+            components: programs.clone(),
+        });
+        routes = routes.merge(rollout.routes);
         let backends = CallerBackends {
             versions,
             access: access.clone(),
@@ -490,6 +501,7 @@ impl NodeServices {
         }
         tasks.spawn(start_log::joins(config.name.clone(), admin.clone()));
         tasks.spawn(access.keep());
+        tasks.spawn(rollout.task);
         *slot.write() = options.faces.serve(ApiContext {
             backends,
             admin: admin.clone(),

@@ -102,6 +102,7 @@ pub(super) async fn run(
     if let Some(region) = region {
         let started = NodeJobs::start_untrusted(config, &region, &address, (node.clone(), transport.clone())).await?;
         handlers.insert(NodeProtocol::Work, started.handler());
+        tasks.spawn(crate::rollout::follow_untrusted(options, &genesis, &started));
         tasks.spawn(jobs.insert(started).run(stop.clone()));
     }
     tasks.spawn(transport.clone().serve(listener, handlers));

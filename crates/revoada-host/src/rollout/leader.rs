@@ -150,7 +150,10 @@ impl RolloutLeader {
 
     async fn write(&self, record: &RolloutRecord, revision: Revision) -> Result<(), ContentError> {
         let value = serde_json::to_vec(record).expect("a record has string keys only");
-        let is_written = self.content.replace_record(RECORD, revision, Some(value.into())).await?;
+        let is_written = self
+            .content
+            .replace_record(RECORD, revision, Some(value.into()))
+            .await?;
         self.due.notify_one();
         let raced = || ContentError::new(ErrorKind::Unavailable, "the rollout has just changed: try again");
         is_written.then_some(()).ok_or_else(raced)
@@ -162,7 +165,7 @@ impl RolloutLeader {
 
     fn pause(&self) -> Duration {
         let count = |state: &revoada_core::machine::ReplicatedState| {
-            state.roles().members().count() + state.untrusted().iter().count()
+            state.roles().members().count() + state.untrusted().nodes().count()
         };
         let nodes = u32::try_from(self.consensus.read(count)).unwrap_or(u32::MAX);
         (REPORT_PAUSE_PER_NODE * nodes).clamp(REPORT_PAUSE_MIN, REPORT_PAUSE_MAX)

@@ -106,7 +106,13 @@ fn the_requests_between_nodes_are_pinned() {
         allow_older: true,
     });
     pin(
-        &[report, start, RolloutCall::Wake, RolloutCall::Status, RolloutCall::Revert],
+        &[
+            report,
+            start,
+            RolloutCall::Wake,
+            RolloutCall::Status,
+            RolloutCall::Revert,
+        ],
         r#"[{"report":{"node":"<03>","report":{"rollout":7,"state":"trying","served_ms":5}}},
 {"start":{"address":"<01>","signature":"s","trial_ms":1,"allow_older":true}},"wake","status","revert"]"#,
     );

@@ -91,7 +91,9 @@ impl ProgramPreparation {
         let mut left = blob.size_bytes;
         while let Some(bytes) = timeout(FETCH_STALL_MAX, stream.next()).await? {
             let bytes = bytes.map_err(io::Error::other)?;
-            left = left.checked_sub(bytes.len() as u64).ok_or(io::ErrorKind::FileTooLarge)?;
+            left = left
+                .checked_sub(bytes.len() as u64)
+                .ok_or(io::ErrorKind::FileTooLarge)?;
             file = blocking(move || file.write_all(&bytes).map(|()| file)).await?;
         }
         match left {
@@ -146,7 +148,9 @@ fn check_processor(program: &Path) -> io::Result<()> {
     // `e_machine` of elf(5).
     let processor = |path: &Path| {
         let mut header = [0; 20];
-        File::open(path).and_then(|mut file| file.read_exact(&mut header)).ok()?;
+        File::open(path)
+            .and_then(|mut file| file.read_exact(&mut header))
+            .ok()?;
         header.starts_with(b"\x7fELF").then_some([header[18], header[19]])
     };
     match (processor(program), processor(Path::new("/proc/self/exe"))) {

@@ -219,7 +219,7 @@ Examples:
     Migrate(commands::migrate::MigrateArguments),
     /// Shows, exports and verifies the signed history
     Chain(commands::chain::ChainArguments),
-    /// Checks, shows and finishes upgrades
+    /// Upgrades the nodes to another version
     Upgrade(commands::upgrade::UpgradeArguments),
     /// Restores a cluster that has lost its quorum for good
     Recover(commands::recover::RecoverArguments),

@@ -85,7 +85,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Trust(arguments) => Box::pin(async move { trust::run(context, &arguments).await }),
         CliCommand::Leave(arguments) => Box::pin(async move { leave::run(context, &arguments).await }),
         CliCommand::Remove(of) => Box::pin(async move { wish::remove(context, &of).await }),
-        CliCommand::Node(arguments) => Box::pin(async move { node::run(&arguments).await }),
+        CliCommand::Node(arguments) => Box::pin(async move { node::run(context, &arguments).await }),
         CliCommand::Etcd(_) => unreachable!("it has a main of its own"),
         CliCommand::Guard(_) => unreachable!("it runs without the runtime"),
         CliCommand::Kill(one) => Box::pin(async move { process::kill(context, &one).await }),

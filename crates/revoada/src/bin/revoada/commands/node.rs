@@ -1,18 +1,26 @@
 //! `node`: runs one node in the foreground. `up` starts its nodes with it, and it runs on your own servers.
 
-use std::path::PathBuf;
+mod launcher;
+mod parent;
+
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
 use revoada::node::config::{ConfigError, NodeConfig};
+use revoada::node::rollout::ProgramDescription;
 use revoada::node::{self, NodeOptions, NodeOutcome};
 use revoada::{Bridges, NativeFaces, system};
+use revoada_core::FeatureLevel;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_mesh::failpoints;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::printable;
+use launcher::{LaunchOutcome, NodeLauncher};
 
 /// For tests of durability: faults of the log's disk, as the log's documentation has them.
 const FAULTS: &str = "REVOADA_LOG_FAULTS";
@@ -39,22 +47,65 @@ A configuration, in YAML or JSON; relative paths start from its folder:
   backup: { every: 6h, keep: 20, to: /srv/backups }    # optional
 
 `revoada key` creates the key of a node, and `revoada cluster-file create` the
-cluster file. `revoada backup --help` explains the backups.")]
+cluster file. `revoada backup --help` explains the backups.
+
+After `revoada upgrade --to`, this command starts the program of that upgrade,
+until you install another one.")]
 pub struct NodeArguments {
     /// Configuration file of the node
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
+    /// Only checks that this version accepts the configuration
+    #[arg(long)]
+    pub check: bool,
 }
 
-/// Runs the node of a configuration file until SIGINT or SIGTERM.
-pub async fn run(arguments: &NodeArguments) -> CommandOutcome {
-    let config = NodeConfig::load(&arguments.config).map_err(|error| match &error {
+fn load(config: &Path) -> Result<NodeConfig, CliError> {
+    NodeConfig::load(config).map_err(|error| match &error {
         ConfigError::Read { .. } | ConfigError::Invalid { .. } => CliError::because(
             ErrorKind::Invalid,
             "the configuration of the node cannot be used",
             &error,
         ),
-    })?;
+    })
+}
+
+/// Describes this program, if it accepts a configuration. Nodes of earlier versions ask that before they switch to it.
+fn check(context: &CommandContext, config: &Path) -> CommandOutcome {
+    let name = load(config)?.name;
+    let program = ProgramDescription {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        feature_level: FeatureLevel::NEWEST.number(),
+    };
+    let text = || {
+        format!(
+            "{} accepts the configuration of {}\n",
+            program.version,
+            printable(&name)
+        )
+    };
+    context.out.value(&program, text)?;
+    Ok(CommandExit::Done)
+}
+
+/// Runs the node of a configuration file until SIGINT or SIGTERM.
+pub async fn run(context: &CommandContext, arguments: &NodeArguments) -> CommandOutcome {
+    let file = &arguments.config;
+    if arguments.check {
+        return check(context, file);
+    }
+    let folder = match launcher::folder_of(file) {
+        Some(folder) => folder,
+        None => load(file)?.folder,
+    };
+    match launcher::launch(folder, file).await? {
+        LaunchOutcome::Serve(launcher) => serve(load(file)?, &launcher).await,
+        LaunchOutcome::Ended(exit) => Ok(exit),
+    }
+}
+
+async fn serve(mut config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcome {
+    config.operator |= launcher.is_child();
     if failpoints::ENABLED
         && let Some(file) = std::env::var_os(FAILPOINTS)
     {
@@ -79,8 +130,8 @@ pub async fn run(arguments: &NodeArguments) -> CommandOutcome {
         as_member: None,
     };
     node::guard::provide_guard(&["guard", "run"]);
-    let stop = CancellationToken::new();
-    let asked = stop.clone();
+    let (stop, signalled) = (launcher.restart.child_token(), CancellationToken::new());
+    let asked = [signalled.clone(), stop.clone()];
     let no_signals =
         |error: std::io::Error| CliError::because(ErrorKind::Unavailable, "cannot listen for signals", &error);
     let mut interrupt = signal(SignalKind::interrupt()).map_err(no_signals)?;
@@ -90,7 +141,7 @@ pub async fn run(arguments: &NodeArguments) -> CommandOutcome {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
-        asked.cancel();
+        asked.iter().for_each(CancellationToken::cancel);
     });
     // On one line, so that the last line of a log has all of it.
     let ended =
@@ -98,7 +149,8 @@ pub async fn run(arguments: &NodeArguments) -> CommandOutcome {
     let not_started = |error: &node::BootError| ended("this node could not start", &ErrorChain(error));
     let node = node::ClusterNode::prepare(options).map_err(|error| not_started(&error))?;
     match node.run(stop, |_| tracing::info!("this node has started")).await {
-        NodeOutcome::Asked | NodeOutcome::Removed => Ok(CommandExit::Done),
+        NodeOutcome::Asked => launcher.finish(signalled.is_cancelled()),
+        NodeOutcome::Removed => launcher.finish(true),
         NodeOutcome::NeverBooted(error) => Err(not_started(&error)),
         NodeOutcome::Failed(why) => Err(ended("this node has failed", &why)),
     }

@@ -1,6 +1,8 @@
 //! `upgrade`: what an upgrade needs before, while and after the nodes get another version.
 
 mod check;
+mod progress;
+mod rollout;
 mod status;
 
 use clap::{Args, Subcommand};
@@ -14,16 +16,21 @@ use crate::failure::{CliError, CommandExit, CommandOutcome};
 /// The version of this program.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Checks, shows and finishes upgrades
+/// Upgrades the nodes to another version
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
     arg_required_else_help = true,
     after_help = "\
-Restart one node after the other with the new version. Until the upgrade is
-finished, every node can go back to the old version.
+With --to, each node verifies that a key in strategy.content.releaseKeys has
+signed the program. One node tries it; the others follow after it has served for
+a minute. If a node fails, all go back. Or restart one node after the other with
+the new version yourself. Until the upgrade is finished, every node can go back.
 
 Examples:
+  minisign -S -m revoada-new        writes revoada-new.minisig
+  revoada upgrade --to revoada-new  brings it to all nodes
+  revoada upgrade rollback          stops that, or undoes it
   ./revoada-new upgrade --check     with the new program, before the first node
   revoada upgrade status            the version of each node, and the next one
   revoada upgrade finish            asks first, since there is no way back
@@ -35,6 +42,8 @@ pub struct UpgradeArguments {
     /// Checks if the cluster can be upgraded to the version of this program, and changes nothing
     #[arg(long)]
     pub check: bool,
+    #[command(flatten)]
+    pub rollout: rollout::RolloutArguments,
 }
 
 /// The subcommands of `upgrade`.
@@ -42,6 +51,16 @@ pub struct UpgradeArguments {
 pub enum UpgradeCommand {
     /// Shows the version of each node, and which one to upgrade next
     Status,
+    /// Stops or undoes `upgrade --to`: the nodes go back to their former program
+    #[command(alias = "abort")]
+    Rollback {
+        /// Does not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+        /// Returns without waiting for the nodes
+        #[arg(long)]
+        detach: bool,
+    },
     /// Enables the formats of the new version; afterwards no node can go back
     Finish {
         /// Does not ask for confirmation
@@ -66,9 +85,13 @@ fn consequences(status: &ClusterStatus) -> String {
 }
 
 pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> CommandOutcome {
+    if let Some(program) = arguments.rollout.program() {
+        return rollout::start(context, program, &arguments.rollout).await;
+    }
     let yes = match arguments.what {
         None => return check::run(context).await,
         Some(UpgradeCommand::Status) => return status::run(context).await,
+        Some(UpgradeCommand::Rollback { yes, detach }) => return rollout::roll_back(context, yes, detach).await,
         Some(UpgradeCommand::Finish { yes }) => yes,
     };
     let RespondingNode { client, status } = context.find().await?;
@@ -76,6 +99,13 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
         let message = "the upgrade cannot be finished: no node that answers runs a version with feature levels";
         return Err(CliError::new(ErrorKind::Conflict, message)
             .hint("start the nodes with the new version first; `revoada status` shows which one each runs"));
+    }
+    if rollout::last(&client)
+        .await?
+        .is_some_and(|last| !last.phase.has_ended())
+    {
+        let message = "the upgrade cannot be finished: a rollout is running, and its nodes may have to go back";
+        return Err(CliError::new(ErrorKind::Conflict, message).hint("`revoada upgrade status` shows it"));
     }
     // A leader of the old version knows nothing of the new one.
     if status.cluster.upgrade.is_none()

@@ -12,6 +12,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use revoada::node::rollout::ProgramFolder;
 use revoada_core::error::ErrorKind;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::io::Interest;
@@ -25,6 +26,8 @@ use crate::failure::CliError;
 pub struct LocalNodeProcess {
     pid: u32,
     fd: OwnedFd,
+    /// The parent that a node has after it has switched programs. It would take a signal to the node for a failure.
+    launcher: Option<Box<Self>>,
 }
 
 impl LocalNodeProcess {
@@ -38,10 +41,23 @@ impl LocalNodeProcess {
 
     /// The process whose pid is in `file`, if it is the node of `config`.
     pub fn of_file(file: &Path, config: &Path) -> Option<Self> {
+        let launcher = Self::named_in(&ProgramFolder::of(file.parent()?).launcher_pid(), config);
+        let Some(node) = Self::named_in(file, config) else {
+            return launcher;
+        };
+        let launcher = launcher.filter(|launcher| launcher.pid != node.pid).map(Box::new);
+        Some(Self { launcher, ..node })
+    }
+
+    fn named_in(file: &Path, config: &Path) -> Option<Self> {
         let text = fs::read_to_string(file).ok()?;
         let pid: u32 = text.trim().parse().ok()?;
         let held = pidfd_open(Pid::from_raw(i32::try_from(pid).ok()?)?, PidfdFlags::empty()).ok()?;
-        is_node(pid, config).then_some(Self { pid, fd: held })
+        is_node(pid, config).then_some(Self {
+            pid,
+            fd: held,
+            launcher: None,
+        })
     }
 
     /// Its pid.
@@ -51,6 +67,9 @@ impl LocalNodeProcess {
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) -> Result<(), CliError> {
+        if let Some(launcher) = &self.launcher {
+            launcher.signal(signal)?;
+        }
         match pidfd_send_signal(&self.fd, signal) {
             // It ended by itself in between, which is what most signals are sent for.
             Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
@@ -69,6 +88,16 @@ impl LocalNodeProcess {
 
     /// Waits until it has ended, for `limit` at most. Returns true if it has.
     pub async fn ended_within(&self, limit: Duration) -> bool {
+        let began = tokio::time::Instant::now();
+        if let Some(launcher) = &self.launcher
+            && !launcher.exits_within(limit).await
+        {
+            return false;
+        }
+        self.exits_within(limit.saturating_sub(began.elapsed())).await
+    }
+
+    async fn exits_within(&self, limit: Duration) -> bool {
         let Ok(descriptor) = self.fd.try_clone() else {
             return false;
         };

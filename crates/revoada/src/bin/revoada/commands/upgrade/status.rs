@@ -1,13 +1,14 @@
 //! `upgrade status`: which version each node runs, and which one is next.
 
+use revoada::node::rollout::{RolloutPhase, RolloutStatus, version_order as order};
 use revoada_core::Role;
 use revoada_core::roles::MemberLiveness;
 use revoada_store::admin::{ClusterStatus, UpgradeStatus};
 use serde::Serialize;
 
 use super::super::status::upgrade_text;
-use super::VERSION;
-use crate::connect::CommandContext;
+use super::{VERSION, progress, rollout};
+use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::{TableCell, TextStyle, TextTable};
 
@@ -23,6 +24,9 @@ struct UpgradeProgress<'a> {
     /// The unfinished upgrade. Until it is finished, each node can go back.
     unfinished: Option<&'a UpgradeStatus>,
     nodes: Vec<NodeVersion<'a>>,
+    /// The last `upgrade --to`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rollout: Option<RolloutStatus>,
 }
 
 #[derive(Debug, Serialize)]
@@ -34,8 +38,12 @@ struct NodeVersion<'a> {
 }
 
 pub async fn run(context: &CommandContext) -> CommandOutcome {
-    let status = context.find().await?.status;
-    let progress = UpgradeProgress::of(&status);
+    let RespondingNode { client, status } = context.find().await?;
+    let progress = UpgradeProgress {
+        // The versions are known without a quorum too.
+        rollout: rollout::last(&client).await.unwrap_or_default(),
+        ..UpgradeProgress::of(&status)
+    };
     let colour = context.out.colour();
     context
         .out
@@ -51,12 +59,6 @@ pub fn next(status: &ClusterStatus) -> Option<&str> {
         .iter()
         .filter(|node| node.membership != MemberLiveness::Dead);
     alive.any(|node| node.name == next).then_some(next)
-}
-
-/// Orders versions by their numbers. An unknown one is older than all others.
-fn order(version: &str) -> Vec<u64> {
-    let numbers = version.split('-').next().unwrap_or_default().split('.');
-    numbers.filter_map(|number| number.parse().ok()).collect()
 }
 
 impl<'a> UpgradeProgress<'a> {
@@ -77,6 +79,7 @@ impl<'a> UpgradeProgress<'a> {
             newest,
             next: next.map(|node| node.name.as_str()),
             feature_level: status.cluster.feature_level,
+            rollout: None,
             unfinished: status.cluster.upgrade.as_ref(),
             nodes: status
                 .nodes
@@ -91,7 +94,47 @@ impl<'a> UpgradeProgress<'a> {
         }
     }
 
+    /// A rollout that has ended comes after the versions, which an operator may have changed by hand since.
     fn render(&self, colour: bool) -> String {
+        let Some(rollout) = &self.rollout else {
+            return self.render_versions(colour);
+        };
+        let is_followed = |node: &NodeVersion<'_>| {
+            let mut upgraded = rollout.nodes.iter().filter(|one| one.state.has_switched());
+            upgraded.any(|one| one.name == node.name)
+        };
+        let is_in_force = rollout.phase == RolloutPhase::Done && self.nodes.iter().any(is_followed);
+        match !rollout.phase.has_ended() || is_in_force {
+            true => self.render_rollout(rollout, colour) + &progress::summary(rollout),
+            false => format!(
+                "{}last rollout: {}",
+                self.render_versions(colour),
+                progress::summary(rollout)
+            ),
+        }
+    }
+
+    fn render_rollout(&self, rollout: &RolloutStatus, colour: bool) -> String {
+        let mut table = TextTable::new(&["NODE", "VERSION", "STATE"]);
+        for node in &rollout.nodes {
+            let trusted = self.nodes.iter().find(|one| one.name == node.name);
+            let switched = node.state.has_switched().then_some(rollout.version.as_str());
+            let version = trusted
+                .map(|one| one.version)
+                .or(switched)
+                .filter(|version| !version.is_empty());
+            let down = if node.alive { "" } else { ", down" };
+            let state = format!("{}{down}", progress::state_text(rollout, node));
+            table.row([
+                node.name.as_str().into(),
+                version.unwrap_or("-").into(),
+                state.as_str().into(),
+            ]);
+        }
+        table.render(colour)
+    }
+
+    fn render_versions(&self, colour: bool) -> String {
         let mut table = TextTable::new(&["NODE", "VERSION", "STATE"]);
         for node in &self.nodes {
             let (state, style) = match node.upgraded {

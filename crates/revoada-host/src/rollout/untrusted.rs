@@ -1,0 +1,149 @@
+//! Rollouts for untrusted nodes, which report and fetch through a trusted one, on the links of their work.
+//!
+//! No trusted node wakes them, so they also report at rest, every few seconds. Rejected: a request that waits for the next
+//! rollout. Each would hold a place on two nodes for ever.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::Json;
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::{Method, Uri};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{StreamExt as _, TryStreamExt as _};
+use revoada_attest::NodeId;
+use revoada_content::{BlobInfo, BlobStream, ContentError};
+use revoada_core::error::ErrorKind;
+use revoada_core::genesis::Genesis;
+use revoada_jobs::JobsService;
+use revoada_mesh::files::NodeFileSystem;
+use revoada_node::untrusted::UntrustedMembership;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use super::choice::ProgramFolder;
+use super::follower::{RolloutFollower, RolloutSource};
+use super::limits::REQUEST_WAIT_MAX;
+use super::model::{RolloutOrder, RolloutReport};
+use super::prepare::blocking;
+use super::service::NodeRollout;
+use crate::jobs::NodeJobs;
+use crate::listen::error_response;
+use crate::node::NodeOptions;
+
+const PREFIX: &str = "/rollout/";
+/// Takes a report, and answers with an order.
+const REPORT_PATH: &str = "/rollout/report";
+/// Streams the program of the present rollout, and no other blob.
+const PROGRAM_PATH: &str = "/rollout/program";
+/// The greatest size of a report or of an order.
+const MESSAGE_BYTES_MAX: usize = 64 * 1024;
+/// The pause between reports at rest is so many times that during a rollout.
+const REST_FACTOR: u32 = 8;
+
+/// Answers the requests of untrusted nodes.
+pub(super) fn serve(jobs: &NodeJobs, rollout: NodeRollout) {
+    jobs.service().extend(
+        PREFIX,
+        Arc::new(move |node, request| {
+            let rollout = rollout.clone();
+            Box::pin(async move {
+                let answered = answer(&rollout, node.id, request).await;
+                answered.unwrap_or_else(|error| error_response(error.kind, &error.message))
+            })
+        }),
+    );
+}
+
+async fn answer(rollout: &NodeRollout, node: NodeId, request: Request) -> Result<Response, ContentError> {
+    let service = rollout.service()?;
+    let missing = || ContentError::new(ErrorKind::NotFound, "there is no such rollout");
+    if request.uri().path() == REPORT_PATH {
+        let report = read_json(request.into_body()).await?;
+        return Ok(Json(service.forward(node, report).await?).into_response());
+    }
+    let stored = service.leader.read().await?;
+    let stored = stored.filter(|stored| request.uri().path() == PROGRAM_PATH && !stored.record.phase.is_backward());
+    let program = stored.ok_or_else(missing)?.record.release.program;
+    Ok(Body::from_stream(service.read(program).await?).into_response())
+}
+
+fn unavailable(error: impl ToString) -> ContentError {
+    ContentError::new(ErrorKind::Unavailable, error.to_string())
+}
+
+async fn read_json<T: DeserializeOwned>(body: Body) -> Result<T, ContentError> {
+    let bytes = timeout(REQUEST_WAIT_MAX, to_bytes(body, MESSAGE_BYTES_MAX)).await;
+    serde_json::from_slice(&bytes.map_err(unavailable)?.map_err(unavailable)?)
+        .map_err(|error| ContentError::new(ErrorKind::Invalid, error.to_string()))
+}
+
+/// Returns the task by which an untrusted node follows rollouts.
+pub(crate) fn follow(options: &NodeOptions, genesis: &Genesis, jobs: &NodeJobs) -> BoxFuture<'static, ()> {
+    let source = Arc::new(UntrustedRolloutSource {
+        jobs: jobs.service().clone(),
+        genesis: genesis.clone(),
+        files: options.log.files.clone(),
+        folder: options.config.folder.clone(),
+    });
+    let folder = ProgramFolder::of(&options.config.folder);
+    Box::pin(RolloutFollower::run(source, folder, Arc::default()))
+}
+
+struct UntrustedRolloutSource {
+    jobs: JobsService,
+    genesis: Genesis,
+    files: Arc<dyn NodeFileSystem>,
+    folder: PathBuf,
+}
+
+impl UntrustedRolloutSource {
+    async fn ask(&self, path: &'static str, body: Bytes) -> Result<Body, ContentError> {
+        let mut request = || {
+            let mut request = Request::new(Body::from(body.clone()));
+            (*request.method_mut(), *request.uri_mut()) = (Method::POST, Uri::from_static(path));
+            request
+        };
+        let response = self.jobs.ask_trusted(&mut request).await.map_err(unavailable)?;
+        match response.status() {
+            status if status.is_success() => Ok(response.into_body()),
+            status => Err(unavailable(format!("a trusted node answered {status}"))),
+        }
+    }
+}
+
+#[async_trait]
+impl RolloutSource for UntrustedRolloutSource {
+    async fn report(&self, report: RolloutReport) -> Result<RolloutOrder, ContentError> {
+        let body = serde_json::to_vec(&report).expect("a report has string keys only");
+        let answer = timeout(2 * REQUEST_WAIT_MAX, self.ask(REPORT_PATH, body.into())).await;
+        read_json(answer.map_err(unavailable)??).await
+    }
+
+    async fn rest(&self, pause: Duration) {
+        tokio::time::sleep(REST_FACTOR * pause).await;
+    }
+
+    async fn read(&self, _: BlobInfo) -> Result<BlobStream, ContentError> {
+        let body = self.ask(PROGRAM_PATH, Bytes::new()).await?;
+        Ok(body.into_data_stream().map_err(unavailable).boxed())
+    }
+
+    /// The node does not restart for a changed declaration, so this reads the newest one that it has stored.
+    async fn release_keys(&self) -> Vec<String> {
+        let (files, folder) = (self.files.clone(), self.folder.clone());
+        let Ok(membership) = blocking(move || UntrustedMembership::read(&*files, &folder)).await else {
+            return Vec::new();
+        };
+        let declaration = match membership.directory.declared {
+            Some(declared) => self.genesis.read_declaration(&declared.change.text).ok(),
+            None => Some(self.genesis.declaration().clone()),
+        };
+        declaration.map_or_else(Vec::new, |declared| declared.strategy().content.release_keys.clone())
+    }
+}

@@ -1,0 +1,177 @@
+//! A rollout in words: the news while a command follows it, and its state for `upgrade status`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use revoada::node::rollout::{RolloutNodeState, RolloutNodeStatus, RolloutPhase, RolloutStatus};
+
+use crate::output::{counted, printable};
+
+/// The number of nodes that a summary names.
+const NAMES_MAX: usize = 5;
+
+/// Returns a node's state in a word or two.
+pub fn state_text(status: &RolloutStatus, node: &RolloutNodeStatus) -> &'static str {
+    let is_backward = status.phase.is_backward();
+    match &node.state {
+        RolloutNodeState::Failed { .. } => "failed",
+        RolloutNodeState::Reverted => "rolled back",
+        RolloutNodeState::Replaced => "runs an installed program",
+        RolloutNodeState::Unknown => "unknown",
+        state if is_backward && state.has_switched() => "goes back",
+        _ if is_backward => "unchanged",
+        RolloutNodeState::Waiting => "waits",
+        RolloutNodeState::Fetching => "fetches",
+        RolloutNodeState::Ready { .. } if node.has_turn => "restarts",
+        RolloutNodeState::Ready { .. } => "verified",
+        RolloutNodeState::Trying { .. } => "on trial",
+        RolloutNodeState::Upgraded => "upgraded",
+    }
+}
+
+fn headline(status: &RolloutStatus) -> String {
+    let trial = humantime::format_duration(Duration::from_millis(status.trial_ms));
+    let program = match status.version.as_str() {
+        "" => "the new program",
+        version => version,
+    };
+    match status.phase {
+        RolloutPhase::Preparing => "the nodes fetch and verify the program".to_owned(),
+        RolloutPhase::Trial => {
+            let first = status.nodes.iter().find(|node| node.has_turn);
+            let first = first.map_or("one node", |node| &node.name);
+            format!("{first} tries {program} first, for {trial}")
+        }
+        RolloutPhase::Spreading => format!("the other nodes switch to {program}"),
+        RolloutPhase::Done => {
+            let upgraded = status.nodes.iter().filter(|node| node.state.has_switched()).count();
+            let all = counted(status.nodes.len() as u64, "node", "nodes");
+            format!("{program} runs on {upgraded} of {all}")
+        }
+        RolloutPhase::Reverting => "the nodes go back to their former program".to_owned(),
+        RolloutPhase::Reverted => "the rollout was stopped, and the nodes run their former program".to_owned(),
+    }
+}
+
+fn failure_text(status: &RolloutStatus) -> Option<String> {
+    let failure = status.failure.as_ref()?;
+    Some(match &failure.node {
+        Some(node) => format!("{node} failed: {}", failure.why),
+        None => failure.why.clone(),
+    })
+}
+
+/// Returns the state of a rollout, with everything that an operator has to act on.
+pub fn summary(status: &RolloutStatus) -> String {
+    let mut lines = vec![headline(status)];
+    lines.extend(failure_text(status));
+    lines.extend(
+        status
+            .held_up
+            .iter()
+            .map(|why| format!("no voter restarts while {why}")),
+    );
+    if status.failure.is_none() {
+        let failures = status.nodes.iter().filter_map(|node| match &node.state {
+            RolloutNodeState::Failed { why } => Some(format!("{} failed: {why}", node.name)),
+            _ => None,
+        });
+        lines.extend(failures.take(NAMES_MAX));
+    }
+    let is_left = |node: &&RolloutNodeStatus| !node.alive && node.state != RolloutNodeState::Upgraded;
+    let down = status.nodes.iter().filter(is_left).take(NAMES_MAX);
+    if status.phase == RolloutPhase::Done {
+        lines.extend(down.map(|node| format!("{} is down, and follows when it returns", node.name)));
+    }
+    lines.iter().map(|line| printable(line) + "\n").collect()
+}
+
+/// Remembers what a command has told of a rollout.
+#[derive(Default)]
+pub struct RolloutNarrator {
+    phase: Option<RolloutPhase>,
+    held_up: Option<String>,
+    nodes: BTreeMap<String, &'static str>,
+}
+
+impl RolloutNarrator {
+    /// Returns a line for each change since the last call. The end is left to the summary.
+    pub fn news(&mut self, status: &RolloutStatus) -> Vec<String> {
+        let mut lines = Vec::new();
+        for node in &status.nodes {
+            let text = state_text(status, node);
+            let is_news = !matches!(text, "unknown" | "waits" | "fetches" | "unchanged");
+            if is_news && self.nodes.insert(node.name.clone(), text) != Some(text) {
+                lines.push(format!("  {}: {text}", node.name));
+            }
+        }
+        if self.phase.replace(status.phase) != Some(status.phase) && !status.phase.has_ended() {
+            lines.insert(0, headline(status));
+        }
+        if let Some(why) = status.held_up.as_ref().filter(|why| self.held_up.as_ref() != Some(why)) {
+            lines.push(format!("  no voter restarts while {why}"));
+            self.held_up = Some(why.clone());
+        }
+        lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use revoada::node::rollout::RolloutFailure;
+
+    use super::*;
+
+    fn example(phase: RolloutPhase, states: [RolloutNodeState; 2]) -> RolloutStatus {
+        let nodes = states
+            .into_iter()
+            .zip(["a", "b"])
+            .map(|(state, name)| RolloutNodeStatus {
+                name: name.to_owned(),
+                alive: state != RolloutNodeState::Unknown,
+                has_turn: name == "a",
+                state,
+            });
+        RolloutStatus {
+            id: 1,
+            address: revoada_content::ContentAddress([0; 32]),
+            version: "0.8.0".to_owned(),
+            phase,
+            trial_ms: 60_000,
+            failure: None,
+            held_up: None,
+            nodes: nodes.collect(),
+        }
+    }
+
+    #[test]
+    fn each_change_is_told_once() {
+        let trying = |served_ms| {
+            let states = [RolloutNodeState::Trying { served_ms }, RolloutNodeState::Unknown];
+            example(RolloutPhase::Trial, states)
+        };
+        let mut narrator = RolloutNarrator::default();
+        assert_eq!(
+            narrator.news(&trying(0)),
+            ["a tries 0.8.0 first, for 1m", "  a: on trial"]
+        );
+        assert!(narrator.news(&trying(500)).is_empty());
+    }
+
+    #[test]
+    fn the_summary_names_nodes_that_are_down_and_quotes_a_failure_as_text() {
+        let mut status = example(
+            RolloutPhase::Done,
+            [RolloutNodeState::Upgraded, RolloutNodeState::Unknown],
+        );
+        let text = "0.8.0 runs on 1 of 2 nodes\nb is down, and follows when it returns\n";
+        assert_eq!(summary(&status), text);
+        status.phase = RolloutPhase::Reverted;
+        status.failure = Some(RolloutFailure {
+            node: Some("a".to_owned()),
+            why: "no\u{1b}[2J".to_owned(),
+        });
+        let text = summary(&status);
+        assert!(text.contains("a failed: no") && !text.contains('\u{1b}'), "{text}");
+    }
+}

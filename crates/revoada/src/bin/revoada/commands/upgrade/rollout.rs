@@ -1,0 +1,215 @@
+//! `upgrade --to` and `upgrade rollback`: start a rollout or turn it back, and follow it. The cluster does the rest.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use revoada::client::Client;
+use revoada::node::rollout::{
+    ReleaseSignatureError, RolloutPhase, RolloutRequest, RolloutStatus, SIGNATURE_BYTES_MAX, TRIAL_MAX, TRIAL_MIN,
+    silence_max, verify_release,
+};
+use revoada_core::error::ErrorKind;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::VERSION;
+use super::progress::{self, RolloutNarrator};
+use crate::connect::{CommandContext, RespondingNode};
+use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::{note, printable};
+
+/// The pause between two looks at a rollout.
+const LOOK_EVERY: Duration = Duration::from_millis(300);
+/// The time for which the cluster may be unreachable, on top of the time that a hanging node needs to go back.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+const DECLARE_KEY: &str = "add the second line of minisign.pub to strategy.content.releaseKeys: `revoada get Cluster > \
+                           cluster.yaml`, edit it, `revoada apply -f cluster.yaml`; `minisign -G` creates a key";
+
+/// The options of `upgrade --to`.
+#[derive(Debug, Args)]
+pub struct RolloutArguments {
+    /// Brings this signed program to all nodes
+    #[arg(long, value_name = "FILE", conflicts_with = "check")]
+    to: Option<PathBuf>,
+    /// Its signature [default: FILE.minisig]
+    #[arg(long, value_name = "FILE", requires = "to")]
+    signature: Option<PathBuf>,
+    /// Time for which a node has to serve with it [default: 1m]
+    #[arg(long, value_name = "DURATION", requires = "to", value_parser = parse_trial)]
+    trial: Option<Duration>,
+    /// Accepts an older version than the nodes run
+    #[arg(long, requires = "to")]
+    allow_older: bool,
+    /// Returns as soon as the rollout has started
+    #[arg(long, requires = "to")]
+    detach: bool,
+}
+
+impl RolloutArguments {
+    const USUAL_TRIAL: Duration = Duration::from_secs(60);
+
+    /// Returns the program to roll out, if there is one.
+    pub fn program(&self) -> Option<&Path> {
+        self.to.as_deref()
+    }
+}
+
+fn parse_trial(text: &str) -> Result<Duration, String> {
+    let trial = humantime::parse_duration(text).ok();
+    let trial = trial.filter(|trial| (TRIAL_MIN..=TRIAL_MAX).contains(trial));
+    trial.ok_or_else(|| "write a duration from 1s to 1h, such as 30s or 5m".to_owned())
+}
+
+pub async fn start(context: &CommandContext, program: &Path, arguments: &RolloutArguments) -> CommandOutcome {
+    File::open(program).map_err(|error| CliError::unreadable(program, &error))?;
+    let signature = read_signature(program, arguments.signature.as_deref())?;
+    let RespondingNode { client, status } = context.find().await?;
+    if status.cluster.feature_level.unwrap_or(0) < revoada_core::FeatureLevel::CONTENT.number() {
+        let message = "this cluster cannot take a program yet: that needs feature level 6";
+        return Err(CliError::new(ErrorKind::Unsupported, message).hint(
+            "upgrade it by hand this time, as `revoada upgrade status` shows, and run `revoada upgrade finish`",
+        ));
+    }
+    // Nodes that cannot switch, and users who may not, learn it before the upload.
+    context.call(async |client| client.rollout().await).await?;
+    verify(&client, program, &signature).await?;
+    let request = json!(RolloutRequest {
+        address: upload(context, program).await?,
+        signature,
+        trial_ms: u64::try_from(arguments.trial.unwrap_or(RolloutArguments::USUAL_TRIAL).as_millis())
+            .unwrap_or(u64::MAX),
+        allow_older: arguments.allow_older,
+    });
+    let started = context
+        .call(async |client| client.start_rollout(&request).await)
+        .await?;
+    follow(context, started, arguments.detach, RolloutPhase::Done).await
+}
+
+async fn upload(context: &CommandContext, program: &Path) -> Result<revoada_content::ContentAddress, CliError> {
+    UPLOAD
+}
+
+pub async fn roll_back(context: &CommandContext, yes: bool, detach: bool) -> CommandOutcome {
+    let last = context.call(async |client| client.rollout().await).await?;
+    if parse(last)?.is_some_and(|last| last.phase == RolloutPhase::Done) {
+        let what = "every node restarts with the program that it ran before the last rollout";
+        context.confirm(what, yes).await?;
+    }
+    let reverted = context.call(async |client| client.revert_rollout().await).await?;
+    follow(context, reverted, detach, RolloutPhase::Reverted).await
+}
+
+/// Returns the last rollout, as far as this node can tell and this user may know.
+pub async fn last(client: &Client) -> Result<Option<RolloutStatus>, CliError> {
+    match client.rollout().await {
+        Ok(status) => parse(status),
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::NotFound | ErrorKind::Unsupported | ErrorKind::Denied
+            ) =>
+        {
+            Ok(None)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn parse(status: Value) -> Result<Option<RolloutStatus>, CliError> {
+    serde_json::from_value(status)
+        .map_err(|error| CliError::because(ErrorKind::Unsupported, "cannot read the status of the rollout", &error))
+}
+
+fn sign_hint(program: &Path) -> String {
+    format!("sign the program with `minisign -S -m {}`", program.display())
+}
+
+fn read_signature(program: &Path, given: Option<&Path>) -> Result<String, CliError> {
+    let beside = [program.as_os_str(), ".minisig".as_ref()].join(std::ffi::OsStr::new(""));
+    let path = given.unwrap_or(Path::new(&beside));
+    let mut bytes = Vec::new();
+    match File::open(path).and_then(|file| file.take(SIGNATURE_BYTES_MAX as u64).read_to_end(&mut bytes)) {
+        Ok(_) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            let message = format!("{} is not signed: there is no {}", program.display(), path.display());
+            let hint = format!(
+                "{}, or pass --signature; `minisign -G` creates a key",
+                sign_hint(program)
+            );
+            Err(CliError::invalid(message).hint(hint))
+        }
+        Err(error) => Err(CliError::unreadable(path, &error)),
+    }
+}
+
+/// Verifies the signature as each node will.
+async fn verify(client: &Client, program: &Path, signature: &str) -> Result<(), CliError> {
+    let keys = client.declaration().await?["strategy"]["content"]["releaseKeys"].clone();
+    let keys: Vec<String> = serde_json::from_value(keys).unwrap_or_default();
+    if keys.is_empty() {
+        let message = "this cluster trusts no key to sign its programs";
+        return Err(CliError::new(ErrorKind::Denied, message).hint(DECLARE_KEY));
+    }
+    let refused = |kind, error: &ReleaseSignatureError| {
+        CliError::because(kind, format!("{} is refused", program.display()), error)
+    };
+    verify_release(program, signature, &keys).map_err(|error| match &error {
+        ReleaseSignatureError::Unreadable(error) => CliError::unreadable(program, error),
+        ReleaseSignatureError::ForeignKey => refused(ErrorKind::Denied, &error).hint(DECLARE_KEY),
+        ReleaseSignatureError::Mismatch => refused(ErrorKind::Invalid, &error)
+            .hint("get both files again from where they were published")
+            .exit(1),
+        ReleaseSignatureError::Malformed => refused(ErrorKind::Invalid, &error).hint(sign_hint(program)),
+        ReleaseSignatureError::Legacy => refused(ErrorKind::Invalid, &error)
+            .hint(format!("{}, version 0.10 or later, without -l", sign_hint(program))),
+    })
+}
+
+/// Reports the progress until the rollout has ended. The answer is yes if it ends in the phase `wanted`.
+async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: RolloutPhase) -> CommandOutcome {
+    let lost = |message: &str| CliError::new(ErrorKind::OutcomeUnknown, message).hint("see `revoada upgrade status`");
+    let mut status = parse(first)?.ok_or_else(|| lost("the cluster has no rollout"))?;
+    if detach {
+        let text = "the rollout goes on in the cluster: `revoada upgrade status` shows it\n";
+        context.out.value(&status, || text.to_owned())?;
+        return Ok(CommandExit::Done);
+    }
+    let tell = |line: String| {
+        (!context.out.is_json())
+            .then(|| note(printable(&line)))
+            .unwrap_or_default()
+    };
+    tell("the cluster goes on if you interrupt this command".to_owned());
+    let (mut narrator, mut answered) = (RolloutNarrator::default(), Instant::now());
+    let outage_max = silence_max(Duration::from_millis(status.trial_ms)) + OUTAGE_MAX;
+    loop {
+        narrator.news(&status).into_iter().for_each(tell);
+        if status.phase.has_ended() {
+            break;
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+        match context.call(async |client| client.rollout().await).await {
+            Ok(newer) => {
+                let newer = parse(newer)?.filter(|newer| newer.id == status.id);
+                status = newer.ok_or_else(|| lost("another rollout has taken the place of this one"))?;
+                answered = Instant::now();
+            }
+            // Nodes restart, also the one that this command talks to.
+            Err(_) if answered.elapsed() < outage_max => {}
+            Err(error) => return Err(lost("the cluster no longer reports on the rollout").with_causes_of(error)),
+        }
+    }
+    context.out.value(&status, || progress::summary(&status))?;
+    if status.phase == RolloutPhase::Done {
+        tell(format!(
+            "the installed command stays at {VERSION}: only the nodes run the new program"
+        ));
+        tell("`revoada upgrade rollback` goes back until you run `revoada upgrade finish`".to_owned());
+    }
+    Ok(CommandExit::of_answer(status.phase == wanted))
+}
