@@ -318,6 +318,7 @@ impl NodeServices {
             &config.folder,
             options.clock_ms.clone(),
         );
+        let features = crate::content::with_record_reads(&features, &keyspace);
         let WorkingMember {
             admin,
             metrics,
