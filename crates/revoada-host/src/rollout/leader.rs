@@ -11,8 +11,10 @@ use futures::StreamExt as _;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_content::{ContentError, ContentService};
+use revoada_core::FeatureLevel;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::keyspace::Revision;
+use revoada_core::machine::ReplicatedState;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::WallClock;
@@ -30,7 +32,7 @@ use super::model::{
     RolloutRecord, RolloutReport, RolloutRequest, RolloutStatus, RolloutStep, SignedRelease,
 };
 use super::plan::{self, RestartRank, RolloutClusterView, RolloutNodeView};
-use super::service::send;
+use super::service::{catch_up, send};
 
 /// The record, with the revision at which it was read.
 pub(super) struct StoredRollout {
@@ -134,7 +136,12 @@ impl RolloutLeader {
     }
 
     pub async fn read(&self) -> Result<Option<StoredRollout>, ContentError> {
-        if self.content.require_level().await.is_err() {
+        let is_too_early = || self.feature_level() < FeatureLevel::CONTENT.number();
+        if is_too_early() {
+            // A node that has just started may not have applied the level yet.
+            catch_up(self.consensus.clone()).await?;
+        }
+        if is_too_early() {
             return Ok(None);
         }
         let Some(stored) = self.content.record(RECORD).await? else {
@@ -164,9 +171,7 @@ impl RolloutLeader {
     }
 
     fn pause(&self) -> Duration {
-        let count = |state: &revoada_core::machine::ReplicatedState| {
-            state.roles().members().count() + state.untrusted().nodes().count()
-        };
+        let count = |state: &ReplicatedState| state.roles().members().count() + state.untrusted().nodes().count();
         let nodes = u32::try_from(self.consensus.read(count)).unwrap_or(u32::MAX);
         (REPORT_PAUSE_PER_NODE * nodes).clamp(REPORT_PAUSE_MIN, REPORT_PAUSE_MAX)
     }

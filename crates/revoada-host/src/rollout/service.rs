@@ -20,6 +20,7 @@ use revoada_attest::NodeId;
 use revoada_content::{BlobInfo, BlobStream, ContentError};
 use revoada_core::error::ErrorKind;
 use revoada_mesh::consensus::{Consensus, EXTRA_VERBS, ProposeError};
+use revoada_mesh::runtime::Runtime;
 use revoada_node::features::{NodeFeature, NodeFeatures};
 use tokio::time::timeout;
 
@@ -127,6 +128,27 @@ impl NodeFeature for NodeRollout {
 
 const OTHER_VERSION: &str = "the leader runs a version without rollouts: upgrade the nodes by hand this time";
 
+/// Generic and boxed, because only then does the compiler see that the future is `Send`.
+fn ask<R: Runtime>(
+    consensus: Consensus<R>,
+    node: NodeId,
+    body: Bytes,
+) -> BoxFuture<'static, Result<Bytes, ProposeError>> {
+    Box::pin(async move { consensus.ask(node, ROLLOUT_VERB, body, REQUEST_WAIT_MAX).await })
+}
+
+/// Waits until this node has applied all committed entries, unless it no longer replicates. Generic for the same reason.
+pub(super) fn catch_up<R: Runtime>(consensus: Consensus<R>) -> BoxFuture<'static, Result<(), ContentError>> {
+    Box::pin(async move {
+        match consensus.newest().await {
+            Err(error) if !consensus.is_left_out().await => {
+                Err(ContentError::new(ErrorKind::Unavailable, error.to_string()))
+            }
+            _ => Ok(()),
+        }
+    })
+}
+
 /// Sends a request to another node.
 pub(super) async fn send(
     consensus: &Consensus,
@@ -135,7 +157,7 @@ pub(super) async fn send(
 ) -> Result<RolloutAnswer, ContentError> {
     let body = serde_json::to_vec(call).expect("a request has string keys only");
     let changes = matches!(call, RolloutCall::Start(_) | RolloutCall::Revert);
-    let answer = consensus.ask(node, ROLLOUT_VERB, body.into(), REQUEST_WAIT_MAX).await;
+    let answer = ask(consensus.clone(), node, body.into()).await;
     let answer = answer.map_err(|error| match error {
         ProposeError::OutcomeUnknown(why) if changes => ContentError::new(ErrorKind::OutcomeUnknown, why),
         error => ContentError::new(ErrorKind::Unavailable, error.to_string()),
@@ -209,12 +231,8 @@ impl RolloutSource for RolloutService {
         let reported = async {
             // A replica serves only if it follows the log.
             let raft = consensus.view();
-            if report.state.has_switched()
-                && (raft.voters.contains(&me) || raft.learners.contains(&me))
-                && let Err(error) = consensus.newest().await
-                && !consensus.is_left_out().await
-            {
-                return Err(ContentError::new(ErrorKind::Unavailable, error.to_string()));
+            if report.state.has_switched() && (raft.voters.contains(&me) || raft.learners.contains(&me)) {
+                catch_up(consensus.clone()).await?;
             }
             self.forward(me, report).await
         };

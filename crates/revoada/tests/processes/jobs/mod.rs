@@ -3,8 +3,8 @@
 mod containers;
 mod exclusive;
 mod nomad;
-mod rig;
+pub mod rig;
 mod switching;
-mod untrusted;
+pub mod untrusted;
 
 pub use rig::{JobsRig, raw_job};

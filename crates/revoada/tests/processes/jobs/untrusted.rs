@@ -28,7 +28,7 @@ fn first(site: &Site) -> Machine {
 }
 
 /// Runs a task on the node `rack4-1`, and returns its process. It ends by itself if the test fails.
-async fn run_task(site: &Site, first: &Machine) -> String {
+pub async fn run_task(site: &Site, first: &Machine) -> String {
     let (file, pid) = (
         site.folder.path().join("job.nomad.hcl"),
         site.folder.path().join("task"),

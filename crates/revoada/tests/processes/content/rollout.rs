@@ -1,0 +1,310 @@
+//! `upgrade --to`: signed programs reach all nodes, and broken ones none.
+//!
+//! Most new programs are scripts that note their process and become the program under test, which is too large to send often.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use revoada::core::declaration::{
+    ClusterDeclaration, DeclarationFormat, DraftDeclaration, FabricFace, FaceSpec, prescribed_for,
+};
+use serde_json::{Value, json};
+
+use crate::released::local_cluster::LocalCluster;
+use crate::support::{Load, PATIENCE, Site, TestCluster, patient, program, until};
+
+/// A key of minisign, and the programs that it has signed.
+struct ReleaseDesk(tempfile::TempDir);
+
+impl ReleaseDesk {
+    fn new() -> Self {
+        let desk = Self(tempfile::tempdir().unwrap());
+        desk.minisign(&["-G", "-W", "-p", "public", "-s", "secret"]);
+        desk
+    }
+
+    fn minisign(&self, arguments: &[&str]) {
+        let output = Command::new("minisign").args(arguments).current_dir(&self.0).output();
+        assert!(output.as_ref().unwrap().status.success(), "{output:?}");
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).to_str().unwrap().to_owned()
+    }
+
+    fn declare(&self, draft: &mut DraftDeclaration) {
+        patient(draft);
+        let public = fs::read_to_string(self.path("public")).unwrap();
+        draft.strategy.content.release_keys = vec![public.lines().nth(1).unwrap().to_owned()];
+    }
+
+    /// Writes the declaration of a cluster that trusts this key.
+    fn declaration(&self, mut draft: DraftDeclaration) -> String {
+        self.declare(&mut draft);
+        let text = ClusterDeclaration::prove(draft).unwrap().render(DeclarationFormat::Yaml);
+        fs::write(self.path("cluster.yaml"), text).unwrap();
+        self.path("cluster.yaml")
+    }
+
+    async fn cluster(&self, topology: &str, count: usize) -> TestCluster {
+        let mut cluster = TestCluster::prepare_as(topology, count, |draft| self.declare(draft));
+        cluster.start_all();
+        cluster.settled().await;
+        cluster
+    }
+
+    fn sign(&self, name: &str) -> String {
+        self.minisign(&["-S", "-s", "secret", "-m", name]);
+        self.path(name)
+    }
+
+    fn script(&self, name: &str, text: &str) -> String {
+        let runs = self.path(&format!("{name}.runs"));
+        fs::write(self.path(name), format!("#!/bin/sh\necho $$ >> '{runs}'\n{text}\n")).unwrap();
+        self.sign(name)
+    }
+
+    /// Returns a program that passes the checks, and runs the commands `before` when it starts as a node.
+    fn release(&self, name: &str, before: &str) -> String {
+        let text = format!("case \"$*\" in *--check*) ;; *) {before} ;; esac\nexec '{}' \"$@\"", program());
+        self.script(name, &text)
+    }
+}
+
+fn pid_in(folder: &Path) -> String {
+    fs::read_to_string(folder.join("node.pid")).unwrap().trim().to_owned()
+}
+
+/// Returns true if the node in a folder was started by this script.
+fn runs(folder: &Path, script: &str) -> bool {
+    let pids = fs::read_to_string(format!("{script}.runs")).unwrap_or_default();
+    pids.lines().any(|pid| pid == pid_in(folder))
+}
+
+fn running(cluster: &TestCluster, script: &str) -> Vec<bool> {
+    let folders = cluster.nodes.iter().map(|node| &node.config.folder);
+    folders.map(|folder| runs(folder, script)).collect()
+}
+
+/// Runs `revoada upgrade` at the first node. Returns its exit code and both outputs.
+async fn upgrade(cluster: &TestCluster, arguments: &[&str]) -> (i32, String) {
+    let mut command = tokio::process::Command::new(program());
+    command.arg("--endpoint").arg(cluster.nodes[0].config.control_socket());
+    let output = command.arg("upgrade").args(arguments).kill_on_drop(true).output();
+    let Output { status, stdout, stderr } = tokio::time::timeout(20 * PATIENCE, output).await.unwrap().unwrap();
+    (status.code().unwrap(), String::from_utf8([stdout, stderr].concat()).unwrap())
+}
+
+async fn ends_with(cluster: &TestCluster, arguments: &[&str], code: i32, part: &str) {
+    let (ended, text) = upgrade(cluster, arguments).await;
+    assert!(ended == code && text.contains(part), "{arguments:?}: {ended}: {text}");
+}
+
+async fn rollout_when(cluster: &TestCluster, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    until(what, 4 * PATIENCE, async || {
+        let status = cluster.nodes[0].client().rollout().await;
+        let status = status.map_err(|error| error.to_string())?;
+        holds(&status).then(|| status.clone()).ok_or(status.to_string())
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs minisign"]
+async fn a_signed_program_reaches_all_nodes_under_load_and_is_rolled_back() {
+    let desk = ReleaseDesk::new();
+    let mut cluster = desk.cluster("cluster-3m-nw", 5).await;
+    let (new, load) = (desk.release("new", ":"), Load::start(&cluster.sockets(), 1, "w"));
+    let (_, workers) = cluster.followers_and_workers().await;
+    let late = *workers.iter().max().unwrap();
+    cluster.nodes[late].kill();
+    ends_with(&cluster, &["--to", &new, "--trial", "1s", "--detach"], 0, "upgrade status").await;
+    ends_with(&cluster, &["finish", "--yes"], 6, "a rollout is running").await;
+    rollout_when(&cluster, "three nodes have switched", |status| {
+        status.to_string().matches("upgraded").count() >= 3
+    })
+    .await;
+    cluster.nodes[late].start();
+    rollout_when(&cluster, "all nodes have switched", |status| {
+        status["phase"] == "done" && status.to_string().matches("upgraded").count() == 5
+    })
+    .await;
+    assert_eq!(running(&cluster, &new), [true; 5]);
+    ends_with(&cluster, &["status"], 0, "runs on 5 of 5 nodes").await;
+
+    cluster.nodes[late].stop().await;
+    cluster.nodes[late].start();
+    cluster.settled().await;
+    assert_eq!(running(&cluster, &new), [true; 5], "a restart keeps the program");
+
+    ends_with(&cluster, &["rollback"], 2, "--yes").await;
+    ends_with(&cluster, &["rollback", "--yes"], 0, "run their former program").await;
+    let (leader, status) = cluster.settled().await;
+    assert_eq!(running(&cluster, &new), [false; 5]);
+    assert!(status.nodes.iter().all(|node| node.quarantine.is_none()), "{status:?}");
+    load.more(5).await;
+    load.stop().await.assert_kept(&cluster, leader).await;
+}
+
+#[tokio::test]
+#[ignore = "needs minisign"]
+async fn a_program_that_no_trusted_key_has_signed_never_runs() {
+    let (desk, stranger) = (ReleaseDesk::new(), ReleaseDesk::new());
+    let cluster = desk.cluster("solo", 1).await;
+    let (unsigned, altered) = (desk.release("unsigned", ":"), desk.release("altered", ":"));
+    let foreign = stranger.release("foreign", ":");
+    fs::remove_file(format!("{unsigned}.minisig")).unwrap();
+    fs::write(&altered, fs::read_to_string(&altered).unwrap() + "\n").unwrap();
+    ends_with(&cluster, &["--to", &unsigned], 2, "minisign -S").await;
+    ends_with(&cluster, &["--to", &foreign], 5, "strategy.content.releaseKeys").await;
+    ends_with(&cluster, &["--to", &altered], 1, "does not match").await;
+
+    // The node does not rely on the command.
+    for (file, why) in [(&foreign, "releaseKeys"), (&altered, "does not match")] {
+        let mut add = Command::new(program());
+        add.arg("--endpoint").arg(cluster.nodes[0].config.control_socket());
+        assert!(add.args(["content", "add", file]).output().unwrap().status.success());
+        let request = json!({
+            "address": blake3::hash(&fs::read(file).unwrap()).to_string(),
+            "signature": fs::read_to_string(format!("{file}.minisig")).unwrap(),
+            "trial_ms": 1000,
+        });
+        cluster.nodes[0].client().start_rollout(&request).await.unwrap();
+        let status = rollout_when(&cluster, "it is refused", |status| status["phase"] == "reverted").await;
+        assert!(status["failure"]["why"].as_str().unwrap().contains(why), "{status}");
+        assert!(!Path::new(&format!("{file}.runs")).exists());
+    }
+
+    let pid = pid_in(&cluster.nodes[0].config.folder);
+    let older = desk.script("older", r#"echo '{"version":"0.6.9","feature_level":99}'"#);
+    ends_with(&cluster, &["--to", &older], 1, "--allow-older").await;
+    let broken = desk.script("broken", "echo no such library >&2; exit 127");
+    ends_with(&cluster, &["--to", &broken], 1, "no such library").await;
+    assert_eq!(pid_in(&cluster.nodes[0].config.folder), pid);
+}
+
+#[tokio::test]
+#[ignore = "needs minisign"]
+async fn a_single_node_goes_back_after_an_exit_a_crash_and_a_power_loss() {
+    let desk = ReleaseDesk::new();
+    let mut cluster = desk.cluster("solo", 1).await;
+    let folder = cluster.nodes[0].config.folder.clone();
+    cluster.apply_patiently(0, "kept", "x").await;
+    let quitter = desk.release("quitter", "exit 0");
+    ends_with(&cluster, &["--to", &quitter], 1, "exited with code 0 during its trial").await;
+
+    // The way back now leads to a program of a rollout.
+    let (good, bad) = (desk.release("good", ":"), desk.release("bad", ":"));
+    ends_with(&cluster, &["--to", &good, "--trial", "1s"], 0, "installed command stays").await;
+    for why in ["signal 9", "lost power"] {
+        ends_with(&cluster, &["--to", &bad, "--detach", "-o", "json"], 0, "\"trial_ms\":60000").await;
+        rollout_when(&cluster, "it serves", |status| status["nodes"][0]["served_ms"].as_u64() > Some(0)).await;
+        assert!(runs(&folder, &bad));
+        if why == "lost power" {
+            cluster.nodes[0].kill();
+            let is_free = || fs::File::open(folder.join("node.pid")).unwrap().try_lock();
+            until("it is off", PATIENCE, async || is_free().map_err(|error| error.to_string())).await;
+            cluster.nodes[0].start();
+        } else {
+            let pid = rustix::process::Pid::from_raw(pid_in(&folder).parse().unwrap()).unwrap();
+            rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
+        }
+        let status = rollout_when(&cluster, "it is back", |status| status["phase"] == "reverted").await;
+        assert!(status["failure"]["why"].as_str().unwrap().contains(why), "{status}");
+        assert!(runs(&folder, &good));
+    }
+    assert_eq!(cluster.content(0, "kept", false).await.unwrap(), "x");
+}
+
+#[tokio::test]
+#[ignore = "needs minisign"]
+async fn the_commands_of_up_control_a_node_that_has_switched() {
+    let (desk, cluster) = (ReleaseDesk::new(), LocalCluster::new(program()));
+    let declaration = desk.declaration(prescribed_for("solo", 1).unwrap());
+    let up = ["up", "--detach", "--nodes", "1", "--declaration", &declaration];
+    cluster.run(&[&up[..], &["--node-arg", "registry.enabled=false"]].concat()).await;
+    let (new, folder) = (desk.release("new", ":"), cluster.folder().join("nodes/node-1"));
+    let done = cluster.json(&["upgrade", "--to", &new, "--trial", "1s"]).await;
+    assert_eq!(done["phase"], "done");
+    let status = cluster.fully_redundant().await;
+    assert_eq!(status["nodes"][0]["pid"].to_string(), pid_in(&folder));
+    for command in ["pause", "resume", "kill", "start"] {
+        cluster.run(&[command, "node-1"]).await;
+    }
+    assert!(runs(&folder, &new));
+
+    // A node that is stopped on trial stays down.
+    let newer = desk.release("newer", ":");
+    cluster.run(&["upgrade", "--to", &newer, "--detach"]).await;
+    until("it is on trial", PATIENCE, async || runs(&folder, &newer).then_some(()).ok_or_else(String::new)).await;
+    cluster.run(&["down"]).await;
+    for file in ["node.pid", "programs/launcher.pid"] {
+        fs::File::open(folder.join(file)).unwrap().try_lock().unwrap();
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs minisign"]
+async fn an_untrusted_node_follows_and_its_task_runs_on() {
+    let (desk, site) = (ReleaseDesk::new(), Site::new());
+    let mut draft = prescribed_for("cluster-3m-nw", 4).unwrap();
+    let region = "global".to_owned();
+    draft.face = FabricFace::new(FaceSpec::Nomad { region });
+    let (first, other) = (site.machine("a"), site.machine("b"));
+    first.does(&["init", "--declaration", &desk.declaration(draft)], "");
+    other.does(&["join"], &first.token(&["--uses", "2", "--from", "127.0.0.0/8", "--name", "rack4-{}"]));
+    let task = crate::jobs::untrusted::run_task(&site, &first).await;
+
+    let new = desk.release("new", ":");
+    let told = first.does(&["upgrade", "--to", &new, "--trial", "1s"], "");
+    assert!(told.contains("runs on 2 of 2 nodes"), "{told}");
+    assert!(runs(&first.folder, &new) && runs(&other.folder, &new));
+    assert!(crate::jobs::rig::is_alive(&task));
+    other.does(&["leave", "--yes"], "");
+}
+
+#[tokio::test]
+#[ignore = "long: needs minisign"]
+async fn a_program_that_hangs_on_a_later_node_sends_all_back() {
+    let desk = ReleaseDesk::new();
+    let cluster = desk.cluster("cluster-3m-nw", 3).await;
+    let second_hangs = format!("mkdir '{}' || exec sleep 600", desk.path("first"));
+    let new = desk.release("new", &second_hangs);
+    ends_with(&cluster, &["--to", &new, "--trial", "1s"], 1, "did not serve for 20 s").await;
+    cluster.settled().await;
+    assert_eq!(running(&cluster, &new), [false; 3]);
+}
+
+#[tokio::test]
+#[ignore = "long: needs minisign"]
+async fn the_real_program_serves_for_a_minute_first_and_yields_to_one_that_is_installed_later() {
+    let desk = ReleaseDesk::new();
+    let mut cluster = desk.cluster("cluster-3m-nw", 3).await;
+    fs::copy(program(), desk.path("new")).unwrap();
+    let new = desk.sign("new");
+    let folders: Vec<PathBuf> = cluster.nodes.iter().map(|node| node.config.folder.clone()).collect();
+    let has_switched = |folder: &&PathBuf| {
+        fs::read_link(format!("/proc/{}/exe", pid_in(folder))).is_ok_and(|file| file.starts_with(folder))
+    };
+    let switched = || folders.iter().filter(has_switched).count();
+    let reaches = async |count: usize| {
+        let look = async || (switched() >= count).then_some(()).ok_or_else(String::new);
+        until("more nodes have switched", 20 * PATIENCE, look).await;
+        std::time::Instant::now()
+    };
+    let measure = async { (reaches(1).await, reaches(2).await) };
+    let arguments = ["--to", &new];
+    let ((), (first, second)) = tokio::join!(ends_with(&cluster, &arguments, 0, "3 of 3"), measure);
+    assert!((second - first).as_secs() >= 59, "{:?}", second - first);
+    assert_eq!(switched(), 3);
+
+    cluster.nodes[1].stop().await;
+    let mut installed = fs::OpenOptions::new().append(true).open(&new).unwrap();
+    std::io::Write::write_all(&mut installed, b"another build").unwrap();
+    drop(installed);
+    cluster.nodes[1].program = Some(new);
+    cluster.nodes[1].start();
+    rollout_when(&cluster, "it is replaced", |status| status["nodes"][1]["state"] == "replaced").await;
+    assert_eq!(switched(), 2);
+}
