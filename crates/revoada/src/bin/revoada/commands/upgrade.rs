@@ -100,7 +100,7 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
         return Err(CliError::new(ErrorKind::Conflict, message)
             .hint("start the nodes with the new version first; `revoada status` shows which one each runs"));
     }
-    if rollout::last(&client)
+    if rollout::last(&client, &status)
         .await?
         .is_some_and(|last| !last.phase.has_ended())
     {

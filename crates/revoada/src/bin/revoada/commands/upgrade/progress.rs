@@ -108,7 +108,11 @@ impl RolloutNarrator {
         if self.phase.replace(status.phase) != Some(status.phase) && !status.phase.has_ended() {
             lines.insert(0, headline(status));
         }
-        if let Some(why) = status.held_up.as_ref().filter(|why| self.held_up.as_ref() != Some(why)) {
+        if let Some(why) = status
+            .held_up
+            .as_ref()
+            .filter(|why| self.held_up.as_ref() != Some(*why))
+        {
             lines.push(format!("  no voter restarts while {why}"));
             self.held_up = Some(why.clone());
         }

@@ -11,12 +11,16 @@ use revoada::node::rollout::{
     ReleaseSignatureError, RolloutPhase, RolloutRequest, RolloutStatus, SIGNATURE_BYTES_MAX, TRIAL_MAX, TRIAL_MIN,
     silence_max, verify_release,
 };
+use revoada_content::ContentError;
+use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
+use revoada_store::admin::ClusterStatus;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::VERSION;
 use super::progress::{self, RolloutNarrator};
+use crate::commands::content::add_file;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{note, printable};
@@ -68,7 +72,7 @@ pub async fn start(context: &CommandContext, program: &Path, arguments: &Rollout
     File::open(program).map_err(|error| CliError::unreadable(program, &error))?;
     let signature = read_signature(program, arguments.signature.as_deref())?;
     let RespondingNode { client, status } = context.find().await?;
-    if status.cluster.feature_level.unwrap_or(0) < revoada_core::FeatureLevel::CONTENT.number() {
+    if !has_rollouts(&status) {
         let message = "this cluster cannot take a program yet: that needs feature level 6";
         return Err(CliError::new(ErrorKind::Unsupported, message).hint(
             "upgrade it by hand this time, as `revoada upgrade status` shows, and run `revoada upgrade finish`",
@@ -77,21 +81,20 @@ pub async fn start(context: &CommandContext, program: &Path, arguments: &Rollout
     // Nodes that cannot switch, and users who may not, learn it before the upload.
     context.call(async |client| client.rollout().await).await?;
     verify(&client, program, &signature).await?;
-    let request = json!(RolloutRequest {
-        address: upload(context, program).await?,
+    // The record of the rollout keeps the file for as long as nodes need it.
+    let address = add_file(context, program, None, false).await?.address.parse();
+    let trial = arguments.trial.unwrap_or(RolloutArguments::USUAL_TRIAL);
+    let request = RolloutRequest {
+        address: address.map_err(|error: ContentError| CliError::new(error.kind, error.message))?,
         signature,
-        trial_ms: u64::try_from(arguments.trial.unwrap_or(RolloutArguments::USUAL_TRIAL).as_millis())
-            .unwrap_or(u64::MAX),
+        trial_ms: u64::try_from(trial.as_millis()).unwrap_or(u64::MAX),
         allow_older: arguments.allow_older,
-    });
+    };
+    let request = json!(request);
     let started = context
         .call(async |client| client.start_rollout(&request).await)
         .await?;
     follow(context, started, arguments.detach, RolloutPhase::Done).await
-}
-
-async fn upload(context: &CommandContext, program: &Path) -> Result<revoada_content::ContentAddress, CliError> {
-    UPLOAD
 }
 
 pub async fn roll_back(context: &CommandContext, yes: bool, detach: bool) -> CommandOutcome {
@@ -105,7 +108,10 @@ pub async fn roll_back(context: &CommandContext, yes: bool, detach: bool) -> Com
 }
 
 /// Returns the last rollout, as far as this node can tell and this user may know.
-pub async fn last(client: &Client) -> Result<Option<RolloutStatus>, CliError> {
+pub async fn last(client: &Client, status: &ClusterStatus) -> Result<Option<RolloutStatus>, CliError> {
+    if !has_rollouts(status) {
+        return Ok(None);
+    }
     match client.rollout().await {
         Ok(status) => parse(status),
         Err(error)
@@ -120,6 +126,10 @@ pub async fn last(client: &Client) -> Result<Option<RolloutStatus>, CliError> {
     }
 }
 
+fn has_rollouts(status: &ClusterStatus) -> bool {
+    status.cluster.feature_level >= Some(FeatureLevel::CONTENT.number())
+}
+
 fn parse(status: Value) -> Result<Option<RolloutStatus>, CliError> {
     serde_json::from_value(status)
         .map_err(|error| CliError::because(ErrorKind::Unsupported, "cannot read the status of the rollout", &error))
@@ -130,7 +140,8 @@ fn sign_hint(program: &Path) -> String {
 }
 
 fn read_signature(program: &Path, given: Option<&Path>) -> Result<String, CliError> {
-    let beside = [program.as_os_str(), ".minisig".as_ref()].join(std::ffi::OsStr::new(""));
+    let mut beside = program.as_os_str().to_owned();
+    beside.push(".minisig");
     let path = given.unwrap_or(Path::new(&beside));
     let mut bytes = Vec::new();
     match File::open(path).and_then(|file| file.take(SIGNATURE_BYTES_MAX as u64).read_to_end(&mut bytes)) {
@@ -180,9 +191,9 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
         return Ok(CommandExit::Done);
     }
     let tell = |line: String| {
-        (!context.out.is_json())
-            .then(|| note(printable(&line)))
-            .unwrap_or_default()
+        if !context.out.is_json() {
+            note(printable(&line));
+        }
     };
     tell("the cluster goes on if you interrupt this command".to_owned());
     let (mut narrator, mut answered) = (RolloutNarrator::default(), Instant::now());

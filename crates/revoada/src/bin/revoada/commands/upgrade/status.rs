@@ -41,7 +41,7 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
     let RespondingNode { client, status } = context.find().await?;
     let progress = UpgradeProgress {
         // The versions are known without a quorum too.
-        rollout: rollout::last(&client).await.unwrap_or_default(),
+        rollout: rollout::last(&client, &status).await.unwrap_or_default(),
         ..UpgradeProgress::of(&status)
     };
     let colour = context.out.colour();
