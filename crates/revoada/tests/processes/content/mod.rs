@@ -1,3 +1,4 @@
 //! Files and images that the nodes share.
 
 mod files;
+mod rollout;
