@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// A program or the path of a file, and the Debian package that brings it.
-const TOOLS: [(&str, &str); 26] = [
+const TOOLS: &[(&str, &str)] = &[
     ("strace", "strace"),
     ("nft", "nftables"),
     ("ip", "iproute2"),
@@ -29,6 +29,7 @@ const TOOLS: [(&str, &str); 26] = [
     ("ssh-keygen", "openssh-client"),
     ("zstd", "zstd"),
     ("jq", "jq"),
+    ("minisign", "minisign"),
     ("python3", "python3"),
     ("nsenter", "util-linux"),
     ("flock", "util-linux"),
@@ -38,7 +39,7 @@ const TOOLS: [(&str, &str); 26] = [
 
 /// Installs what is missing, as root on a machine with apt; says what it does and what it could not do.
 pub fn install() {
-    install_missing(&TOOLS);
+    install_missing(TOOLS);
 }
 
 /// Installs those of `tools` that are missing, in the same way.

@@ -109,6 +109,7 @@ pub(super) async fn run(
             stop.clone(),
         ));
         handlers.insert(NodeProtocol::Work, started.handler());
+        tasks.spawn(crate::rollout::follow_untrusted(options, &genesis, &started));
         tasks.spawn(jobs.insert(started).run(stop.clone()));
     }
     tasks.spawn(transport.clone().serve(listener, handlers));

@@ -5,3 +5,4 @@ mod images;
 mod mirror;
 mod registry;
 mod work;
+mod rollout;
