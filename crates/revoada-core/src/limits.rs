@@ -117,6 +117,8 @@ pub const RESTORE_ENTRIES_MAX: usize = 4_000_000;
 pub const CHECKPOINT_ROLES_BYTES_MAX: u64 = 8 << 30;
 /// Bytes of the newest log entries that a node keeps decoded in memory.
 pub const LOG_RECENT_BYTES_MAX: usize = 8 << 20;
+/// Bytes of those that stay after they were applied and replicated, for the followers that lag when this node is elected.
+pub const LOG_RECENT_BYTES_KEPT: usize = 256 << 10;
 /// Maximum number of writes that are queued on one node; further callers wait for a place in the queue.
 pub const WRITES_WAITING_MAX: usize = 8_192;
 /// The largest command, in bytes: the largest write, and up to 128 bytes for the encoding of each of its operations.
@@ -323,8 +325,9 @@ pub const DECLARED_NAME_BYTES_MAX: usize = 63;
 /// Default size of a segment of the node's log, in bytes. An idle node has two segments (the one in use and a prepared
 /// one), so it takes twice this much disk space.
 pub const LOG_SEGMENT_BYTES_DEFAULT: u32 = 32 * 1024 * 1024;
-/// Default size of the cache of the newest log entries' payloads, in bytes.
-pub const LOG_CACHE_BYTES_DEFAULT: usize = 8 * 1024 * 1024;
+/// Default size of the log's cache of payloads that are on the disk, in bytes. Consensus keeps the same entries decoded
+/// ([`LOG_RECENT_BYTES_MAX`]), and reads those first.
+pub const LOG_CACHE_BYTES_DEFAULT: usize = 0;
 /// Maximum number of bytes that wait for the log's writer; beyond it an append is refused, so the caller waits first.
 pub const LOG_PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum number of bytes that the log's writer covers with one sync; with more, the first entries would wait for the

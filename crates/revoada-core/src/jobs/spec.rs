@@ -27,7 +27,8 @@ impl JobDocument {
     /// # Errors
     /// A field has another type than Nomad's.
     pub fn parse(mut job: Value) -> Result<Self, serde_json::Error> {
-        let text = job.to_string();
+        // A copy of the exact size: the buffer has grown by doubling, and the text stays as long as the version.
+        let text = job.to_string().as_str().to_owned();
         drop_nulls(&mut job);
         Ok(Self(Arc::new((text, JobSpec::deserialize(job)?))))
     }

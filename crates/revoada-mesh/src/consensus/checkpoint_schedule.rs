@@ -15,7 +15,7 @@ use revoada_core::limits;
 use super::checkpoint::CheckpointFolder;
 use super::log_store::LogStore;
 use super::machine::SharedAppliedState;
-use super::types::Raft;
+use super::types::{LogId, Raft};
 use crate::runtime::Runtime;
 
 /// The conditions for a checkpoint besides the number of entries, and the part of the log that stays behind it.
@@ -40,7 +40,7 @@ impl Default for CheckpointRule {
     }
 }
 
-/// The task that requests checkpoints. It holds no [`super::Consensus`], because dropping the last one stops it.
+/// The task that requests checkpoints, and frees applied entries. It holds no [`super::Consensus`], because dropping the last one stops it.
 pub(super) struct CheckpointKeeper<R: Runtime> {
     pub raft: Raft<R>,
     pub shared: Arc<SharedAppliedState<R>>,
@@ -49,6 +49,16 @@ pub(super) struct CheckpointKeeper<R: Runtime> {
 }
 
 impl<R: Runtime> CheckpointKeeper<R> {
+    /// Frees the memory of the entries that this node has applied and, if it leads, that every follower has.
+    fn release_entries(&self, applied: u64) {
+        let metrics = self.raft.metrics();
+        let matched = |log: &Option<LogId>| log.map_or(0, |log| log.index);
+        let replicated =
+            (metrics.borrow_watched().replication.as_ref()).and_then(|all| all.values().map(matched).min());
+        self.log
+            .release_to(replicated.map_or(applied, |index| index.min(applied)));
+    }
+
     /// Requests a checkpoint after the declared number of entries, but not before the log has outgrown the state, so
     /// that a large state is not written again after every few entries.
     pub(super) async fn run(self, interval: u64, rule: CheckpointRule) {
@@ -62,6 +72,7 @@ impl<R: Runtime> CheckpointKeeper<R> {
         let mut found = self.log.engine().size_bytes().unwrap_or(0);
         while applied.changed().await.is_ok() {
             let index = applied.borrow_and_update().index;
+            self.release_entries(index);
             let logged = found + self.log.engine().stats().bytes_written.saturating_sub(bytes_at);
             let due = index.saturating_sub(asked_at) >= interval && logged >= rule.log_bytes_min;
             let state_bytes = self

@@ -110,6 +110,14 @@ impl RecentEntries {
         }
     }
 
+    fn release_to(&mut self, index: u64) {
+        while self.bytes > limits::LOG_RECENT_BYTES_KEPT
+            && self.entries.front().is_some_and(|first| first.index() <= index)
+        {
+            self.drop_front();
+        }
+    }
+
     /// Returns the entries of `start..end`, up to `bytes_max` and at least one; none if `start` is not in the window.
     fn read(&self, start: u64, end: u64, bytes_max: u64) -> Option<Vec<Entry>> {
         let first = self.entries.front()?.index();
@@ -300,6 +308,11 @@ impl<R: Runtime> LogStore<R> {
     pub fn recent_bytes(&self) -> usize {
         let recent = self.recent.lock();
         if recent.entries.len() > 1 { recent.bytes } else { 0 }
+    }
+
+    /// Frees the memory of the entries up to `index`, except the newest few. They can still be read from the disk.
+    pub(super) fn release_to(&self, index: u64) {
+        self.recent.lock().release_to(index);
     }
 
     /// Makes one change in the engine and waits until it is durable.

@@ -200,6 +200,13 @@ async fn the_window_in_memory_is_bounded_and_what_left_it_is_read_from_disk() {
     // A read takes what fits an append, and at least one entry.
     let read = store.limited_get_log_entries(0, count).await.unwrap();
     assert!((1..=4).contains(&read.len()), "{}", read.len());
+
+    store.release_to(count - 3);
+    assert_eq!(store.recent_bytes() >> 20, 2);
+    store.release_to(count - 1);
+    assert_eq!(store.recent_bytes(), 0);
+    let read = store.limited_get_log_entries(count - 1, count).await.unwrap();
+    assert_eq!(read[0].payload, EntryPayload::Normal(CommandBatch(body)));
 }
 
 #[tokio::test]

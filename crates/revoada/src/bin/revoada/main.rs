@@ -16,6 +16,11 @@ mod help;
 mod local;
 mod logins;
 mod output;
+#[expect(
+    unsafe_code,
+    reason = "the compiler cannot know that unmapped pages of a file return unchanged"
+)]
+mod startup_pages;
 
 use std::io::Write as _;
 use std::process::ExitCode;

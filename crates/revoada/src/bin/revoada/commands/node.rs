@@ -97,7 +97,11 @@ pub async fn run(arguments: &NodeArguments) -> CommandOutcome {
         |what: &str, why: &dyn std::fmt::Display| CliError::new(ErrorKind::Unavailable, format!("{what}: {why}"));
     let not_started = |error: &node::BootError| ended("this node could not start", &ErrorChain(error));
     let node = node::ClusterNode::prepare(options).map_err(|error| not_started(&error))?;
-    match node.run(stop, |_| tracing::info!("this node has started")).await {
+    let outcome = node.run(stop, |_| {
+        crate::startup_pages::release();
+        tracing::info!("this node has started");
+    });
+    match outcome.await {
         NodeOutcome::Asked | NodeOutcome::Removed => Ok(CommandExit::Done),
         NodeOutcome::NeverBooted(error) => Err(not_started(&error)),
         NodeOutcome::Failed(why) => Err(ended("this node has failed", &why)),

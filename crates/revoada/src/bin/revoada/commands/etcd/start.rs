@@ -144,7 +144,7 @@ pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Res
     };
     let (stopped, ()) = tokio::join!(
         async {
-            let stopped = node.run(ends.clone(), |_| {}).await;
+            let stopped = node.run(ends.clone(), |_| crate::startup_pages::release()).await;
             removed.cancel();
             stopped
         },
