@@ -63,11 +63,10 @@ fn candidates(name: &str, is_limited: bool) -> Vec<PathBuf> {
     parents.into_iter().map(|parent| parent.join(name)).collect()
 }
 
-/// Creates the groups of a task, as far as this process may, and returns them. A limit that the machine lacks a controller
-/// for is skipped: the task runs without it.
-pub(crate) fn create(name: &str, limits: Option<CgroupLimits>) -> Vec<PathBuf> {
-    let mut groups = candidates(name, limits.is_some());
-    if limits.is_some() && is_unified() {
+/// Creates the groups of a task, as far as this process may, and returns them.
+pub(crate) fn create(name: &str, is_limited: bool) -> Vec<PathBuf> {
+    let mut groups = candidates(name, is_limited);
+    if is_limited && is_unified() {
         for group in [Path::new(ROOT), &Path::new(ROOT).join(PARENT)] {
             for controller in ["+memory", "+cpu"] {
                 let _ = set(group, "cgroup.subtree_control", controller);
@@ -75,13 +74,32 @@ pub(crate) fn create(name: &str, limits: Option<CgroupLimits>) -> Vec<PathBuf> {
         }
     }
     groups.retain(|group| fs::create_dir_all(group).is_ok());
-    for (file, value) in limits.map(settings).unwrap_or_default() {
-        for group in &groups {
+    groups
+}
+
+/// Sets the limits of a task. Returns the controllers that its groups lack: it runs without their limits.
+pub(crate) fn limit(groups: &[PathBuf], limits: CgroupLimits) -> Vec<&'static str> {
+    let mut lacking = vec!["cpu"];
+    lacking.extend(limits.memory_mb.map(|_| "memory"));
+    for (file, value) in settings(limits) {
+        for group in groups {
             // Each group has only the files of its version and its controllers.
-            let _ = set(group, file, &value.to_string());
+            if set(group, file, &value.to_string()).is_ok() {
+                lacking.retain(|controller| !file.starts_with(controller));
+            }
         }
     }
-    groups
+    lacking
+}
+
+/// Returns the event of a task that runs without the limits of these controllers; none if there are none.
+pub(crate) fn unenforced(controllers: &[&str]) -> Option<String> {
+    (!controllers.is_empty()).then(|| {
+        format!(
+            "The task runs without its limits of {}: the node cannot use these controllers of cgroups",
+            controllers.join(", ")
+        )
+    })
 }
 
 /// Returns the groups that [`create`] has made.
@@ -185,5 +203,30 @@ pub(crate) fn remove(groups: &[PathBuf]) {
         for below in tree(group).iter().rev() {
             let _ = fs::remove_dir(below);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_without_its_controller_is_named() {
+        let group = tempfile::tempdir().unwrap();
+        let groups = [group.path().to_owned()];
+        let lacking = |memory_mb| {
+            limit(
+                &groups,
+                CgroupLimits {
+                    cpu_mhz: 100,
+                    memory_mb,
+                },
+            )
+        };
+        assert_eq!(lacking(Some(1)), ["cpu", "memory"]);
+        fs::write(group.path().join("cpu.weight"), "").unwrap();
+        assert_eq!((lacking(Some(1)), unenforced(&lacking(None))), (vec!["memory"], None));
+        fs::write(group.path().join("memory.max"), "").unwrap();
+        assert_eq!(unenforced(&lacking(Some(1))), None);
     }
 }

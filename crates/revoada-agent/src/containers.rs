@@ -226,6 +226,9 @@ impl TaskDriver for ContainerDrivers {
     async fn prepare(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError> {
         let engine = self.engine().await?;
         let flags = arguments::container_flags(task, &engine).map_err(invalid)?;
+        if let Some(message) = crate::cgroups::unenforced(&arguments::lacking_controllers(task, &engine)) {
+            progress(message);
+        }
         let variables = EngineVariables::of(&task.env).map_err(invalid)?;
         if !variables.skipped.is_empty() {
             progress(format!("The engine accepts no variables named {:?}", variables.skipped));

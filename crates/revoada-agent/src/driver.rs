@@ -84,7 +84,7 @@ pub(crate) trait TaskDriver: Send + Sync {
     async fn prepare(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError>;
 
     /// Returns the surroundings in which the supervisor starts `run`, and creates their cgroups. It blocks.
-    fn confine(&self, _task: &TaskContext) -> Result<TaskConfinement, String> {
+    fn confine(&self, _task: &TaskContext, _progress: TaskProgress<'_>) -> Result<TaskConfinement, String> {
         Ok(TaskConfinement::default())
     }
 

@@ -92,7 +92,9 @@ impl TaskRunner {
             _ => failed(format!("cannot start the task's supervisor, {program:?}: {error}")),
         })?;
         let allocation = task.of.folder.clone();
-        let confinement = blocking(move || driver.confine(&task)).await;
+        let (notes, noted) = std::sync::mpsc::channel();
+        let confinement = blocking(move || driver.confine(&task, &|message| drop(notes.send(message)))).await;
+        noted.try_iter().for_each(|message| self.note("Driver", &message));
         let mut plan = SupervisorPlan {
             number: now_ns().max(self.of.board.borrow().task(&self.name).ended_run + 1),
             allocation,

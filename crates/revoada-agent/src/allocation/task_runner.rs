@@ -177,7 +177,7 @@ impl TaskRunner {
     /// Deals with the end of a run.
     fn conclude(&self, board: &mut AllocationBoard, run: &TaskRun) {
         let exit = run.exit.clone().unwrap_or_default();
-        if run.leader.is_some() && exit.cause != TaskEndCause::Halted {
+        if run.leader.is_some() && !matches!(exit.cause, TaskEndCause::Halted | TaskEndCause::StartFailure) {
             self.mark_started(board, run.number);
             board.record(&self.name, events::terminated(&exit));
         }

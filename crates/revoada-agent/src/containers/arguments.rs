@@ -332,6 +332,21 @@ pub(super) fn extra_hosts(options: ContainerOptions<'_>) -> Result<Vec<(String, 
     options.list("extra_hosts")?.iter().map(entry).collect()
 }
 
+/// Returns the controllers of cgroups that a task's limits need and the engine lacks.
+pub(super) fn lacking_controllers(task: &TaskContext, engine: &EngineClient) -> Vec<&'static str> {
+    let (config, resources) = (&task.spec.config, &task.spec.resources);
+    let has_ceiling = resources.memory_max_mb >= 0 || config.contains_key("memory_hard_limit");
+    let needed = [
+        ("cpu", resources.cpu_mhz > 0 || resources.cores > 0),
+        ("memory", resources.memory_mb > 0 && has_ceiling),
+        ("pids", config.contains_key("pids_limit")),
+    ];
+    let lacking = needed
+        .into_iter()
+        .filter(|(name, is_needed)| *is_needed && !engine.limits(name));
+    lacking.map(|(name, _)| name).collect()
+}
+
 /// Adds the limits that the machine can enforce.
 fn limit_flags(task: &TaskContext, engine: &EngineClient, flags: &mut EngineFlags) -> Result<(), String> {
     let (options, resources) = (ContainerOptions(&task.spec.config), &task.spec.resources);

@@ -244,6 +244,19 @@ async fn options_become_flags_and_no_value_becomes_one() {
 }
 
 #[tokio::test]
+async fn a_limit_that_the_engine_cannot_enforce_has_an_event() {
+    let (machine, events) = (TestMachine::scripted(), Mutex::new(Vec::new()));
+    let task = json!({"Config": {"pids_limit": 9}, "Resources": {"CPU": 500, "MemoryMB": 64}});
+    let note = |message| events.lock().push(message);
+    machine.drivers.prepare(&machine.task(task, 0), &note).await.unwrap();
+    let events = events.into_inner().join("\n");
+    assert!(
+        events.starts_with("The task runs without its limits of pids:"),
+        "{events}"
+    );
+}
+
+#[tokio::test]
 async fn options_that_would_reach_the_machine_unasked_fail_the_task_at_once() {
     let machine = TestMachine::scripted();
     let local = machine.task(json!({}), 0).folder.join("local");

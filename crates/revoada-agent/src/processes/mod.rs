@@ -262,9 +262,15 @@ impl TaskDriver for ProcessDriver {
         blocking(move || driver.launch(&task).map_err(refusal)).await
     }
 
-    fn confine(&self, task: &TaskContext) -> Result<TaskConfinement, String> {
+    fn confine(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskConfinement, String> {
         let mut confinement = self.surroundings(task)?;
-        confinement.cgroups = cgroups::create(&cgroup_name(task), self.limits(task));
+        let limits = self.limits(task);
+        confinement.cgroups = cgroups::create(&cgroup_name(task), limits.is_some());
+        if let Some(message) =
+            limits.and_then(|limits| cgroups::unenforced(&cgroups::limit(&confinement.cgroups, limits)))
+        {
+            progress(message);
+        }
         Ok(confinement)
     }
 

@@ -11,6 +11,7 @@ pub(crate) mod halt;
 pub(crate) mod link;
 mod logs;
 pub(crate) mod protocol;
+mod refusal;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, PipeReader, Read as _};
@@ -31,6 +32,7 @@ use logs::RotatingLog;
 use protocol::{
     LineConnection, SupervisorOrder, SupervisorPlan, SupervisorReport, TaskEndCause, TaskExit, TaskRun, line, now_ms,
 };
+use refusal::FirstOutput;
 
 use crate::driver::CommandLine;
 use crate::process_table::{self, ProcessStamp};
@@ -104,6 +106,7 @@ pub(crate) fn supervise_main(folder: &Path) -> io::Result<()> {
         timer: time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?,
         connections: vec![first],
         outputs: Vec::new(),
+        first_output: FirstOutput::default(),
         log_problem: None,
         log_report_at_ms: 0,
         leader: None,
@@ -132,6 +135,7 @@ struct TaskSupervisor {
     connections: Vec<LineConnection>,
     /// The streams that are still open.
     outputs: Vec<(PipeReader, RotatingLog)>,
+    first_output: FirstOutput,
     /// The report that the logs cannot be written, while that is so.
     log_problem: Option<String>,
     log_report_at_ms: u64,
@@ -164,6 +168,11 @@ impl TaskSupervisor {
             exit.signal = status.terminating_signal().unwrap_or(0);
             exit.code = status.exit_status().unwrap_or(128 + exit.signal);
             exit.is_out_of_memory = exit.code != 0 && cgroups::ran_out_of_memory(&self.run.cgroups);
+        }
+        if let (Some(container), TaskEndCause::Itself) = (&self.run.container, exit.cause)
+            && let Some(reason) = self.first_output.refusal(&container.id, exit.code)
+        {
+            (exit.cause, exit.message) = (TaskEndCause::StartFailure, reason);
         }
         exit
     }
@@ -451,7 +460,10 @@ impl TaskSupervisor {
         let (pipe, log) = &mut self.outputs[index];
         let written = match pipe.read(&mut chunk) {
             Ok(0) => return drop(self.outputs.remove(index)),
-            Ok(count) => log.write(&chunk[..count], self.plan.terms.logs),
+            Ok(count) => {
+                self.first_output.add(&chunk[..count]);
+                log.write(&chunk[..count], self.plan.terms.logs)
+            }
             Err(_) => return,
         };
         self.log_problem = written.err().map(|error| {

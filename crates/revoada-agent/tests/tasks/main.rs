@@ -9,7 +9,7 @@ mod bench;
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bench::{AgentBench, MS, eventually, is_alive, kinds, says, send, task};
 use futures::future::LocalBoxFuture;
@@ -65,15 +65,23 @@ fn main() -> ExitCode {
             std::thread::Builder::new().name((*name).to_owned()).spawn(run).unwrap(),
         )
     };
-    let mut code = ExitCode::SUCCESS;
-    for some in chosen.collect::<Vec<_>>().chunks(AT_A_TIME) {
+    let (chosen, began, mut failed) = (chosen.collect::<Vec<_>>(), Instant::now(), 0);
+    for some in chosen.chunks(AT_A_TIME) {
         for (name, thread) in some.iter().copied().map(start).collect::<Vec<_>>() {
             let has_passed = thread.join().is_ok();
             println!("test {name} ... {}", if has_passed { "ok" } else { "FAILED" });
-            code = if has_passed { code } else { ExitCode::FAILURE };
+            failed += usize::from(!has_passed);
         }
     }
-    code
+    // The last line of the standard harness, from which `cargo xtask test` counts.
+    println!(
+        "\ntest result: {}. {} passed; {failed} failed; 0 ignored; 0 measured; {} filtered out; finished in {:.2}s\n",
+        if failed == 0 { "ok" } else { "FAILED" },
+        chosen.len() - failed,
+        TESTS.len() - chosen.len(),
+        began.elapsed().as_secs_f64()
+    );
+    ExitCode::from(u8::from(failed > 0))
 }
 
 /// Returns true if this machine lets the agent isolate tasks.

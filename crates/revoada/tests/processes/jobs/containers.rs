@@ -121,6 +121,13 @@ async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deploymen
     assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:?}");
     rig.revoada(0, &["delete", "-f", "compose.yaml"]);
 
+    let task =
+        json!({"Name": "t", "Driver": "podman", "Config": {"image": "localhost/bb:1", "command": "no-such-program"}});
+    rig.submit(
+        0,
+        &json!({"ID": "typo", "TaskGroups": [{"Name": "g", "Tasks": [task]}]}),
+    )
+    .await;
     rig.file("deployment.yaml", DEPLOYMENT);
     let applied = rig.revoada(1, &["apply", "-f", "deployment.yaml"]);
     assert!(!applied.contains("nothing here runs it"), "{applied}");
@@ -132,6 +139,16 @@ async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deploymen
         .call_patiently(0, "GET", "/v1/job/deployment-greeter", &Value::Null)
         .await;
     assert!(!job.to_string().contains("hello"), "the Secret is in the job: {job}");
+    let status = rig.revoada(0, &["job", "status", "deployment/greeter"]);
+    assert!(status.starts_with("deployment-greeter in default"), "{status}");
+    until("the events have the engine's reason", 3 * PATIENCE, async || {
+        let all = rig.call(0, "GET", "/v1/job/typo/allocations", &Value::Null)?;
+        let events = all[0]["TaskStates"]["t"]["Events"].to_string();
+        (events.contains("Failed to start container: ") && events.contains("no-such-program"))
+            .then_some(())
+            .ok_or(events)
+    })
+    .await;
     rig.revoada(1, &["delete", "Deployment", "greeter"]);
     until("the job is purged with its resource", PATIENCE, async || {
         let jobs = rig.call(0, "GET", "/v1/jobs?prefix=deployment", &Value::Null)?;
