@@ -120,17 +120,15 @@ fn is_download(artifact: &TaskArtifact) -> bool {
 }
 
 fn of_driver(task: &TaskSpec) -> Vec<String> {
-    let is_harmless: fn(&str, &Value) -> bool = match task.driver.as_str() {
-        "docker" | "podman" => is_harmless_for_container,
-        "exec" => is_harmless_for_exec,
-        driver => return vec![format!("driver {driver}")],
-    };
-    let reaching = task.config.iter().filter(|(name, value)| !is_harmless(name, value));
-    let mut options: Vec<_> = reaching.map(|(name, value)| describe(name, value)).collect();
-    if task.driver == "exec" && !matches!(task.user.as_str(), "" | "nobody") {
-        options.push(format!("user {:?}", task.user));
+    match task.driver.as_str() {
+        "docker" | "podman" => {
+            let reaching = (task.config.iter()).filter(|(name, value)| !is_harmless_for_container(name, value));
+            reaching.map(|(name, value)| describe(name, value)).collect()
+        }
+        // It reaches what listens on the node's loopback and abstract sockets, whatever the group's network mode is.
+        "exec" => vec!["driver exec, which has the host's network".to_owned()],
+        driver => vec![format!("driver {driver}")],
     }
-    options
 }
 
 /// Names an option, with the part of its value that reaches the host.
@@ -147,14 +145,6 @@ fn describe(name: &str, value: &Value) -> String {
         _ => Some(value).filter(|value| value.is_string()),
     };
     culprit.map_or_else(|| name.to_owned(), |value| format!("{name} {value}"))
-}
-
-fn is_harmless_for_exec(name: &str, value: &Value) -> bool {
-    match name {
-        "command" | "args" | "cap_drop" => true,
-        "pid_mode" | "ipc_mode" => value == "private",
-        _ => false,
-    }
 }
 
 fn is_harmless_for_container(name: &str, value: &Value) -> bool {

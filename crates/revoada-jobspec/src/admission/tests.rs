@@ -169,8 +169,7 @@ fn reaches_host(line: &str) -> bool {
 #[test]
 fn everything_off_the_list_reaches_the_host() {
     let cases = r#"task {"Driver": "raw_exec"}
-        task {"Driver": "exec", "Config": {"command": "x"}, "User": "root"}
-        task {"Driver": "exec", "Config": {"command": "x", "pid_mode": "host"}}
+        task {"Driver": "exec", "Config": {"command": "x"}, "User": "nobody"}
         task {"Artifacts": [{"GetterSource": "git::file:///srv/x"}]}
         task {"Artifacts": [{"GetterSource": "${NOMAD_META_url}"}]}
         task {"Artifacts": [{"GetterSource": "http://u:p@127.0.0.2:8000/x"}]}
@@ -204,8 +203,7 @@ fn everything_off_the_list_reaches_the_host() {
 
 #[test]
 fn harmless_options_need_no_permission() {
-    let cases = r#"task {"Driver": "exec", "Config": {"command": "x", "args": ["y"]}, "User": "nobody"}
-        task {"User": "root", "Artifacts": [{"GetterSource": "git::https://example.invalid/x"}]}
+    let cases = r#"task {"User": "root", "Artifacts": [{"GetterSource": "git::https://example.invalid/x"}]}
         task {"Artifacts": [{"GetterSource": "https://u:${NOMAD_META_p}@example.invalid/${NOMAD_META_x}"}]}
         group {"Networks": [{"ReservedPorts": [{"Label": "a", "Value": 8080, "To": 80}]}], "Services": [{"PortLabel": "a"}]}
         config {"image": "redis:${NOMAD_META_tag}", "privileged": false, "network_mode": "bridge", "cap_drop": ["all"]}
