@@ -18,6 +18,7 @@ use hyper_util::rt::TokioIo;
 use revoada_core::Digest;
 use revoada_core::error::ErrorKind;
 use revoada_core::jobs::WorkId;
+use revoada_nomad::NomadApi;
 use revoada_store::StoreError;
 use revoada_store::access::{AccessControl, AuthenticatedCaller, CallerApi, Credential};
 use serde::{Deserialize, Serialize};
@@ -143,6 +144,11 @@ impl JobsService {
         if let Some((upgrade, key)) = websocket.filter(|_| parts.uri.path().ends_with("/exec")) {
             return self.open_websocket(&parts, upgrade, &key).await;
         }
+        if NomadApi::is_stale_read(&parts.method, &reroot(&parts.uri, path::API, ""))
+            && let Some(response) = Box::pin(self.read_stale(caller, &parts)).await
+        {
+            return response;
+        }
         match read_body(body).await {
             Ok(body) => {
                 let mut request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
@@ -151,6 +157,19 @@ impl JobsService {
             }
             Err(error) => nomad_refusal(ErrorKind::Invalid, &error.to_string()),
         }
+    }
+
+    /// Asks the leader once, and otherwise answers from this node's own state; none if it has none.
+    async fn read_stale(&self, caller: &AuthenticatedCaller, parts: &Parts) -> Option<Response> {
+        let request = Request::from_parts(parts.clone(), Body::empty());
+        if let Some(leader) = self.roster().leader()
+            && let Ok(response) = self.links().send(leader, request).await
+            && response.status() != NOT_LEADER
+            && !has_lost_lead(&response)
+        {
+            return Some(response);
+        }
+        self.answer_stale(caller, parts.clone()).await
     }
 
     /// Sends a request to the leader, and waits for one if necessary. A request that may have arrived is sent again only if

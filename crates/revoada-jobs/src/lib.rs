@@ -17,6 +17,7 @@ mod message;
 mod resources;
 mod roster;
 mod service;
+mod stale;
 
 pub use forwarding::{NOMAD_PATH, nomad_refusal};
 pub use leader::LeaderSettings;
@@ -25,3 +26,4 @@ pub use revoada_core::jobs::{HostVolume, WorkId};
 pub use revoada_nomad::JobsMember;
 pub use roster::{WorkRoster, WorkStanding};
 pub use service::{JobsService, JobsSettings};
+pub use stale::StaleReads;

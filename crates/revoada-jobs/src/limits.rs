@@ -47,6 +47,14 @@ pub const UNTRUSTED_REQUEST_COST: Duration = Duration::from_millis(50);
 pub const UNTRUSTED_BYTES_PER_SECOND: u32 = 512 << 10;
 /// The time by which an untrusted node may be ahead of both rates.
 pub const UNTRUSTED_BURST: Duration = Duration::from_secs(2);
+/// The most bytes that are kept of an untrusted node's description of its machine.
+pub const UNTRUSTED_FINGERPRINT_BYTES_MAX: usize = 32 << 10;
+/// The most bytes that are kept of its report about one allocation.
+pub const UNTRUSTED_STATE_BYTES_MAX: usize = 64 << 10;
+/// The size of its reports about all its allocations above which events are dropped.
+pub const UNTRUSTED_EVENTS_BYTES_MAX: usize = 4 << 20;
+/// The size above which services and ports are dropped too. The commit that marks the node down has all of it.
+pub const UNTRUSTED_STATES_BYTES_MAX: usize = 6 << 20;
 /// The longest wait for the body of such a request.
 pub const REQUEST_BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The longest change of an assignment.
@@ -69,3 +77,5 @@ pub const FRAME_BYTES_MAX: usize = 32 << 10;
 pub const PING_AFTER: Duration = Duration::from_secs(4);
 /// The most allocations whose nodes are remembered for connections between allocations.
 pub const LOCATIONS_MAX: usize = 4_096;
+/// The time for which a node without a leader keeps the jobs that it has loaded for a stale read.
+pub const STALE_STATE_KEPT: Duration = Duration::from_secs(10);

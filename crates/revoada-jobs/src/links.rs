@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -34,6 +35,10 @@ use crate::roster::WorkRoster;
 
 /// Answers the request of a node, which may be this one.
 pub type WorkHandler = Arc<dyn Fn(NodeId, Request) -> BoxFuture<'static, Response> + Send + Sync>;
+
+/// The address from which a request of another node has come, among its extensions.
+#[derive(Debug, Clone, Copy)]
+pub struct RequestSource(pub IpAddr);
 
 /// A request has no answer.
 #[derive(Debug, thiserror::Error)]
@@ -134,13 +139,16 @@ impl WorkLinks {
 
     /// Serves the requests of another node until its connection ends.
     pub async fn serve(&self, connection: NodeConnection) {
-        let NodeConnection { peer, frames, .. } = connection;
+        let NodeConnection {
+            peer, address, frames, ..
+        } = connection;
         let (streams_max, divisor) = match self.roster.standing(&peer) {
             Some(standing) if standing.trusted => (TRUSTED_STREAMS_MAX, 1),
             _ => (UNTRUSTED_STREAMS_MAX, UNTRUSTED_WINDOW_DIVISOR),
         };
         let handler = self.handler.clone();
-        let service = hyper::service::service_fn(move |request: Request<hyper::body::Incoming>| {
+        let service = hyper::service::service_fn(move |mut request: Request<hyper::body::Incoming>| {
+            request.extensions_mut().insert(RequestSource(address.ip()));
             let answer = handler(peer, request.map(Body::new));
             async move { Ok::<_, Infallible>(answer.await) }
         });

@@ -96,6 +96,10 @@ pub(crate) fn pool_names(state: &WorkState) -> BTreeSet<&str> {
     named.chain([ALL_POOL, DEFAULT_POOL]).collect()
 }
 
+pub(crate) fn has_pool(state: &WorkState, name: &str) -> bool {
+    [ALL_POOL, DEFAULT_POOL].contains(&name) || state.all::<WorkNode>().any(|node| node.fingerprint.pool == name)
+}
+
 fn render_pool(name: &str) -> Value {
     let description = match name {
         ALL_POOL => "Node pool with all nodes in the cluster.",

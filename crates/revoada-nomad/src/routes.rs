@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{Method, StatusCode};
+use axum::http::{Method, StatusCode, Uri};
 use axum::response::Response;
 use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
@@ -71,6 +71,15 @@ impl NomadApi {
             workers: Arc::new(Semaphore::new(WORKERS_MAX)),
             versions: RwLock::new(()),
         }))
+    }
+
+    /// Returns true for a read that any state may answer, because it has `?stale`.
+    pub fn is_stale_read(method: &Method, uri: &Uri) -> bool {
+        let is_stale = |query| NomadQuery::parse(query).is_stale().unwrap_or(false);
+        *method == Method::GET && uri.query().is_some_and(is_stale) && {
+            let path = segments_of(uri.path());
+            read_route(&path.iter().map(String::as_str).collect::<Vec<_>>()).is_some()
+        }
     }
 
     /// Answers a request whose path begins with `/v1/`.

@@ -20,7 +20,7 @@ use crate::json::{RequestFields, map_of, merged, null_if_empty, time_of};
 use crate::limits::JOB_BODY_BYTES_MAX;
 use crate::permission::{JOBS, NomadPermission};
 use crate::refusal::NomadRefusal;
-use crate::render;
+use crate::{nodes, render};
 
 /// A request with a job.
 struct SubmittedJob {
@@ -81,6 +81,20 @@ fn verb_of(state: &WorkState, job: &NamespacedName) -> AccessVerb {
     }
 }
 
+/// Refuses a job for a node pool that does not exist, as Nomad does. A job may stay in a pool that has lost its last node.
+fn require_pool(state: &WorkState, job: &JobDocument) -> Result<(), NomadRefusal> {
+    let pool = job.node_pool.as_str();
+    let stays = || (state.newest_version(&job.key())).is_some_and(|newest| newest.job.node_pool == pool);
+    if nodes::has_pool(state, pool) || stays() {
+        return Ok(());
+    }
+    let text = format!(
+        "job {:?} is in nonexistent node pool {pool:?}: a pool exists once a node names it by `jobs.pool` in its configuration",
+        job.id
+    );
+    Err(NomadRefusal::of_server(ErrorKind::Invalid, text))
+}
+
 fn warnings_text(warnings: &[String]) -> String {
     let list = warnings.join("\n* ");
     match warnings.len() {
@@ -119,6 +133,7 @@ pub(crate) async fn register(call: &mut NomadCall, body: Body, path_id: Option<&
     let standing = call.authorize(AuditedChange::of_job(verb.name(), &key), needed).await?;
     let AdmittedJob { job, mut warnings } = submitted.admitted?;
     call.require_host_access(&key, &submitted.host_options).await?;
+    require_pool(&before, &job)?;
     let create_namespace = fields.flag("CreateNamespace")? && before.get::<JobNamespace>(&key.namespace).is_none();
     if create_namespace {
         let needed = NomadPermission::on_own_namespace(AccessVerb::Create, &key.namespace);
@@ -167,6 +182,7 @@ pub(crate) async fn plan(call: &mut NomadCall, body: Body, path_id: &str) -> Nom
     let needed = verbs.map(|verb| NomadPermission::on_job(verb, JOBS, &submitted.key));
     call.require_all(&needed).await?;
     let AdmittedJob { job, warnings } = submitted.admitted?;
+    require_pool(&state, &job)?;
     let (with_diff, now_ns, index) = (submitted.fields.flag("Diff")?, call.cluster().now_ns(), state.index());
     let plan = move || plan_of(&state, job, with_diff, now_ns);
     let plan = call.server.offload(Box::new(plan)).await?;

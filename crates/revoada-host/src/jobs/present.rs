@@ -66,6 +66,7 @@ impl NodeJobs {
             clock_ms: node.options.clock_ms.clone(),
             entropy: node.options.entropy.clone(),
             metrics: node.metrics,
+            stale: revoada_jobs::StaleReads::default(),
         };
         let mut jobs = Self::start_agent(place, Some(leader)).await?;
         jobs.listeners = Some(listeners);

@@ -1,6 +1,7 @@
 //! The leader's answers to other nodes. An untrusted one gets only what concerns its own allocations.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -11,19 +12,20 @@ use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_core::jobs::{
     Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
-    NamespacedName, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState,
+    NamespacedName, NodeFingerprint, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState,
 };
 use revoada_nomad::{JobsCluster as _, WorkFailure, reader_with_host_options};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::term::{AgentContact, TermState};
-use super::{DEPOSED_HEADER, LeadingTerm};
+use super::{DEPOSED_HEADER, LeadingTerm, reports};
 use crate::assignment::StreamedAssignment;
 use crate::forwarding::{ForwardedCaller, nomad_refusal};
 use crate::limits::{
     HEARTBEAT_FULL_BYTES, HEARTBEAT_WAIT_MAX, ID_BYTES_MAX, REQUEST_BYTES_MAX, UNTRUSTED_HEARTBEAT_BYTES_MAX,
 };
+use crate::links::RequestSource;
 use crate::message::{
     Heartbeat, HeartbeatAnswer, ResourceJob, encode, not_leader, path, read_json, read_within, reroot,
 };
@@ -76,7 +78,7 @@ impl LeadingTerm {
         let uri = request.uri().clone();
         let answered = match uri.path() {
             other if !may_ask(&standing, other) => return StatusCode::FORBIDDEN.into_response(),
-            path::HEARTBEAT => term.heartbeat(peer, standing, request.into_body()).await,
+            path::HEARTBEAT => term.heartbeat(peer, standing, request).await,
             path::ASSIGNMENT => term.assignment(node, &standing).await,
             path::LOCATE => term.locate(node, &standing, request.into_body()).await,
             path::RESOURCE => term.run_resource(request.into_body()).await,
@@ -109,8 +111,9 @@ impl LeadingTerm {
 }
 
 impl TermState {
-    async fn heartbeat(&self, key: NodeId, standing: WorkStanding, body: Body) -> Result<Response, WorkFailure> {
-        let node = WorkId::of_bytes(key.as_bytes());
+    async fn heartbeat(&self, key: NodeId, standing: WorkStanding, request: Request) -> Result<Response, WorkFailure> {
+        let (node, is_trusted) = (WorkId::of_bytes(key.as_bytes()), standing.trusted);
+        let source = request.extensions().get::<RequestSource>().copied();
         // Before any wait, which is no silence of the node. A lease counts from the sending, which is earlier still.
         let arrived = Instant::now();
         self.contacts.lock().insert(node, AgentContact { key, arrived });
@@ -118,13 +121,19 @@ impl TermState {
             true => (None, REQUEST_BYTES_MAX),
             false => (Some(self.untrusted.turn(node).await), UNTRUSTED_HEARTBEAT_BYTES_MAX),
         };
-        let body = read_within(body, bytes_max, HEARTBEAT_WAIT_MAX).await;
+        let body = read_within(request.into_body(), bytes_max, HEARTBEAT_WAIT_MAX).await;
         if let Some(turn) = &mut turn {
             turn.charge(body.as_ref().map_or(bytes_max, |body| body.len()));
         }
         let heartbeat = body.and_then(|body| Ok(serde_json::from_slice(&body)?));
-        let Heartbeat { fingerprint, states } = heartbeat.map_err(|error| invalid(&error))?;
+        let Heartbeat {
+            mut fingerprint,
+            states,
+        } = heartbeat.map_err(|error| invalid(&error))?;
         let known = self.committed().get::<WorkNode>(&node).cloned();
+        if let Some(RequestSource(source)) = source.filter(|_| !is_trusted) {
+            fingerprint = self.checked_fingerprint(node, fingerprint, source);
+        }
         let is_registered = known.as_ref().is_some_and(|known| {
             known.status == WorkNodeStatus::Ready
                 && (&known.name, known.trusted) == (&standing.name, standing.trusted)
@@ -152,10 +161,13 @@ impl TermState {
             answer.is_unstored |= !self.store(command).await?;
         }
         if !states.is_empty() && !answer.needs_fingerprint {
-            let states = states
+            let mut states = states
                 .into_iter()
                 .map(|(id, state)| (id, Arc::unwrap_or_clone(state)))
                 .collect();
+            if !is_trusted {
+                reports::bound_states(&self.committed(), node, &mut states);
+            }
             answer.is_unstored |= !self.store(WorkCommand::Report { node, states }).await?;
         }
         if self.restored.is_none() && !self.leasable(node).is_empty() {
@@ -163,6 +175,26 @@ impl TermState {
             answer.leased = self.leasable(node);
         }
         Ok(encode(&answer).into_response())
+    }
+
+    /// Returns the description of an untrusted node that counts; none if the known one stays. The known address is checked too,
+    /// because its rightful node may have registered later.
+    fn checked_fingerprint(
+        &self,
+        node: WorkId,
+        sent: Option<NodeFingerprint>,
+        source: IpAddr,
+    ) -> Option<NodeFingerprint> {
+        let state = self.committed();
+        let checked = |machine: &NodeFingerprint| reports::checked_address(&state, node, &machine.address, source);
+        let corrected = || {
+            let known = &state.get::<WorkNode>(&node)?.fingerprint;
+            (checked(known) != known.address).then(|| known.clone())
+        };
+        let mut machine = sent.or_else(corrected)?;
+        machine.address = checked(&machine);
+        reports::bound_fingerprint(&mut machine);
+        Some(machine)
     }
 
     /// Executes a command of a heartbeat. Returns false if the log did not take it: a full keyspace must not end leases.

@@ -8,6 +8,7 @@ mod batch;
 #[cfg(test)]
 mod fixtures;
 mod liveness;
+mod reports;
 mod storage;
 mod term;
 mod untrusted;
@@ -33,7 +34,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::agents::connected_allocation;
 use self::batch::ExecutedBatch;
-use self::storage::WorkStorage;
+pub(crate) use self::storage::WorkStorage;
 pub(crate) use self::term::LeadingTerm;
 use self::term::TermState;
 use self::untrusted::UntrustedShares;
@@ -44,6 +45,7 @@ use crate::limits::{
 };
 use crate::links::WorkLinks;
 use crate::roster::WorkRoster;
+use crate::stale::StaleReads;
 
 /// Marks an answer that was made while this node lost the lead.
 pub(crate) const DEPOSED_HEADER: &str = "x-revoada-deposed";
@@ -68,10 +70,12 @@ pub struct LeaderSettings {
     pub entropy: EntropySource,
     /// The text of `/metrics`.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
+    /// Its copy of the jobs for the time in which nobody leads.
+    pub stale: StaleReads,
 }
 
 impl LeaderSettings {
-    fn now_ns(&self) -> u64 {
+    pub(crate) fn now_ns(&self) -> u64 {
         (self.clock_ms)().saturating_mul(1_000_000)
     }
 
@@ -309,7 +313,7 @@ impl TermLoop {
 }
 
 /// Runs work on another thread. Its panic is this task's.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work)
         .await
         .map_err(tokio::task::JoinError::try_into_panic)

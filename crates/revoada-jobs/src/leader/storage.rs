@@ -103,6 +103,11 @@ impl WorkStorage {
         Ok((storage, view))
     }
 
+    /// Returns the revision of the last commit in a view; none if the view has no jobs.
+    pub fn last_commit(view: &KeyspaceView) -> Option<Revision> {
+        view.get(&counters_key()).map(|counters| counters.mod_revision)
+    }
+
     /// Reads the records. It takes a while for many.
     pub fn load(view: &KeyspaceView, seed: [u8; 32]) -> Result<WorkState, StoreError> {
         const UNREAD: &str = "the jobs cannot be read";

@@ -4,7 +4,7 @@ mod cluster;
 mod permissions;
 
 use axum::http::StatusCode;
-use revoada_core::jobs::{AllocationState, ClientStatus, ServiceInstance, WorkCommand};
+use revoada_core::jobs::{AllocationState, ClientStatus, NodeFingerprint, ServiceInstance, WorkCommand};
 use serde_json::{Value, json};
 
 use self::cluster::{Fixture, NODE, job, next_line};
@@ -28,6 +28,33 @@ async fn a_registered_job_is_read_back_with_its_evaluation_and_allocation() {
     assert_eq!(again["Changed"], "unchanged");
     let other = api.register(&api.root, job("web", "raw_exec")).await.json();
     assert_eq!(other["Changed"], "updated");
+}
+
+#[tokio::test]
+async fn a_job_needs_a_pool_that_exists_unless_it_is_there_already() {
+    let (api, mut web) = (Fixture::start().await, job("web", "docker"));
+    web["NodePool"] = "gpu".into();
+    for request in ["PUT /v1/jobs", "PUT /v1/job/web/plan"] {
+        let refused = api.ask(&api.root, request, &json!({"Job": web}).to_string()).await;
+        assert!(
+            refused
+                .text
+                .starts_with(r#"job "web" is in nonexistent node pool "gpu""#)
+        );
+    }
+    for pool in ["gpu", "default"] {
+        let registration = WorkCommand::RegisterNode {
+            node: NODE,
+            name: "node-1".to_owned(),
+            trusted: true,
+            fingerprint: NodeFingerprint {
+                pool: pool.to_owned(),
+                ..NodeFingerprint::default()
+            },
+        };
+        api.cluster.apply(registration).unwrap();
+        assert_eq!(api.register(&api.root, web.clone()).await.status, StatusCode::OK);
+    }
 }
 
 #[tokio::test]

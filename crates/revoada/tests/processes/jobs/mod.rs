@@ -4,6 +4,7 @@ mod containers;
 mod exclusive;
 mod nomad;
 mod rig;
+mod stale;
 mod switching;
 mod untrusted;
 

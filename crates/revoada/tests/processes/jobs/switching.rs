@@ -31,4 +31,6 @@ async fn a_pod_from_before_the_switch_runs_only_when_it_is_applied_again() {
         rig.call(0, "GET", "/v1/jobs", &Value::Null).unwrap()[0]["ID"],
         "pod-old"
     );
+    let status = rig.revoada(0, &["job", "status", "pod/old"]);
+    assert!(status.starts_with("pod-old in default"), "{status}");
 }

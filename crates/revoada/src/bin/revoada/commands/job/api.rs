@@ -17,7 +17,7 @@ pub const KIND: &str = "Job";
 /// A job.
 #[derive(Debug, Clone, Args)]
 pub struct NamedJob {
-    /// Name of the job
+    /// Name of the job, or its resource, as in deployment/web
     #[arg(value_name = "JOB")]
     pub name: String,
     /// Namespace of the job

@@ -111,7 +111,7 @@ pub struct ReleaseArguments {
     yes: bool,
 }
 
-pub async fn run(context: &CommandContext, arguments: JobArguments) -> CommandOutcome {
+pub async fn run(context: &CommandContext, mut arguments: JobArguments) -> CommandOutcome {
     let (format, is_list) = (
         context.out.format(OutputFormat::Table),
         matches!(arguments.what, JobSubcommand::List { .. }),
@@ -123,6 +123,14 @@ pub async fn run(context: &CommandContext, arguments: JobArguments) -> CommandOu
         return Err(context.out.unsupported(format));
     }
     api::require(context).await?;
+    if let JobSubcommand::Status(job)
+    | JobSubcommand::Stop { job, .. }
+    | JobSubcommand::Scale { job, .. }
+    | JobSubcommand::Restart { job, .. }
+    | JobSubcommand::ReleaseData(ReleaseArguments { job, .. }) = &mut arguments.what
+    {
+        tasks::resolve(context, job).await?;
+    }
     match arguments.what {
         JobSubcommand::List {
             namespace,

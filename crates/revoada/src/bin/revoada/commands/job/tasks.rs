@@ -109,6 +109,17 @@ fn tasks_of(job: &Value) -> impl Iterator<Item = (&Value, &str)> {
     })
 }
 
+/// Replaces a name such as `deployment/web` by that of its job, unless a job has this very name, as a child of `deployment` may.
+pub async fn resolve(context: &CommandContext, job: &mut NamedJob) -> Result<(), CliError> {
+    if job.name.contains('/')
+        && let Some(name) = job_names(&job.name).ok().and_then(|mut names| names.pop())
+        && job.find(context).await?.is_none()
+    {
+        job.name = name;
+    }
+    Ok(())
+}
+
 /// Returns the names of the jobs that an argument may stand for. A bare name is a Pod, or else a job.
 fn job_names(argument: &str) -> Result<Vec<String>, CliError> {
     let Some((typed, name)) = argument.split_once('/') else {
