@@ -19,6 +19,7 @@ mod message;
 mod resources;
 mod roster;
 mod service;
+mod stale;
 
 pub use extension::{AskingNode, ExtensionHandler};
 pub use forwarding::{NOMAD_PATH, nomad_refusal};
@@ -29,3 +30,4 @@ pub use revoada_core::jobs::{HostVolume, WorkId};
 pub use revoada_nomad::JobsMember;
 pub use roster::{WorkRoster, WorkStanding};
 pub use service::{JobsService, JobsSettings};
+pub use stale::StaleReads;

@@ -4,6 +4,7 @@ mod containers;
 mod exclusive;
 mod nomad;
 pub mod rig;
+mod stale;
 mod switching;
 pub mod untrusted;
 
