@@ -197,7 +197,7 @@ impl Client {
 }
 
 /// Returns the error of a refusal in Nomad's text, or in the JSON of the native API.
-fn refusal(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> ClientError {
+pub fn refusal(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> ClientError {
     if let Ok(FailureBody { error }) = serde_json::from_slice(body) {
         return ClientError::Refused(error);
     }

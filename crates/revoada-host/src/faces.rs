@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use crate::config::EtcdBounds;
 use crate::listen::EtcdRequestHandler;
+use crate::page::PageContext;
 
 /// Services of a node, for the implementation of its APIs.
 pub struct ApiContext {
@@ -47,11 +48,28 @@ pub struct EtcdApiContext {
     pub stopping: watch::Receiver<bool>,
 }
 
+/// The services of a running node.
+pub struct NodeRouters {
+    /// The API, as [`NodeApis::serve`] returns it.
+    pub api: Router,
+    /// The web page. The HTTPS listener passes it all requests for `/` and `/ui`, without a caller and from any origin: it
+    /// authenticates them itself.
+    pub page: Option<Router>,
+}
+
 /// Builds the services that answer requests.
 pub trait NodeApis: Send + Sync + 'static {
     /// Returns the service of a running node. Requests carry an [`AuthenticatedCaller`](revoada_store::access::AuthenticatedCaller) in their extensions,
     /// whose permissions the service has to check, for [`ApiContext::routes`] too.
     fn serve(&self, parts: ApiContext) -> Router;
+
+    /// As [`Self::serve`], with a web page. By default there is none.
+    fn serve_with_page(&self, parts: ApiContext, _: PageContext) -> NodeRouters {
+        NodeRouters {
+            api: self.serve(parts),
+            page: None,
+        }
+    }
 
     /// Returns the service of the etcd API, on a node that serves it.
     fn serve_etcd(&self, parts: EtcdApiContext) -> EtcdRequestHandler;

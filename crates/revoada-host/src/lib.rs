@@ -21,6 +21,7 @@ mod kubernetes;
 mod listen;
 mod login_secret;
 mod node;
+mod page;
 #[cfg(test)]
 mod pinned_file;
 mod process_metrics;
@@ -31,11 +32,12 @@ mod versions;
 pub use addresses::JOINED_AT;
 pub use backends::{BackendFailure, BackendPlace, Backends, OpenedBackend};
 pub use boot::BootError;
-pub use faces::{ApiContext, EtcdApiContext, NodeApis};
+pub use faces::{ApiContext, EtcdApiContext, NodeApis, NodeRouters};
 pub use listen::{
     ETCD_PATH, EtcdListen, EtcdListenAddress, EtcdRequestHandler, EtcdServes, ListenError, PeerCertificate,
 };
 pub use node::{ClusterNode, NodeOptions, NodeOutcome, REMOVED_FILE, RunningNode, START_LOG_TARGET, is_node_entry};
+pub use page::PageContext;
 #[cfg(feature = "kubernetes")]
 pub use revoada_kubernetes::{
     ForwardedCallRoutes, KUBECONFIG_EXTENSION, KubeconfigMade, kubernetes_version_found, look_for_programs,

@@ -1,1 +1,26 @@
-//! The web page of a revoada cluster.
+//! The web page of a revoada cluster, which every node serves on its HTTPS listener.
+//!
+//! The page is a client of the node's own API, inside the process: each view calls the API's routes as the person who is
+//! logged in, so permissions and the audit log apply without a line of code here. The node renders all HTML. One script
+//! fetches the same URL again when something has changed, and verifies the chain. Rejected: an application in the browser
+//! that calls the API itself, which needs a build tool, and a credential for the whole API within reach of a script.
+
+#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+
+mod actions;
+mod assets;
+mod calls;
+mod limits;
+mod live;
+mod login;
+mod page;
+mod parts;
+mod query;
+mod sessions;
+#[cfg(test)]
+mod tests;
+mod text;
+mod views;
+mod visit;
+
+pub use page::{PageSurroundings, WebPage};

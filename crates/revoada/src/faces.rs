@@ -30,6 +30,27 @@ impl NodeApis for NativeFaces {
             .router_with(parts.routes)
     }
 
+    #[cfg(feature = "web")]
+    fn serve_with_page(&self, mut parts: ApiContext, node: revoada_host::PageContext) -> revoada_host::NodeRouters {
+        let page = revoada_web::WebPage::new(revoada_web::PageSurroundings {
+            node: node.name,
+            address: node.address,
+            genesis: node.genesis,
+            roles: node.roles,
+            nodes_digest: node.nodes_digest,
+            revision: node.revision,
+            clock_ms: node.clock_ms,
+            entropy: node.entropy,
+            stopping: parts.stopping.clone(),
+        });
+        parts.routes = parts.routes.merge(page.api_routes());
+        let api = self.serve(parts);
+        revoada_host::NodeRouters {
+            page: Some(page.router(api.clone())),
+            api,
+        }
+    }
+
     fn serve_etcd(&self, parts: EtcdApiContext) -> EtcdRequestHandler {
         let figures = parts.metrics;
         let options = within(self.etcd.clone(), &parts.bounds);

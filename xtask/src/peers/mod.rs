@@ -11,6 +11,7 @@
 mod conda;
 mod debian;
 mod go;
+mod npm;
 mod python;
 mod rust;
 
@@ -47,6 +48,8 @@ enum PeerBuild {
     Debian(&'static str, &'static str),
     /// From packages of conda-forge, each as `NAME=VERSION`: programs in `bin`.
     Conda(&'static [&'static str]),
+    /// From a package of the npm registry: one file.
+    Npm(npm::NpmFile),
 }
 
 /// The acceptable versions of a peer that has two sources.
@@ -229,13 +232,23 @@ const PEERS: &[PeerRecipe] = &[
         puts: &["nomad"],
         made: PeerBuild::Conda(&["nomad=1.6.3"]),
     },
+    // Checks the accessibility of the web page, in the browser of the tests.
+    PeerRecipe {
+        module: "axe-core",
+        name: "axe-core",
+        puts: &["axe.min.js"],
+        made: PeerBuild::Npm(npm::NpmFile {
+            package: "axe-core@4.14.1",
+            sha256: "29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c",
+        }),
+    },
 ];
 
 /// The arguments, for `--help`.
 pub const USAGE: &str = "\
 usage: cargo xtask peers [etcd] [etcd-benchmark] [etcd-clients] [etcd-e2e] [etcd-client-rs] [etcdctl-3.4] [checker]
                          [etcd-gateway-python] [kubernetes] [kubernetes-e2e] [kubernetes-clients] [coredns] [containerd]
-                         [nomad]
+                         [nomad] [axe-core]
 
 Installs or builds the real peers that tests and benchmarks use into the cache folder, those that are named or all, and
 prints where they are. What is there already is not made again.
@@ -294,6 +307,7 @@ impl PeerRecipe {
             PeerBuild::Go(_) | PeerBuild::GoOrConda(..) | PeerBuild::Rust | PeerBuild::Python => pinned_text(&module)?,
             PeerBuild::Debian(package, program) => format!("{package} {program}\n"),
             PeerBuild::Conda(packages) => conda::pinned_text(packages),
+            PeerBuild::Npm(file) => format!("{} {}\n", file.package, file.sha256),
         };
         let ready_made = match &self.made {
             PeerBuild::GoOrConda(_, packages) if versions == PeerVersions::Any => Some(*packages),
@@ -326,6 +340,7 @@ impl PeerRecipe {
                 put(&files.join("usr/bin").join(program), bin, self.puts[0])?;
             }
             PeerBuild::Conda(packages) => install(packages)?,
+            PeerBuild::Npm(file) => file.fetch(self.puts[0], &peers.join(self.module), bin)?,
         }
         write_stamp(pinned)
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// A program or the path of a file, and the Debian package that brings it.
-const TOOLS: [(&str, &str); 22] = [
+const TOOLS: [(&str, &str); 25] = [
     ("strace", "strace"),
     ("nft", "nftables"),
     ("ip", "iproute2"),
@@ -29,6 +29,9 @@ const TOOLS: [(&str, &str); 22] = [
     ("nsenter", "util-linux"),
     ("flock", "util-linux"),
     ("git", "git"),
+    ("chromium", "chromium"),
+    ("chromedriver", "chromium-driver"),
+    ("npm", "npm"),
     ("/usr/share/zoneinfo/Asia/Tokyo", "tzdata"),
 ];
 

@@ -93,6 +93,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-store",
             "revoada-core",
             "revoada-attest",
+            // Only the tests use it, as the API behind the page.
+            "revoada-faces",
         ],
     ),
     (

@@ -56,6 +56,8 @@ impl RoutePermission {
                 Self::InHandler
             }
             (_, "nomad" | "content", ..) => Self::InHandler,
+            // A ticket for the web page grants nothing that its caller does not have.
+            (false, "ui", "tickets", "") => Self::InHandler,
             (true, "kubernetes", "user-kubeconfig" | "credential", "") => Self::InHandler,
             // Every command asks for the status to find a node.
             (true, "status" | "health" | "members" | "login", "", _) => Self::AnyUser,

@@ -21,6 +21,7 @@ use crate::listen::{
     ConnectionCredentials, HANDSHAKE_MAX, ListenerCaller, ListenerOrigins, ServiceSlot, answer, http_server,
 };
 use crate::node::NodeOptions;
+use crate::page::PageSlot;
 
 /// The HTTP API on TCP.
 pub(crate) struct HttpsListener {
@@ -62,6 +63,7 @@ impl HttpsListener {
     pub async fn serve(
         self,
         slot: ServiceSlot,
+        page: PageSlot,
         access: AccessControl,
         cluster: Digest,
         kubernetes: KubernetesEntrance,
@@ -71,7 +73,7 @@ impl HttpsListener {
         while let Some(((stream, client), place)) = connections.next().await {
             let (acceptor, access) = (self.acceptor.clone(), access.clone());
             let (slot, origins, stop) = (slot.clone(), self.origins.clone(), stop.clone());
-            let kubernetes = kubernetes.clone();
+            let (kubernetes, page) = (kubernetes.clone(), page.clone());
             tokio::spawn(async move {
                 let Some(stream) = kubernetes.divert(stream).await else {
                     return;
@@ -79,7 +81,7 @@ impl HttpsListener {
                 if let Some(tls) = handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {
                     let credentials = ConnectionCredentials::of(access, cluster, client, tls.get_ref().1);
                     let service = answer(slot, origins, ListenerCaller::Remote(Arc::new(credentials)));
-                    http_server::serve(tls, place, service, stop).await;
+                    http_server::serve(tls, place, page.before(service), stop).await;
                 }
             });
         }

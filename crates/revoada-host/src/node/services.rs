@@ -48,6 +48,7 @@ use crate::jobs::{JobsSurroundings, NodeJobs};
 use crate::kubernetes::{self, Kubernetes, KubernetesSettings, KubernetesSurroundings};
 use crate::listen::{self, ControlSocket, EtcdListener, ListenerOrigins, ServiceSlot};
 use crate::login_secret;
+use crate::page::{PageContext, PageSlot};
 use crate::process_metrics;
 use crate::roster::{self, EtcdMemberSettings};
 use crate::served::unserved;
@@ -400,10 +401,12 @@ impl NodeServices {
         if let Some(content) = &content {
             tasks.spawn(content.run(listeners.clone()));
         }
+        let page = PageSlot::default();
         let entrance = kubernetes::KubernetesEntrance::default();
         if let Some(https) = https {
             tasks.spawn(https.serve(
                 slot.clone(),
+                page.clone(),
                 access.clone(),
                 genesis.digest(),
                 entrance.clone(),
@@ -490,14 +493,18 @@ impl NodeServices {
         }
         tasks.spawn(start_log::joins(config.name.clone(), admin.clone()));
         tasks.spawn(access.keep());
-        *slot.write() = options.faces.serve(ApiContext {
+        let parts = ApiContext {
             backends,
             admin: admin.clone(),
             metrics,
             stopping: stopping_seen,
             spool,
             routes,
-        });
+        };
+        let for_page = PageContext::of(options, &genesis, &member, gossip.view());
+        let routers = options.faces.serve_with_page(parts, for_page);
+        *slot.write() = routers.api;
+        page.fill(routers.page);
         Ok(Self {
             running: RunningNode { store, admin },
             member,

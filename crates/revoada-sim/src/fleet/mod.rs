@@ -33,6 +33,7 @@ use revoada_core::topology::TopologyStrategy;
 
 pub use faults::{Faults, FaultsError, FaultsFile};
 pub use report::{Downtime, Loss, Losses, Report, Span};
+pub use run::outage::{OutageEvent, OutageForecast, OutageStep, RunningCluster, forecast_outage};
 pub use svg::timeline;
 pub use tally::Slice;
 

@@ -7,6 +7,7 @@
 
 mod failures;
 mod operator;
+pub(super) mod outage;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -150,7 +151,6 @@ pub(super) struct RefusedStep {
 
 impl<'a> Fleet<'a> {
     pub(super) fn new(genesis: &'a Genesis, options: &'a Options, end_ms: u64) -> Self {
-        let declaration = genesis.declaration();
         let mut founders: Vec<(NodeId, LocatedInitialMember)> = genesis
             .founders()
             .iter()
@@ -201,6 +201,18 @@ impl<'a> Fleet<'a> {
             membership_change_in_flight: false,
             founders: founders.into_iter().collect(),
         };
+        Self::of(genesis, options, end_ms, machines, observed)
+    }
+
+    /// Makes a cluster of these machines, in the state that its leader observes.
+    fn of(
+        genesis: &'a Genesis,
+        options: &'a Options,
+        end_ms: u64,
+        machines: Vec<FleetMachine>,
+        observed: PolicyObservations,
+    ) -> Self {
+        let declaration = genesis.declaration();
         let strategy = declaration.strategy();
         Self {
             genesis,
@@ -217,8 +229,8 @@ impl<'a> Fleet<'a> {
             queued: 0,
             streams: streams(&options.faults, options.seed, machines.len(), options.zones),
             failures: Vec::new(),
+            numbers: machines.iter().map(|machine| machine.id).zip(0..).collect(),
             machines,
-            numbers,
             split: None,
             observed,
             leader: None,

@@ -32,4 +32,5 @@ mod released;
 mod soak;
 mod strangers;
 mod support;
+mod web;
 mod wishes;

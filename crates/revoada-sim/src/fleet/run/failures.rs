@@ -62,7 +62,7 @@ impl Fleet<'_> {
         self.falls(number);
     }
 
-    fn falls(&mut self, number: usize) {
+    pub(super) fn falls(&mut self, number: usize) {
         let machine = &mut self.machines[number];
         machine.away += 1;
         machine.starts += 1;

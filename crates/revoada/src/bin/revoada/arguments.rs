@@ -171,6 +171,8 @@ Examples:
     Roles,
     /// Shows the status, and keeps it up to date
     Top(commands::top::TopArguments),
+    /// Prints a link to the web page, which logs in once
+    Ui(commands::ui::UiArguments),
     /// Creates a kubeconfig for the Kubernetes of this cluster
     Kubeconfig(commands::kubeconfig::KubeconfigArguments),
     /// Shows and rotates the CAs of the HTTPS API and of Kubernetes

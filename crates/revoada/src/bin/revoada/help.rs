@@ -20,6 +20,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "init",
             "status",
             "top",
+            "ui",
             "health",
             "events",
             "history",

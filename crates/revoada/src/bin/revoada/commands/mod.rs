@@ -56,6 +56,7 @@ pub mod target;
 pub mod token;
 pub mod top;
 pub mod trust;
+pub mod ui;
 pub mod undo;
 pub mod up;
 pub mod upgrade;
@@ -114,6 +115,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Members => Box::pin(members::members(context)),
         CliCommand::Roles => Box::pin(members::roles(context)),
         CliCommand::Top(arguments) => Box::pin(async move { top::run(context, &arguments).await }),
+        CliCommand::Ui(arguments) => Box::pin(ui::run(context, arguments)),
         CliCommand::Kubeconfig(arguments) => Box::pin(async move { kubeconfig::run(context, &arguments).await }),
         CliCommand::Certs(arguments) => Box::pin(async move { certs::run(context, &arguments).await }),
         CliCommand::Promote(of) => Box::pin(async move { wish::run(context, RoleRequest::Promote, &of).await }),

@@ -1,0 +1,153 @@
+//! Carries out an action by the same calls as its command.
+//!
+//! It runs in a task of its own, so a closed tab does not leave it half done. Rejected: answering the form with the result,
+//! which a reload would post again.
+
+use axum::http::Method;
+use axum::response::{IntoResponse as _, Redirect, Response};
+use revoada_client::versions::UndoneChange;
+use revoada_client::{Failure, PathBuilder};
+use revoada_core::error::ErrorKind;
+use revoada_core::resource::ResourceRef;
+use revoada_store::admin::kubernetes::{KUBERNETES_NODES_PATH, PodsLeft};
+use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::PageAction;
+use crate::calls::{PageCalls, nomad_path, parse};
+use crate::limits::{EVICTION_INTERVAL, EVICTION_WITHIN};
+use crate::page::SessionRequest;
+use crate::parts::{PageNotice, PageTone};
+use crate::text::{counted, listed};
+use crate::views::jobs::{JobAddress, items, text_of};
+use crate::views::resource::resource_path;
+
+/// Carries out the action of a request, and leads to a view that shows the result.
+pub async fn perform(request: SessionRequest) -> Response {
+    let action = match PageAction::parse(&request.query) {
+        Ok(action) => action,
+        Err(failure) => return failure.into_response(),
+    };
+    let next = match action {
+        PageAction::Node(RoleRequest::Remove, _) => "/ui/".to_owned(),
+        _ => action.subject_link(),
+    };
+    let done = tokio::spawn(async move {
+        let notice = match execute(&request.calls, &action).await {
+            Ok(result) => PageNotice::new(PageTone::Good, &result),
+            Err(failure) => PageNotice::of(&failure),
+        };
+        *request.login.notice.lock() = Some(notice);
+    });
+    if let Err(error) = done.await {
+        return Failure::of(ErrorKind::OutcomeUnknown, &error).into_response();
+    }
+    Redirect::to(&next).into_response()
+}
+
+/// Returns the result as a sentence.
+async fn execute(calls: &PageCalls, action: &PageAction) -> Result<String, Failure> {
+    match action {
+        PageAction::Node(request, node) => change_role(calls, *request, node).await,
+        PageAction::StopJob(job) => {
+            calls.change(Method::DELETE, &job.path(&[])).await?;
+            Ok(format!("The job {} is stopped.", job.name))
+        }
+        PageAction::RestartJob(job) => restart_job(calls, job).await,
+        PageAction::RestartAllocation(job, id) => {
+            restart_allocation(calls, job, id).await?;
+            Ok("Restarted 1 allocation.".to_owned())
+        }
+        PageAction::Undo(resource, revision) => {
+            let path = undo_path(resource, revision).build();
+            let undone: UndoneChange = parse(calls.change(Method::POST, &path).await?).await?;
+            Ok(format!(
+                "{resource} is as it was at revision {}.",
+                undone.restored_revision
+            ))
+        }
+        PageAction::Delete(resource, revision) => {
+            let path = at_revision(resource_path("/v1/resources", resource, None), revision);
+            calls.change(Method::DELETE, &path.build()).await?;
+            Ok(format!("{resource} is deleted."))
+        }
+    }
+}
+
+fn at_revision(path: PathBuilder, revision: &str) -> PathBuilder {
+    path.parameter("if_revision", Some(revision).filter(|revision| !revision.is_empty()))
+}
+
+pub fn undo_path(resource: &ResourceRef, revision: &str) -> PathBuilder {
+    at_revision(resource_path("/v1/versions", resource, Some("undo")), revision)
+}
+
+async fn change_role(calls: &PageCalls, request: RoleRequest, node: &str) -> Result<String, Failure> {
+    let path = |request: RoleRequest| {
+        PathBuilder::new("/v1/nodes")
+            .segment(node)
+            .segment(request.name())
+            .build()
+    };
+    if request == RoleRequest::Drain {
+        // A request that will be refused is refused before any Pod is evicted.
+        calls.change(Method::POST, &path(RoleRequest::MayDrain)).await?;
+        evict_pods(calls, node).await?;
+    }
+    let granted: GrantedRoleRequest = parse(calls.change(Method::POST, &path(request)).await?).await?;
+    if request == RoleRequest::Restore {
+        ask_kubernetes(calls, node, "open").await?;
+    }
+    let verb = if granted.done { "is" } else { "will be" };
+    let changed = format!("{} {verb} {}.", granted.node, request.participle());
+    Ok(granted.already.unwrap_or(changed))
+}
+
+async fn evict_pods(calls: &PageCalls, node: &str) -> Result<(), Failure> {
+    let deadline = Instant::now() + EVICTION_WITHIN;
+    loop {
+        let pods = ask_kubernetes(calls, node, "empty").await?;
+        if pods.is_empty() {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            let message = format!(
+                "{node} is not drained yet: drain it again, or restore it. It waits for {}",
+                listed(&pods)
+            );
+            return Err(Failure::new(ErrorKind::Unavailable, message));
+        }
+        sleep(EVICTION_INTERVAL).await;
+    }
+}
+
+/// Returns the Pods that still have to leave a node; none if the cluster runs no Kubernetes.
+async fn ask_kubernetes(calls: &PageCalls, node: &str, verb: &str) -> Result<Vec<String>, Failure> {
+    let path = PathBuilder::new(KUBERNETES_NODES_PATH).segment(node).segment(verb);
+    match calls.change(Method::POST, &path.build()).await {
+        Ok(answer) => Ok(parse::<PodsLeft>(answer).await?.pods),
+        Err(failure) if failure.kind == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(failure) => Err(failure),
+    }
+}
+
+async fn restart_job(calls: &PageCalls, job: &JobAddress) -> Result<String, Failure> {
+    let all: Value = calls.read(&job.path(&["allocations"])).await?;
+    let runs = |one: &&Value| one["ClientStatus"] == "running" && one["DesiredStatus"] == "run";
+    let running: Vec<&Value> = items(&all).iter().filter(runs).collect();
+    for (done, one) in running.iter().enumerate() {
+        if let Err(mut failure) = restart_allocation(calls, job, text_of(&one["ID"])).await {
+            failure
+                .causes
+                .push(format!("{done} of {} allocations were restarted", running.len()));
+            return Err(failure);
+        }
+    }
+    Ok(format!("Restarted {}.", counted(running.len() as u64, "allocation")))
+}
+
+async fn restart_allocation(calls: &PageCalls, job: &JobAddress, id: &str) -> Result<(), Failure> {
+    let path = nomad_path(&["client", "allocation", id, "restart"], &job.namespace);
+    calls.change(Method::PUT, &path.build()).await.map(drop)
+}

@@ -1,0 +1,105 @@
+//! Logging in and out: a ticket from the API, exchanged once for a cookie.
+//!
+//! The ticket is the fragment of the link, which no browser and no link previewer sends; the script posts it. Rejected: a
+//! ticket in the query, which the first `GET` of a chat program would use up.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::Json;
+use axum::extract::{Extension, State};
+use axum::http::header::{COOKIE, SET_COOKIE};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse as _, Redirect, Response};
+use revoada_client::Failure;
+use revoada_client::ui::PageTicket;
+use revoada_core::error::ErrorKind;
+use revoada_store::access::AuthenticatedCaller;
+
+use crate::assets;
+use crate::limits::{SESSION_LIFETIME, TICKET_LIFETIME};
+use crate::page::{PageState, html};
+use crate::parts::{CommandChip, PageProse};
+use crate::query::PageQuery;
+
+pub const LOGIN_PATH: &str = "/ui/login";
+
+#[derive(Template)]
+#[template(path = "login.html")]
+struct LoginPage {
+    assets: &'static str,
+    problem: Option<PageProse>,
+    command: CommandChip,
+}
+
+/// Renders the page for visitors without a session. It tells nothing about the cluster.
+pub fn ask_to_log_in(status: StatusCode, problem: Option<&str>) -> Response {
+    let page = LoginPage {
+        assets: assets::version(),
+        problem: problem.map(PageProse::new),
+        command: CommandChip::new("revoada ui"),
+    };
+    html(status, &page)
+}
+
+/// Issues a ticket to a caller of the API.
+pub async fn issue_ticket(
+    State(page): State<Arc<PageState>>,
+    Extension(caller): Extension<AuthenticatedCaller>,
+) -> Result<Json<PageTicket>, Failure> {
+    let node = page.surroundings.node.clone();
+    let Some(address) = page.surroundings.address else {
+        let message = format!(
+            "{node} has no HTTPS listener, which serves the page: add `http: {{ listen: IP:PORT }}` to its \
+             configuration, and restart it"
+        );
+        return Err(Failure::new(ErrorKind::Unsupported, message));
+    };
+    let user = caller.user().to_string();
+    let secret = page.tickets.open(caller, page.random()?)?;
+    Ok(Json(PageTicket {
+        node,
+        user,
+        origin: format!("https://{address}"),
+        path: format!("{LOGIN_PATH}#{secret}"),
+        valid_ms: TICKET_LIFETIME.as_secs() * 1_000,
+    }))
+}
+
+/// Exchanges the ticket of a form, or a whole link that was pasted into it, for a session.
+pub fn log_in(page: &PageState, headers: &HeaderMap, form: &PageQuery) -> Response {
+    let secret = form.get("ticket").trim().rsplit('#').next().unwrap_or_default();
+    let Some(ticket) = page.tickets.take(secret) else {
+        let problem = "This link was used already, has expired, or is for another node.";
+        return ask_to_log_in(StatusCode::UNAUTHORIZED, Some(problem));
+    };
+    page.sessions.take(session_secret(page, headers));
+    let opened = page
+        .random()
+        .and_then(|random| page.sessions.open(ticket.caller.clone(), random));
+    match opened {
+        Ok(secret) => with_cookie(page, &secret, SESSION_LIFETIME.as_secs(), "/ui/"),
+        Err(failure) => ask_to_log_in(failure.status(), Some(&failure.message)),
+    }
+}
+
+pub fn log_out(page: &PageState, headers: &HeaderMap) -> Response {
+    page.sessions.take(session_secret(page, headers));
+    with_cookie(page, "", 0, LOGIN_PATH)
+}
+
+/// Returns the secret in the request's cookie; empty if it has none.
+pub fn session_secret<'a>(page: &PageState, headers: &'a HeaderMap) -> &'a str {
+    let lines = headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
+    let mut cookies = lines
+        .flat_map(|line| line.split(';'))
+        .filter_map(|cookie| cookie.trim().split_once('='));
+    let own = cookies.find(|(name, _)| *name == page.cookie_name);
+    own.map_or("", |(_, secret)| secret)
+}
+
+fn with_cookie(page: &PageState, secret: &str, lifetime_s: u64, next: &str) -> Response {
+    let name = &page.cookie_name;
+    let cookie = format!("{name}={secret}; Max-Age={lifetime_s}; Path=/; Secure; HttpOnly; SameSite=Strict");
+    ([(SET_COOKIE, cookie)], Redirect::to(next)).into_response()
+}

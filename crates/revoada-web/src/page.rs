@@ -1,0 +1,234 @@
+//! The service: its routes, the checks before them, and the headers of every response.
+//!
+//! One function decides about every request, in the order of what it needs: nothing, a session, a session and its form token.
+//! Rejected: a layer for each check, with which a new route is open until somebody adds it to the right router.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use askama::DynTemplate;
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::{Request, State};
+use axum::http::header::{self, HeaderName};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::response::{Html, IntoResponse as _, Redirect, Response};
+use axum::routing::post;
+use parking_lot::Mutex;
+use revoada_client::Failure;
+use revoada_client::ui::UI_TICKETS_PATH;
+use revoada_core::error::ErrorKind;
+use revoada_core::genesis::Genesis;
+use revoada_core::roles::Roles;
+use revoada_store::access::CallerStanding;
+use revoada_store::admin::{ClusterStatus, HealthReport};
+use tokio::sync::{Semaphore, watch};
+
+use crate::calls::{PageCalls, SharedAnswer};
+use crate::limits::{FORM_BYTES_MAX, FORM_WITHIN, SESSION_LIFETIME, SIMULATIONS_MAX, STREAMS_MAX, TICKET_LIFETIME};
+use crate::live::{self, PagePulse};
+use crate::login::{self, LOGIN_PATH, ask_to_log_in};
+use crate::query::PageQuery;
+use crate::sessions::{LoginTable, PageLogin};
+use crate::{actions, assets, text, visit};
+
+/// The headers of every response: nothing from elsewhere, no inline code, no frames, no referrer.
+const HEADERS: [(&str, &str); 6] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("x-frame-options", "DENY"),
+    ("referrer-policy", "no-referrer"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+];
+
+type RandomSource = Arc<dyn Fn(&mut [u8]) -> io::Result<()> + Send + Sync>;
+
+/// The node that serves a page. The functions must not block.
+pub struct PageSurroundings {
+    /// Its name.
+    pub node: String,
+    /// The address of its HTTPS listener; without one it issues no tickets.
+    pub address: Option<SocketAddr>,
+    /// The cluster file, with the declaration that it runs.
+    pub genesis: Arc<Genesis>,
+    /// Returns the committed roles.
+    pub roles: Arc<dyn Fn() -> Arc<Roles> + Send + Sync>,
+    /// Returns a number that changes with the roles, the leader and the liveness of any node.
+    pub nodes_digest: Arc<dyn Fn() -> u64 + Send + Sync>,
+    /// Returns the keyspace's revision.
+    pub revision: Arc<dyn Fn() -> u64 + Send + Sync>,
+    /// Returns the time, in milliseconds since 1970.
+    pub clock_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
+    /// Draws secret random bytes.
+    pub entropy: RandomSource,
+    /// Becomes true when the node stops; streams end then.
+    pub stopping: watch::Receiver<bool>,
+}
+
+/// The web page of one node, with its tickets and sessions.
+pub struct WebPage(Arc<PageState>);
+
+pub struct PageState {
+    pub surroundings: PageSurroundings,
+    /// Browsers ignore ports in cookies, so the nodes of one machine need different names.
+    pub cookie_name: String,
+    pub tickets: LoginTable,
+    pub sessions: LoginTable,
+    pub streams: Arc<Semaphore>,
+    pub simulations: Arc<Semaphore>,
+    pub last_pulse: Mutex<Option<PagePulse>>,
+    pub status: SharedAnswer<ClusterStatus>,
+    pub health: SharedAnswer<HealthReport>,
+}
+
+impl WebPage {
+    /// Makes the page. It starts no task.
+    pub fn new(surroundings: PageSurroundings) -> Self {
+        let port = surroundings.address.map_or(0, |address| address.port());
+        Self(Arc::new(PageState {
+            cookie_name: format!("__Host-revoada-{port}"),
+            surroundings,
+            tickets: LoginTable::new(TICKET_LIFETIME),
+            sessions: LoginTable::new(SESSION_LIFETIME),
+            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            simulations: Arc::new(Semaphore::new(SIMULATIONS_MAX)),
+            last_pulse: Mutex::default(),
+            status: SharedAnswer::new(),
+            health: SharedAnswer::new(),
+        }))
+    }
+
+    /// Returns the route that issues tickets. It belongs into the native API, whose listeners authenticate the caller.
+    pub fn api_routes(&self) -> Router {
+        let routes = Router::new().route(UI_TICKETS_PATH, post(login::issue_ticket));
+        routes.with_state(self.0.clone())
+    }
+
+    /// Returns the service for `/` and `/ui`, which authenticates its requests itself and reads from the native API `api`.
+    pub fn router(self, api: Router) -> Router {
+        Router::new().fallback(serve).with_state((self.0, api))
+    }
+}
+
+impl PageState {
+    pub fn random(&self) -> Result<[u8; 32], Failure> {
+        let mut random = [0; 32];
+        let drawn = (self.surroundings.entropy)(&mut random);
+        drawn.map_err(|error| Failure::because(ErrorKind::Unavailable, "cannot draw a secret", &error))?;
+        Ok(random)
+    }
+
+    /// Checks a session's credential again, and ends the session if that is revoked. Returns its permissions, or the
+    /// reason why this node cannot know them now; none if there is no such session any more.
+    pub async fn admit(&self, secret: &str) -> Option<Result<CallerStanding, String>> {
+        let login = self.sessions.find(secret)?;
+        match login.caller.check(|standing| Ok(standing.clone())).await {
+            Err(error) if error.kind() == ErrorKind::Unauthenticated => {
+                self.sessions.take(secret);
+                None
+            }
+            checked => Some(checked.map_err(|error| error.to_string())),
+        }
+    }
+}
+
+/// A request of somebody who is logged in.
+pub struct SessionRequest {
+    pub page: Arc<PageState>,
+    pub login: Arc<PageLogin>,
+    pub calls: PageCalls,
+    pub query: PageQuery,
+    /// The session's permissions, or the reason why they are not known.
+    pub standing: Result<CallerStanding, String>,
+}
+
+async fn serve(State((page, api)): State<(Arc<PageState>, Router)>, request: Request) -> Response {
+    let mut response = Box::pin(route(page, api, request)).await;
+    let headers = response.headers_mut();
+    for (name, value) in HEADERS {
+        headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
+    }
+    let no_store = HeaderValue::from_static("no-store");
+    headers.entry(header::CACHE_CONTROL).or_insert(no_store);
+    response
+}
+
+async fn route(page: Arc<PageState>, api: Router, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    let (path, headers) = (head.uri.path(), &head.headers);
+    let form = match head.method {
+        Method::GET | Method::HEAD => None,
+        Method::POST => match read_form(headers, body).await {
+            Ok(form) => Some(form),
+            Err(refusal) => return refusal.into_response(),
+        },
+        _ => return (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "GET, HEAD, POST")]).into_response(),
+    };
+    match (path, &form, assets::at(path)) {
+        (_, None, Some(asset)) => return asset,
+        ("/" | "/ui", None, _) => return Redirect::to("/ui/").into_response(),
+        (LOGIN_PATH, None, _) => return ask_to_log_in(StatusCode::OK, None),
+        (LOGIN_PATH, Some(form), _) => return login::log_in(&page, headers, form),
+        _ => {}
+    }
+    let secret = login::session_secret(&page, headers);
+    let (Some(login), Some(standing)) = (page.sessions.find(secret), page.admit(secret).await) else {
+        let problem = (!secret.is_empty()).then_some("Your session has ended.");
+        return ask_to_log_in(StatusCode::UNAUTHORIZED, problem);
+    };
+    if form.as_ref().is_some_and(|form| !login.has_token(form.get("token"))) {
+        let why = "this form is not from your session: go back, and load the page again";
+        return (StatusCode::FORBIDDEN, why).into_response();
+    }
+    let caller = login.caller.clone();
+    let request = SessionRequest {
+        page,
+        login,
+        calls: PageCalls { api, caller },
+        query: PageQuery::parse(head.uri.query().unwrap_or_default()),
+        standing,
+    };
+    match (path, form.is_some()) {
+        ("/ui/logout", true) => login::log_out(&request.page, headers),
+        (actions::ACTION_PATH, true) => actions::perform(request).await,
+        (_, true) => StatusCode::NOT_FOUND.into_response(),
+        ("/ui/live", false) => live::open(&request.page, &request.login, secret),
+        ("/ui/chain/export", false) => download(&request.calls, "/v1/chain").await,
+        ("/ui/chain/trust", false) => download(&request.calls, "/v1/chain/trust").await,
+        (_, false) => visit::show(request, path, headers.contains_key("revoada-refresh")).await,
+    }
+}
+
+/// Reads a form that this page itself has sent.
+async fn read_form(headers: &HeaderMap, body: Body) -> Result<PageQuery, (StatusCode, &'static str)> {
+    // Another port of this host is the same site, and gets the cookie sent.
+    if headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin") {
+        return Err((StatusCode::FORBIDDEN, "forms of other pages are refused"));
+    }
+    match tokio::time::timeout(FORM_WITHIN, to_bytes(body, FORM_BYTES_MAX)).await {
+        Ok(Ok(bytes)) => Ok(PageQuery::parse(&String::from_utf8_lossy(&bytes))),
+        Ok(Err(_)) => Err((StatusCode::PAYLOAD_TOO_LARGE, "the form is too large")),
+        Err(_) => Err((StatusCode::REQUEST_TIMEOUT, "the form did not arrive in time")),
+    }
+}
+
+async fn download(calls: &PageCalls, path: &str) -> Response {
+    calls.bytes(path).await.into_response()
+}
+
+/// Renders a whole page.
+pub fn html(status: StatusCode, page: &dyn DynTemplate) -> Response {
+    match page.dyn_render() {
+        Ok(page) => (status, Html(text::visible(page))).into_response(),
+        Err(error) => {
+            tracing::error!(%error, "cannot render a page");
+            StatusCode::INTERNAL_SERVER_ERROR.into_response()
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! A cluster of any size without processes: three voters, one standby, and workers.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use revoada_attest::{Digest, NodeKey, Role, Transition, TransitionKind};
+use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
+use revoada_core::genesis::{Genesis, InitialMember};
+use revoada_core::roles::Roles;
+use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
+use revoada_store::admin::{
+    AdminError, ChainHead, ClusterAdmin, ClusterStatus, GrantedRoleRequest, HealthReport, RoleRequest,
+    TransitionHistory, UpgradeFinished,
+};
+use serde_json::{Value, json};
+
+/// The time of the tests, and that of the admissions an hour earlier.
+pub const NOW_MS: u64 = 1_800_000_000_000;
+const ADMITTED_MS: u64 = NOW_MS - 3_600_000;
+
+pub struct StagedCluster {
+    pub genesis: Arc<Genesis>,
+    pub roles: Arc<Roles>,
+    pub status: Mutex<ClusterStatus>,
+    /// The role requests that have arrived.
+    pub requests: Mutex<Vec<String>>,
+}
+
+impl StagedCluster {
+    pub fn of(count: usize) -> Self {
+        let (mut roles, mut nodes, mut founders) = (Roles::default(), Vec::new(), Vec::new());
+        for number in 1..=count {
+            let name = format!("node-{number}");
+            let node = NodeKey::from_seed(blake3::hash(name.as_bytes()).into()).id();
+            let role = if number <= 3 { Role::ControlPlane } else { Role::Worker };
+            nodes.push(json!({
+                "name": name, "id": node, "role": role, "state": "active", "membership": "alive", "leader": number == 1,
+                "voter": number <= 3, "learner": number == 4, "applied": 9, "lag": 0, "address": "127.0.0.1:7100",
+                "version": "1.0.0",
+            }));
+            founders.push((node, InitialMember::named(&name)));
+            let admission = Transition {
+                node,
+                name,
+                kind: TransitionKind::Admit,
+                from: None,
+                to: Some(role),
+                reason: String::new(),
+            };
+            roles.apply(&admission, ADMITTED_MS).unwrap();
+        }
+        let declaration = ClusterDeclaration::prove(prescribed_for("cluster-3m-nw", count).unwrap()).unwrap();
+        let genesis = Genesis::prove(declaration, founders, None).unwrap();
+        let status = json!({"nodes": nodes, "cluster": {
+            "id": genesis.declaration().id(), "name": "homelab", "digest": genesis.digest(), "state": "formed",
+            "revision": 7, "term": 2, "leader": "node-1",
+            "redundancy": {"voters_declared": 3, "voters": 3, "voters_caught_up": 3, "survives": 1},
+        }});
+        Self {
+            genesis: Arc::new(genesis),
+            roles: Arc::new(roles),
+            status: Mutex::new(serde_json::from_value(status).unwrap()),
+            requests: Mutex::default(),
+        }
+    }
+}
+
+fn unsupported<T>() -> Result<T, AdminError> {
+    let what = "this cluster is made up".to_owned();
+    Err(AdminError::Unsupported { what })
+}
+
+#[async_trait]
+impl ClusterAdmin for StagedCluster {
+    async fn status(&self) -> Result<ClusterStatus, AdminError> {
+        Ok(self.status.lock().clone())
+    }
+
+    async fn health(&self) -> Result<HealthReport, AdminError> {
+        Ok(HealthReport {
+            healthy: true,
+            checks: Vec::new(),
+            cluster_running: true,
+            face_running: true,
+            resource_count: 0,
+            subscriber_count: 0,
+            freshness_ms: 0,
+        })
+    }
+
+    /// Never answers.
+    async fn history(&self) -> Result<TransitionHistory, AdminError> {
+        std::future::pending().await
+    }
+
+    async fn role_wish(&self, node: &str, wish: RoleRequest, _: bool) -> Result<GrantedRoleRequest, AdminError> {
+        self.requests.lock().push(format!("{} {node}", wish.name()));
+        Ok(serde_json::from_value(json!({"node": node, "done": true})).unwrap())
+    }
+
+    async fn chain_export(&self) -> Result<Vec<u8>, AdminError> {
+        unsupported()
+    }
+
+    async fn chain_heads(&self) -> Result<Vec<ChainHead>, AdminError> {
+        unsupported()
+    }
+
+    async fn trust(&self) -> Result<String, AdminError> {
+        unsupported()
+    }
+
+    async fn excuse(&self, _: &str) -> Result<(), AdminError> {
+        unsupported()
+    }
+
+    async fn recover(&self, _: &str) -> Result<(), AdminError> {
+        unsupported()
+    }
+
+    async fn finish_upgrade(&self) -> Result<UpgradeFinished, AdminError> {
+        unsupported()
+    }
+
+    async fn permit_join(&self, _: JoinPermitRequest) -> Result<PermittedJoin, AdminError> {
+        unsupported()
+    }
+
+    async fn join_permits(&self) -> Result<JoinPermitList, AdminError> {
+        unsupported()
+    }
+
+    async fn revoke_join_permit(&self, _: &str) -> Result<(), AdminError> {
+        unsupported()
+    }
+
+    async fn renew_api_token(&self, _: Digest) -> Result<(), AdminError> {
+        unsupported()
+    }
+
+    async fn declaration(&self) -> Result<Value, AdminError> {
+        unsupported()
+    }
+
+    async fn shutdown(&self) -> Result<(), AdminError> {
+        unsupported()
+    }
+}

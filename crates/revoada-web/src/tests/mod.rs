@@ -1,0 +1,6 @@
+//! The page in front of the real native API, with resources in memory and a cluster that is made up.
+
+mod cluster;
+mod logins;
+mod rig;
+mod views;

@@ -1,0 +1,186 @@
+//! One job: its groups, its allocations with their tasks, and everything that keeps a part of it from running.
+//!
+//! Rejected: a view for each allocation, which puts one more click before its log.
+
+use std::cmp::Reverse;
+
+use askama::Template;
+use revoada_client::Failure;
+use serde_json::Value;
+
+use super::jobs::{JobAddress, fields, items, job_badge, number, require_leader, state_badge, text_of};
+use super::problems::{PageProblem, ProblemList};
+use crate::actions::{ActionList, PageAction};
+use crate::limits::SENTENCE_CHARS_MAX;
+use crate::parts::{ListPager, PageTime, StateBadge};
+use crate::query::link;
+use crate::text::{counted, cut};
+use crate::visit::{PageView, PageVisit, ViewUpdates};
+
+struct TaskRow {
+    name: String,
+    log: String,
+    /// Its restarts, and its last event if it is not simply running.
+    remark: String,
+}
+
+struct AllocationRow {
+    id: String,
+    name: String,
+    node: String,
+    node_href: String,
+    state: StateBadge,
+    created: PageTime,
+    tasks: Vec<TaskRow>,
+    restart: Option<PageAction>,
+}
+
+#[derive(Template)]
+#[template(path = "job.html")]
+struct JobPage {
+    state: StateBadge,
+    facts: Vec<(String, String)>,
+    problems: ProblemList,
+    allocations: Vec<AllocationRow>,
+    pager: ListPager,
+    actions: ActionList,
+}
+
+pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
+    require_leader(visit)?;
+    let address = JobAddress::of(&visit.request.query);
+    let calls = &visit.request.calls;
+    let paths = [
+        &[][..],
+        &["summary"],
+        &["deployment"],
+        &["evaluations"],
+        &["allocations"],
+    ]
+    .map(|part| address.path(part));
+    let (job, summary, deployment, evaluations, all) = tokio::try_join!(
+        calls.read::<Value>(&paths[0]),
+        calls.read::<Value>(&paths[1]),
+        calls.read::<Value>(&paths[2]),
+        calls.read::<Value>(&paths[3]),
+        calls.read::<Value>(&paths[4]),
+    )?;
+    let mut stubs: Vec<&Value> = items(&all).iter().collect();
+    stubs.sort_by_key(|stub| {
+        let has_ended = !matches!(text_of(&stub["ClientStatus"]), "pending" | "running");
+        let name = text_of(&stub["Name"]);
+        (
+            has_ended.then(|| Reverse(number(&stub["CreateIndex"]))),
+            name.len(),
+            name.to_owned(),
+        )
+    });
+    let actions = match job["Stop"] == true {
+        true => Vec::new(),
+        false => vec![
+            PageAction::RestartJob(address.clone()),
+            PageAction::StopJob(address.clone()),
+        ],
+    };
+    let page = JobPage {
+        state: job_badge(&job),
+        facts: facts(&job, &summary, &deployment),
+        problems: ProblemList::of(problems(&summary, &evaluations)),
+        pager: ListPager::keep(&mut stubs, &visit.request.query, "/ui/job"),
+        allocations: stubs
+            .into_iter()
+            .map(|stub| allocation(visit, &address, stub))
+            .collect(),
+        actions: ActionList::of(visit, &actions),
+    };
+    PageView::of(
+        &address.name,
+        &address.command("revoada job status"),
+        ViewUpdates::Data,
+        &page,
+    )
+}
+
+fn facts(job: &Value, summary: &Value, deployment: &Value) -> Vec<(String, String)> {
+    let known = [
+        ("Namespace", text_of(&job["Namespace"]).to_owned()),
+        ("Type", text_of(&job["Type"]).to_owned()),
+        ("Version", number(&job["Version"]).to_string()),
+        ("Deployment", text_of(&deployment["StatusDescription"]).to_owned()),
+    ];
+    let known = known.into_iter().filter(|(_, value)| !value.is_empty());
+    let groups = items(&job["TaskGroups"]).iter().map(|group| {
+        let name = text_of(&group["Name"]);
+        let counts = ["Running", "Starting", "Queued", "Failed", "Lost", "Complete"]
+            .map(|state| (state, number(&summary["Summary"][name][state])));
+        let counts = counts.iter().filter(|(state, count)| *count > 0 || *state == "Running");
+        let counts: Vec<String> = counts
+            .map(|(state, count)| format!("{count} {}", state.to_lowercase()))
+            .collect();
+        (format!("Group {name}"), counts.join(", "))
+    });
+    known
+        .map(|(name, value)| (name.to_owned(), value))
+        .chain(groups)
+        .collect()
+}
+
+/// Returns the reasons why groups wait, or have no node.
+fn problems(summary: &Value, evaluations: &Value) -> Vec<PageProblem> {
+    let waiting = fields(&summary["Waiting"]);
+    let waiting = waiting.map(|(group, why)| PageProblem::new(&format!("The group {group} waits"), text_of(why)));
+    let failed = items(evaluations)
+        .iter()
+        .filter(|one| fields(&one["FailedTGAllocs"]).next().is_some());
+    let newest = failed
+        .max_by_key(|one| number(&one["ModifyIndex"]))
+        .unwrap_or(&Value::Null);
+    let queued =
+        fields(&newest["FailedTGAllocs"]).filter(|(group, _)| number(&summary["Summary"][group]["Queued"]) > 0);
+    let unplaced = queued.map(|(group, metrics)| {
+        let nodes = |count: &Value| counted(number(count), "node");
+        let none = (number(&metrics["NodesEvaluated"]) == 0).then(|| "no node is ready and eligible".to_owned());
+        let filtered = fields(&metrics["ConstraintFiltered"]);
+        let filtered = filtered.map(|(rule, count)| format!("the constraint `{rule}` excludes {}", nodes(count)));
+        let exhausted = fields(&metrics["DimensionExhausted"]);
+        let exhausted = exhausted.map(|(what, count)| format!("{what} is exhausted on {}", nodes(count)));
+        let reasons: Vec<String> = none.into_iter().chain(filtered).chain(exhausted).collect();
+        PageProblem::new(&format!("The group {group} has no node"), &reasons.join("; "))
+    });
+    waiting.chain(unplaced).collect()
+}
+
+fn allocation(visit: &PageVisit, job: &JobAddress, stub: &Value) -> AllocationRow {
+    let [id, name, node] = ["ID", "Name", "NodeName"].map(|field| text_of(&stub[field]));
+    let state = match text_of(&stub["ClientStatus"]) {
+        "running" if stub["DesiredStatus"] != "run" => "stopping",
+        "running" if stub["DeploymentStatus"]["Healthy"] == false => "unhealthy",
+        state => state,
+    };
+    let tasks = fields(&stub["TaskStates"]).map(|(task, seen)| {
+        let restarts = number(&seen["Restarts"]);
+        let event = items(&seen["Events"]).last().filter(|_| seen["State"] != "running");
+        let event = event.map(|event| cut(text_of(&event["DisplayMessage"]), SENTENCE_CHARS_MAX));
+        let remarks: Vec<String> = (restarts > 0)
+            .then(|| counted(restarts, "restart"))
+            .into_iter()
+            .chain(event)
+            .collect();
+        TaskRow {
+            name: task.clone(),
+            log: job.link("/ui/log", &[("allocation", id), ("task", task)]),
+            remark: remarks.join("; "),
+        }
+    });
+    let restart = Some(PageAction::RestartAllocation(job.clone(), id.to_owned()));
+    AllocationRow {
+        id: id.get(..8).unwrap_or(id).to_owned(),
+        name: name.strip_prefix(&format!("{}.", job.name)).unwrap_or(name).to_owned(),
+        node: node.to_owned(),
+        node_href: link("/ui/node", &[("name", node)]),
+        state: state_badge(state),
+        created: PageTime::at(number(&stub["CreateTime"]) / 1_000_000, visit.now_ms),
+        tasks: tasks.collect(),
+        restart: restart.filter(|action| matches!(state, "running" | "unhealthy") && action.obstacle(visit).is_none()),
+    }
+}

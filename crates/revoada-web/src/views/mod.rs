@@ -1,0 +1,16 @@
+//! The views. Each reads from the API, and fills the template of its name.
+//!
+//! All decisions are made in Rust, and templates only place the results. Rejected: logic in templates, whose errors point
+//! into generated code.
+
+pub mod chain;
+pub mod events;
+pub mod job;
+pub mod jobs;
+pub mod log;
+pub mod node;
+mod outage;
+pub mod overview;
+mod problems;
+pub mod resource;
+pub mod resources;

@@ -1,0 +1,193 @@
+//! "What if these two die?": the simulation's forecast for the nodes whose switches are on.
+//!
+//! The switches are parameters of the URL, so a forecast follows the cluster as it changes, and can be sent to a colleague.
+//! Rejected: keeping them in the session, which all tabs share.
+
+use std::collections::BTreeSet;
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+use revoada_client::Failure;
+use revoada_core::NodeId;
+use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
+use revoada_core::error::ErrorKind;
+use revoada_sim::fleet::{OutageEvent, OutageForecast, OutageStep, RunningCluster, forecast_outage};
+use serde_json::Value;
+
+use super::jobs::{items, runs_jobs, text_of};
+use crate::calls::{nomad_path, off_thread};
+use crate::limits::{READ_WITHIN, SUMMARY_ITEMS_MAX};
+use crate::parts::{PageProse, PageTone};
+use crate::text::{counted, listed, span};
+use crate::visit::PageVisit;
+
+struct OutageLine {
+    after: String,
+    text: String,
+}
+
+#[derive(Template)]
+#[template(path = "outage.html")]
+pub struct OutagePanel {
+    /// Empty if no switch is on.
+    question: String,
+    tone: PageTone,
+    verdict: String,
+    lines: Vec<OutageLine>,
+    remarks: Vec<PageProse>,
+    reset: String,
+}
+
+impl HtmlSafe for OutagePanel {}
+
+pub async fn forecast(visit: &PageVisit, dying: &BTreeSet<&str>) -> OutagePanel {
+    let names: Vec<String> = dying.iter().map(|name| (*name).to_owned()).collect();
+    let mut panel = OutagePanel {
+        question: String::new(),
+        tone: PageTone::Plain,
+        verdict: String::new(),
+        lines: Vec::new(),
+        remarks: Vec::new(),
+        reset: visit.request.query.link_with("/ui/", "dies", ""),
+    };
+    if names.is_empty() {
+        return panel;
+    }
+    panel.question = format!(
+        "If {} {}",
+        listed(&names),
+        if names.len() == 1 { "dies" } else { "die" }
+    );
+    match simulate(visit, dying).await {
+        Ok(forecast) => {
+            panel.describe(&forecast);
+            let work = allocations(visit, dying, forecast.survives.is_some()).await;
+            panel.remarks.extend(work.iter().map(|remark| PageProse::new(remark)));
+        }
+        Err(failure) => {
+            "No forecast".clone_into(&mut panel.verdict);
+            panel.remarks.push(PageProse::new(&failure.message));
+        }
+    }
+    panel
+}
+
+async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<OutageForecast, Failure> {
+    let (page, status, now_ms) = (&visit.request.page, visit.status.clone(), visit.now_ms);
+    // The roles hold the reasons of quarantines and the history of failures, as `history` shows them.
+    let permission = AccessRequest::of_cluster(AccessVerb::Get, cluster_resource::NODES);
+    visit.request.calls.caller.require_last_known(&permission).await?;
+    let own = &page.surroundings.node;
+    if !status
+        .nodes
+        .iter()
+        .any(|node| node.name == *own && (node.voter || node.learner))
+    {
+        let message = format!("{own} does not store the cluster's state: `revoada ui` links to a node that does");
+        return Err(Failure::new(ErrorKind::Unavailable, message));
+    }
+    let failing = status.nodes.iter().filter(|node| dying.contains(node.name.as_str()));
+    let failing: BTreeSet<NodeId> = failing.map(|node| node.id).collect();
+    let Ok(Ok(place)) = tokio::time::timeout(READ_WITHIN, page.simulations.clone().acquire_owned()).await else {
+        return Err(Failure::new(
+            ErrorKind::Exhausted,
+            "this node is busy with other simulations",
+        ));
+    };
+    let (genesis, roles) = (page.surroundings.genesis.clone(), (page.surroundings.roles)());
+    off_thread(move || {
+        let _place = place;
+        let cluster = RunningCluster {
+            genesis: &genesis,
+            roles: &roles,
+            nodes: &status.nodes,
+            now_ms,
+        };
+        forecast_outage(cluster, &failing)
+    })
+    .await
+}
+
+impl OutagePanel {
+    fn describe(&mut self, forecast: &OutageForecast) {
+        let (alive, voters) = (listed(&forecast.voters_alive), forecast.voters);
+        let Some(survives) = forecast.survives else {
+            (self.tone, self.verdict) = (PageTone::Bad, "The quorum is lost".to_owned());
+            let remark = format!(
+                "{} of {voters} voters would be left, and a quorum needs {}. Nothing is written and nobody is promoted \
+                 until a voter returns, or you run `revoada recover`.",
+                forecast.voters_alive.len(),
+                voters / 2 + 1
+            );
+            self.remarks.push(PageProse::new(&remark));
+            return;
+        };
+        let is_whole = forecast.voters_alive.len() >= forecast.voters_declared;
+        (self.tone, self.verdict) = match is_whole {
+            true => (PageTone::Good, "The quorum holds".to_owned()),
+            false => (PageTone::Warn, "The quorum holds, with fewer voters".to_owned()),
+        };
+        self.lines = forecast.steps.iter().map(line_of).collect();
+        let pauses = forecast.steps.iter().any(|step| step.event == OutageEvent::Elected);
+        let remark = format!(
+            "{}Afterwards {alive} {}, and the cluster tolerates {}.",
+            if pauses { "" } else { "Writes do not pause. " },
+            if forecast.voters_alive.len() == 1 {
+                "votes"
+            } else {
+                "vote"
+            },
+            match survives {
+                0 => "no further failure".to_owned(),
+                failures => counted(failures as u64, "more failure"),
+            }
+        );
+        self.remarks.push(PageProse::new(&remark));
+        let obstacles = forecast.why.iter().take(SUMMARY_ITEMS_MAX);
+        self.remarks.extend(obstacles.map(|why| PageProse::new(why)));
+    }
+}
+
+fn line_of(step: &OutageStep) -> OutageLine {
+    let text = match &step.event {
+        OutageEvent::Elected => "The other voters have elected a leader, and writes resume.".to_owned(),
+        OutageEvent::Detected => "The failure is detected.".to_owned(),
+        OutageEvent::Replaced { promoted, demoted } => {
+            let verb = if promoted.len() == 1 { "is" } else { "are" };
+            match (listed(promoted), listed(demoted)) {
+                (promoted, demoted) if demoted.is_empty() => format!("{promoted} {verb} promoted."),
+                (promoted, demoted) if promoted.is_empty() => format!("The voters go on without {demoted}."),
+                (promoted, demoted) => format!("{promoted} {verb} promoted in place of {demoted}."),
+            }
+        }
+    };
+    let after = match step.after_ms {
+        ms @ 0..120_000 => format!("{:.1} s", ms as f64 / 1_000.0),
+        ms => span(ms),
+    };
+    OutageLine { after, text }
+}
+
+/// Describes the allocations on the dying nodes, as far as the visitor may see them.
+async fn allocations(visit: &PageVisit, dying: &BTreeSet<&str>, keeps_quorum: bool) -> Option<String> {
+    if !runs_jobs(visit) || !visit.has_quorum() {
+        return None;
+    }
+    let path = nomad_path(&["allocations"], "*").parameter("task_states", Some(false));
+    let path = path.parameter("filter", Some(r#"ClientStatus == "running""#));
+    let all: Value = visit.request.calls.read(&path.build()).await.ok()?;
+    let lost = items(&all)
+        .iter()
+        .filter(|one| dying.contains(text_of(&one["NodeName"])));
+    let jobs: BTreeSet<&str> = lost.clone().map(|one| text_of(&one["JobID"])).collect();
+    if jobs.is_empty() {
+        return Some("No allocation runs there.".to_owned());
+    }
+    let jobs: Vec<String> = jobs.into_iter().map(str::to_owned).collect();
+    let then = match keeps_quorum {
+        true => "Other nodes take over where they have room, except for system jobs and groups whose data is there",
+        false => "Nothing replaces allocations without a quorum",
+    };
+    let count = counted(lost.count() as u64, "allocation");
+    Some(format!("{count} of {} would be lost. {then}.", listed(&jobs)))
+}

@@ -1,0 +1,235 @@
+//! The first view: the state of the cluster, its problems, and who holds which role since when.
+//!
+//! Its size does not grow with the cluster: it has one page of nodes, and reads no resources. Rejected: all nodes in one
+//! table, which is a quarter of a megabyte for a thousand.
+
+use std::collections::BTreeSet;
+
+use askama::Template;
+use axum::http::Method;
+use revoada_client::Failure;
+use revoada_core::roles::{MemberLiveness, NodeState, Roles};
+use revoada_store::admin::untrusted::UntrustedNodeStatus;
+use revoada_store::admin::{HealthReport, NodeStatus, QuorumState};
+
+use super::events::{self, EventRow};
+use super::outage::{self, OutagePanel};
+use super::problems::{self, ProblemList};
+use crate::calls::parse;
+use crate::limits::{READ_WITHIN, RECENT_EVENTS, ROWS_MAX};
+use crate::parts::{ListPager, PageTime, PageTone, StateBadge};
+use crate::query::link;
+use crate::text::counted;
+use crate::visit::{PageView, PageVisit, ViewUpdates};
+
+/// A trusted or an untrusted node.
+pub struct NodeRow<'a> {
+    pub name: &'a str,
+    pub role: &'static str,
+    /// Its part in Raft; empty if it has none.
+    pub part: &'static str,
+    /// The time of its last change of role.
+    pub since_ms: Option<u64>,
+    state: NodeState,
+    membership: MemberLiveness,
+}
+
+impl<'a> NodeRow<'a> {
+    pub fn of(node: &'a NodeStatus, roles: &Roles) -> Self {
+        let record = roles.get(&node.id).filter(|record| record.role == node.role);
+        Self {
+            name: &node.name,
+            role: node.role.name(),
+            part: match (node.leader, node.voter, node.learner) {
+                (true, ..) => "leader",
+                (_, true, _) => "voter",
+                (.., true) => "standby",
+                _ => "",
+            },
+            since_ms: record.map(|record| record.changed_at_ms.unwrap_or(record.admitted_at_ms)),
+            state: node.state,
+            membership: node.membership,
+        }
+    }
+
+    pub fn of_untrusted(node: &'a UntrustedNodeStatus) -> Self {
+        Self {
+            name: &node.name,
+            role: "untrusted",
+            part: "",
+            since_ms: None,
+            state: node.state,
+            membership: node.membership,
+        }
+    }
+
+    pub fn href(&self) -> String {
+        link("/ui/node", &[("name", self.name)])
+    }
+
+    pub fn since(&self, visit: &PageVisit) -> PageTime {
+        self.since_ms
+            .map_or_else(PageTime::default, |ms| PageTime::at(ms, visit.now_ms))
+    }
+
+    /// Returns its liveness, and its state unless that is the usual one.
+    pub fn badges(&self) -> Vec<StateBadge> {
+        let alive = match self.membership {
+            MemberLiveness::Alive => PageTone::Good,
+            MemberLiveness::Suspect => PageTone::Warn,
+            MemberLiveness::Dead => PageTone::Bad,
+        };
+        let state = (self.state != NodeState::Active).then(|| PageTone::Warn.badge(self.state.name()));
+        std::iter::once(alive.badge(self.membership.name()))
+            .chain(state)
+            .collect()
+    }
+
+    fn matches(&self, filter: &str) -> bool {
+        let words = [
+            self.name,
+            self.role,
+            self.part,
+            self.state.name(),
+            self.membership.name(),
+        ];
+        words.iter().any(|word| word.to_lowercase().contains(filter))
+    }
+
+    /// Returns true for a node that neither replicates nor has a problem.
+    fn is_ordinary(&self) -> bool {
+        self.part.is_empty() && self.state == NodeState::Active && self.membership == MemberLiveness::Alive
+    }
+}
+
+/// A number with its meaning.
+struct OverviewTile {
+    label: &'static str,
+    value: String,
+    detail: String,
+}
+
+#[derive(Template)]
+#[template(path = "overview.html")]
+struct OverviewPage<'a> {
+    visit: &'a PageVisit,
+    tone: PageTone,
+    headline: String,
+    tiles: Vec<OverviewTile>,
+    problems: ProblemList,
+    filter: &'a str,
+    nodes: Vec<NodeRow<'a>>,
+    pager: ListPager,
+    dying: BTreeSet<&'a str>,
+    /// Those of them whose switches are on other pages.
+    dying_elsewhere: Vec<&'a str>,
+    outage: OutagePanel,
+    events: Vec<EventRow>,
+}
+
+impl OverviewPage<'_> {
+    fn dies(&self, node: &NodeRow<'_>) -> bool {
+        self.dying.contains(node.name)
+    }
+}
+
+pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
+    let dying: BTreeSet<&str> = visit.request.query.all("dies").into_iter().collect();
+    let (health, events, outage) = tokio::join!(health(visit), events::read(visit), outage::forecast(visit, &dying));
+    let problems = problems::of_cluster(visit, health.as_deref());
+    let (tone, headline) = match (visit.status.cluster.state, problems.count) {
+        (QuorumState::NoQuorum, _) => (PageTone::Bad, "The cluster has no quorum".to_owned()),
+        (QuorumState::Forming, _) => (PageTone::Warn, "The cluster is forming".to_owned()),
+        (QuorumState::Formed, 0) => (PageTone::Good, "The cluster is healthy".to_owned()),
+        (QuorumState::Formed, count) => (
+            PageTone::Warn,
+            format!("The cluster works, with {}", counted(count, "problem")),
+        ),
+    };
+    let mut nodes = rows(visit);
+    let pager = ListPager::keep(&mut nodes, &visit.request.query, "/ui/");
+    let is_elsewhere = |name: &&str| nodes.iter().all(|node| node.name != *name);
+    let page = OverviewPage {
+        visit,
+        tone,
+        headline,
+        tiles: tiles(visit, health.as_deref().ok()),
+        problems,
+        filter: visit.get("filter"),
+        dying_elsewhere: dying.iter().copied().filter(is_elsewhere).collect(),
+        nodes,
+        pager,
+        dying,
+        outage,
+        // Somebody who may not read them sees none.
+        events: events::rows(visit, events.iter().flatten().take(RECENT_EVENTS)),
+    };
+    PageView::of("Overview", "revoada status", ViewUpdates::Nodes, &page)
+}
+
+async fn health(visit: &PageVisit) -> Result<std::sync::Arc<HealthReport>, Failure> {
+    let (page, calls) = (&visit.request.page, &visit.request.calls);
+    // An unhealthy cluster answers with an error's status, and the same body.
+    let call = async {
+        parse(
+            calls
+                .exchange(Method::GET, "/v1/health", READ_WITHIN)
+                .await?
+                .into_body(),
+        )
+        .await
+    };
+    page.health.get((page.surroundings.nodes_digest)(), call).await
+}
+
+/// Returns the nodes that match the filter. While they fit on one page, a change of role moves none of them.
+fn rows(visit: &PageVisit) -> Vec<NodeRow<'_>> {
+    let (roles, status) = ((visit.request.page.surroundings.roles)(), &visit.status);
+    let trusted = status.nodes.iter().map(|node| NodeRow::of(node, &roles));
+    let mut rows: Vec<_> = trusted
+        .chain(status.untrusted.iter().map(NodeRow::of_untrusted))
+        .collect();
+    let filter = visit.get("filter").trim().to_lowercase();
+    rows.retain(|row| filter.is_empty() || row.matches(&filter));
+    let is_paged = rows.len() > ROWS_MAX;
+    rows.sort_by_cached_key(|row| {
+        let (name, stem) = (row.name, row.name.trim_end_matches(|c: char| c.is_ascii_digit()));
+        let rank = [row.is_ordinary(), row.part.is_empty()].map(|is_later| is_paged && is_later);
+        (rank, stem, name.len(), name)
+    });
+    rows
+}
+
+fn tiles(visit: &PageVisit, health: Option<&HealthReport>) -> Vec<OverviewTile> {
+    let (status, cluster) = (&visit.status, &visit.status.cluster);
+    let redundancy = &cluster.redundancy;
+    let liveness = status.nodes.iter().map(|node| node.membership);
+    let liveness = liveness.chain(status.untrusted.iter().map(|node| node.membership));
+    let alive = liveness.filter(|seen| *seen == MemberLiveness::Alive).count();
+    let tile = |label, value, detail| OverviewTile { label, value, detail };
+    vec![
+        tile(
+            "Leader",
+            cluster.leader.clone().unwrap_or_else(|| "none".to_owned()),
+            format!("term {}", cluster.term),
+        ),
+        tile(
+            "Voters",
+            format!("{} of {}", redundancy.voters_caught_up, redundancy.voters_declared),
+            match redundancy.survives {
+                0 => "tolerates no failure".to_owned(),
+                failures => format!("tolerates {}", counted(failures, "failure")),
+            },
+        ),
+        tile(
+            "Nodes",
+            format!("{alive} of {}", status.nodes.len() + status.untrusted.len()),
+            "alive".to_owned(),
+        ),
+        tile(
+            "Resources",
+            health.map_or_else(|| "unknown".to_owned(), |health| health.resource_count.to_string()),
+            format!("revision {}", cluster.revision),
+        ),
+    ]
+}

@@ -1,0 +1,131 @@
+//! The problems of the cluster, each with its remedy, in the words of `status` and `health`.
+//!
+//! Rejected: checks of the page's own, which would disagree with the commands sooner or later.
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+use revoada_client::Failure;
+use revoada_core::roles::MemberLiveness;
+use revoada_store::HealthCheck;
+use revoada_store::admin::{HealthReport, NodeStatus, QuorumState};
+
+use crate::limits::SUMMARY_ITEMS_MAX;
+use crate::parts::{PageProse, PageTime};
+use crate::text::listed;
+use crate::visit::PageVisit;
+
+pub struct PageProblem {
+    title: String,
+    since: PageTime,
+    remedy: PageProse,
+}
+
+impl PageProblem {
+    pub fn new(title: &str, remedy: &str) -> Self {
+        Self {
+            title: title.to_owned(),
+            since: PageTime::default(),
+            remedy: PageProse::new(remedy),
+        }
+    }
+}
+
+/// The first problems, and the number of all.
+#[derive(Template)]
+#[template(path = "problems.html")]
+pub struct ProblemList {
+    shown: Vec<PageProblem>,
+    pub count: u64,
+    omitted: usize,
+}
+
+impl HtmlSafe for ProblemList {}
+
+impl ProblemList {
+    pub fn of(mut shown: Vec<PageProblem>) -> Self {
+        let count = shown.len();
+        shown.truncate(SUMMARY_ITEMS_MAX);
+        Self {
+            omitted: count - shown.len(),
+            count: count as u64,
+            shown,
+        }
+    }
+}
+
+pub fn of_node(visit: &PageVisit, node: &NodeStatus) -> Vec<PageProblem> {
+    let problem = |state: &str, since: &str, remedy: &str| PageProblem {
+        since: visit.time(since),
+        ..PageProblem::new(&format!("{} is {state}", node.name), remedy)
+    };
+    let down = node.down.iter().map(|down| problem("down", &down.since, &down.remedy));
+    let held = node.quarantine.iter();
+    let held = held.map(|held| problem("quarantined", &held.since, &format!("{}: {}", held.reason, held.remedy)));
+    down.chain(held).collect()
+}
+
+pub fn of_cluster(visit: &PageVisit, health: Result<&HealthReport, &Failure>) -> ProblemList {
+    let status = &visit.status;
+    let mut problems: Vec<PageProblem> = quorum(visit).into_iter().collect();
+    match health {
+        Ok(health) => {
+            let failed = health.checks.iter().filter(|check| !check.ok);
+            problems.extend(failed.filter_map(|check| of_check(visit, check)));
+        }
+        Err(failure) => problems.push(PageProblem::new("The health checks did not run", &failure.message)),
+    }
+    problems.extend(status.nodes.iter().flat_map(|node| of_node(visit, node)));
+    let silent = status
+        .untrusted
+        .iter()
+        .filter(|node| node.membership == MemberLiveness::Dead);
+    problems.extend(silent.map(|node| {
+        let remedy = format!("start it, or run `revoada remove {}` if it is gone for good", node.name);
+        PageProblem::new(&format!("{} is down", node.name), &remedy)
+    }));
+    if status.cluster.upgrade.is_some() {
+        let remedy = "`revoada upgrade status` shows what it waits for, and `revoada upgrade finish` ends it";
+        problems.push(PageProblem::new("An upgrade is not finished", remedy));
+    }
+    ProblemList::of(problems)
+}
+
+fn quorum(visit: &PageVisit) -> Option<PageProblem> {
+    let nodes = visit.status.nodes.iter();
+    let down = nodes.filter(|node| node.voter && node.membership != MemberLiveness::Alive);
+    let down = match listed(&down.map(|node| node.name.clone()).collect::<Vec<_>>()) {
+        names if names.is_empty() => "the voters that are down".to_owned(),
+        names => names,
+    };
+    match visit.status.cluster.state {
+        QuorumState::Formed => None,
+        QuorumState::Forming => Some(PageProblem::new(
+            "The first voters have not met yet",
+            "Start the initial members, and check that they reach each other.",
+        )),
+        QuorumState::NoQuorum => Some(PageProblem::new(
+            "Nothing can be written",
+            &format!("Start {down}. If a majority of the voters is lost for good, see `revoada recover --help`."),
+        )),
+    }
+}
+
+/// Returns none for a check that another problem covers.
+fn of_check(visit: &PageVisit, check: &HealthCheck) -> Option<PageProblem> {
+    let (nodes, detail) = (&visit.status.nodes, &check.detail);
+    let is_unexplained = |node: &NodeStatus| node.membership != MemberLiveness::Alive && node.down.is_none();
+    match check.name.as_str() {
+        "state" => None,
+        "redundancy" => visit.has_quorum().then(|| {
+            let remedy = format!("{detail}. Start the nodes that are down, or add one with `revoada join`.");
+            PageProblem::new("Voters are missing", &remedy)
+        }),
+        "nodes" => nodes.iter().any(is_unexplained).then(|| {
+            let remedy = format!("{detail}. Check their machines and the network.");
+            PageProblem::new("Nodes do not answer", &remedy)
+        }),
+        "shape" => Some(PageProblem::new("The cluster lacks its declared topology", detail)),
+        name if detail.starts_with("since ") && nodes.iter().any(|node| node.name == name) => None,
+        name => Some(PageProblem::new(&format!("The check “{name}” fails"), detail)),
+    }
+}

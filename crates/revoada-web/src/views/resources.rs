@@ -1,0 +1,144 @@
+//! The resources of one kind, a page at a time.
+//!
+//! The API filters by namespace and labels. A search by name reads on until it has a page of matches, within a limit.
+//! Rejected: a count beside each kind, which reads every resource for each visit.
+
+use askama::Template;
+use revoada_client::message::{ListedKind, ListedKinds, ListedResources};
+use revoada_client::versions::ChangedBy;
+use revoada_client::{Failure, PathBuilder};
+use revoada_core::resource::ResourceRef;
+use serde_json::Value;
+
+use super::jobs::{fields, text_of};
+use super::resource::{qualified_kind, resource_link};
+use crate::calls::parse;
+use crate::limits::{ROWS_MAX, SEARCH_STEP, SEARCH_STEPS_MAX, SUMMARY_ITEMS_MAX};
+use crate::parts::{ListPager, PageNotice, PageTime};
+use crate::query::link;
+use crate::text::command;
+use crate::visit::{PageView, PageVisit, ViewUpdates};
+
+const PATH: &str = "/ui/resources";
+
+struct KindTab {
+    label: String,
+    href: String,
+    is_current: bool,
+}
+
+struct ResourceRow {
+    reference: ResourceRef,
+    href: String,
+    labels: Vec<String>,
+    author: String,
+    changed: PageTime,
+}
+
+#[derive(Template)]
+#[template(path = "resources.html")]
+struct ResourcesPage<'a> {
+    visit: &'a PageVisit,
+    kinds: Vec<KindTab>,
+    /// None if the cluster has no resources.
+    chosen: Option<ListedKind>,
+    refusal: Option<PageNotice>,
+    rows: Vec<ResourceRow>,
+    pager: ListPager,
+}
+
+pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
+    let kinds = visit.read_or_stale(PathBuilder::new("/v1/kinds")).await?;
+    let ListedKinds { items: kinds } = parse(kinds.into_body()).await?;
+    let chosen = match visit.get("kind") {
+        "" => kinds.first().cloned(),
+        kind => Some(ListedKind {
+            group: visit.get("group").to_owned(),
+            kind: kind.to_owned(),
+        }),
+    };
+    let namespace = visit.get("namespace").trim();
+    let tab = |one: &ListedKind| KindTab {
+        label: match kinds.iter().filter(|other| other.kind == one.kind).count() {
+            1 => one.kind.clone(),
+            _ => qualified_kind(&one.kind, &one.group),
+        },
+        href: link(
+            PATH,
+            &[("kind", &one.kind), ("group", &one.group), ("namespace", namespace)],
+        ),
+        is_current: chosen.as_ref() == Some(one),
+    };
+    let mut page = ResourcesPage {
+        visit,
+        kinds: kinds.iter().map(tab).collect(),
+        chosen: chosen.clone(),
+        refusal: None,
+        rows: Vec::new(),
+        pager: ListPager::default(),
+    };
+    let Some(kind) = chosen else {
+        return PageView::of("Resources", "", ViewUpdates::Data, &page);
+    };
+    // The filters stay, with which people correct what was refused.
+    page.refusal = page.fill(&kind).await.err().as_ref().map(PageNotice::of);
+    let program = if namespace.is_empty() {
+        "revoada list -A"
+    } else {
+        "revoada list"
+    };
+    let options = [("-n", namespace), ("-l", visit.get("labels").trim())];
+    let command = command(program, &[&qualified_kind(&kind.kind, &kind.group)], &options);
+    PageView::of("Resources", &command, ViewUpdates::Data, &page)
+}
+
+impl ResourcesPage<'_> {
+    async fn fill(&mut self, kind: &ListedKind) -> Result<(), Failure> {
+        let visit = self.visit;
+        let given = |name: &str| Some(visit.get(name).trim()).filter(|value| !value.is_empty());
+        let (wanted, query) = (visit.get("filter").trim().to_lowercase(), &visit.request.query);
+        let first = PathBuilder::new("/v1/resources")
+            .segment(&kind.kind)
+            .parameter("group", Some(&kind.group))
+            .parameter("namespace", given("namespace"))
+            .parameter("selector", given("labels"))
+            .parameter("limit", Some(if wanted.is_empty() { ROWS_MAX } else { SEARCH_STEP }))
+            .flag("authors", true);
+        self.pager.back_label = "First";
+        self.pager.back = given("after").map(|_| query.link_with(PATH, "after", ""));
+        let mut after = given("after").map(str::to_owned);
+        for _ in 0..SEARCH_STEPS_MAX {
+            let answer = visit
+                .read_or_stale(first.clone().parameter("continue", after.take()))
+                .await?;
+            let listed: ListedResources = parse(answer.into_body()).await?;
+            let changes = listed.changed.iter().map(Option::as_ref).chain(std::iter::repeat(None));
+            let found = listed.items.iter().zip(changes);
+            let found = found.filter(|(item, _)| text_of(&item["metadata"]["name"]).to_lowercase().contains(&wanted));
+            self.rows
+                .extend(found.filter_map(|(item, changed)| row(visit, item, changed)));
+            let remaining = listed.remaining.filter(|more| wanted.is_empty() && *more > 0);
+            self.pager.position = remaining.map(|more| format!("{more} more")).unwrap_or_default();
+            after = listed.continue_token;
+            if after.is_none() || wanted.is_empty() || self.rows.len() >= ROWS_MAX {
+                break;
+            }
+        }
+        self.pager.next = after.map(|token| query.link_with(PATH, "after", &token));
+        Ok(())
+    }
+}
+
+fn row(visit: &PageVisit, item: &Value, changed: Option<&ChangedBy>) -> Option<ResourceRow> {
+    let reference = ResourceRef::of(item).ok()?;
+    let labels = fields(&item["metadata"]["labels"]).take(SUMMARY_ITEMS_MAX);
+    Some(ResourceRow {
+        href: resource_link("/ui/resource", &reference, &[]),
+        reference,
+        labels: labels
+            .map(|(name, value)| format!("{name}={}", text_of(value)))
+            .collect(),
+        author: changed.map(|changed| changed.author.clone()).unwrap_or_default(),
+        changed: changed.map(|changed| visit.time(&changed.time)).unwrap_or_default(),
+    })
+}

@@ -1,0 +1,328 @@
+//! The web page in headless Chromium, against a cluster of real processes.
+//!
+//! One test goes through all scenes, because starting the cluster and the browser takes longer than most of them.
+
+mod browser;
+mod rig;
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+
+use crate::jobs::raw_job;
+use crate::support::{PATIENCE, TestCluster, program, until};
+use browser::{ENTER, ESCAPE};
+use rig::WebRig;
+
+#[tokio::test]
+#[ignore = "needs chromium, chromedriver"]
+async fn an_operator_runs_a_cluster_from_the_browser() {
+    let mut rig = WebRig::start().await;
+    logs_in_once(&rig).await;
+    undoes_a_change_by_keyboard(&rig).await;
+    reads_a_log(&rig).await;
+    a_viewer_only_looks(&rig).await;
+    rig.log_in(&rig.run("ui")).await;
+    let delay = watches_a_takeover(&mut rig).await;
+    println!("the promotion was on the page after {delay:?}");
+    verifies_the_chain(&rig).await;
+    outlives_the_quorum(&mut rig).await;
+    loads_nothing_from_elsewhere(&rig).await;
+}
+
+#[tokio::test]
+#[ignore = "long: needs REVOADA_BIN, chromium, chromedriver"]
+async fn a_change_of_role_is_on_the_page_within_half_a_second() {
+    let mut rig = WebRig::start().await;
+    rig.log_in(&rig.run("ui")).await;
+    let delay = watches_a_takeover(&mut rig).await;
+    println!("the promotion was on the page after {delay:?}");
+    assert!(delay <= Duration::from_millis(500), "{delay:?}");
+}
+
+#[tokio::test]
+async fn a_node_without_an_https_listener_says_how_to_get_one() {
+    let mut cluster = TestCluster::prepare("solo", 1);
+    cluster.nodes[0].config.http = None;
+    cluster.start_all();
+    cluster.settled().await;
+    let mut command = std::process::Command::new(program());
+    let output = command
+        .arg("ui")
+        .arg("--endpoint")
+        .arg(&cluster.nodes[0].config.folder)
+        .output()
+        .unwrap();
+    let told = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && told.contains("add `http: { listen: IP:PORT }`"),
+        "{told}"
+    );
+}
+
+async fn logs_in_once(rig: &WebRig) {
+    let (browser, link) = (&rig.browser, rig.run("ui"));
+    rig.open("/").await;
+    browser.shows("main", "revoada ui").await;
+    rig.inspect("login").await;
+    rig.log_in(&link).await;
+    let seen = browser
+        .script("return [location.href, document.cookie, (await fetch('/v1/status')).status]")
+        .await;
+    assert_eq!(seen, json!([format!("{}/ui/", rig.origin), "", 401]));
+    let history = browser.devtools("Page.getNavigationHistory", json!({})).await;
+    let mut entries = history["entries"].as_array().unwrap().iter();
+    assert!(entries.all(|entry| entry["url"] != link), "{history}");
+    let sizes = "return ['navigation', 'resource'].flatMap(kind => performance.getEntriesByType(kind))
+        .reduce((sum, entry) => sum + entry.decodedBodySize, 0)";
+    assert!(browser.script(sizes).await.as_u64().unwrap() <= 150_000);
+    browser.click(".session button").await;
+    browser.shows("h1", "Log in").await;
+    browser.open(&link).await;
+    browser.shows("main", "This link was used already").await;
+    rig.log_in(&rig.run("ui")).await;
+}
+
+async fn undoes_a_change_by_keyboard(rig: &WebRig) {
+    let browser = &rig.browser;
+    let metadata = json!({"name": "web", "namespace": "shop", "labels": {"app": "web"}});
+    let of_kind = |kind, value| json!({"kind": kind, "metadata": metadata, "data": {"greeting": value}});
+    rig.apply(&of_kind("ConfigMap", "hello"));
+    rig.open("/ui/resources").await;
+    rig.inspect("resources").await;
+    browser.click("tbody a").await;
+    rig.apply(&of_kind("ConfigMap", "<b>oops</b>"));
+    browser.shows("#history ins", "<b>oops</b>").await;
+    rig.inspect("resource").await;
+    browser.tab_to("#action-Undo a").await;
+    browser.press(ENTER).await;
+    browser
+        .shows("dialog", "revoada undo ConfigMap web -n shop --if-revision")
+        .await;
+    rig.inspect("question").await;
+    browser.press(ESCAPE).await;
+    assert!(browser.has_focus("#action-Undo a").await);
+    browser.press(ENTER).await;
+    browser.shows("dialog ins", "hello").await;
+    browser.tab_to("dialog .primary").await;
+    browser.press(ENTER).await;
+    browser.shows("#result", "is as it was").await;
+    assert!(rig.run("get ConfigMap web -n shop").contains("hello"));
+
+    browser.click("#action-Delete a").await;
+    browser.click("dialog .primary").await;
+    browser.shows("#document", "This resource is deleted").await;
+    browser.click("#action-Undo a").await;
+    browser.click("dialog .primary").await;
+    browser.shows("#document", "greeting: hello").await;
+
+    rig.apply(&of_kind("Secret", "hunter1"));
+    rig.apply(&of_kind("Secret", "hunter2"));
+    rig.open("/ui/resource?kind=Secret&namespace=shop&name=web").await;
+    browser.click("#action-Undo a").await;
+    browser.shows("dialog del", "(masked)").await;
+    assert_eq!(
+        browser
+            .script("return document.body.innerHTML.includes('hunter')")
+            .await,
+        false
+    );
+}
+
+async fn reads_a_log(rig: &WebRig) {
+    let (browser, gate) = (&rig.browser, rig.jobs.cluster.path().join("gate"));
+    let script = format!(
+        "printf '\\033[31m<b>first</b>\\033[0m\\n'; until [ -e {} ]; do sleep 0.1; done; echo second; exec sleep 600",
+        gate.display()
+    );
+    rig.jobs.submit(rig.node, &raw_job("clock", &script)).await;
+    rig.open("/ui/jobs").await;
+    browser.shows("tbody", "1 running").await;
+    rig.inspect("jobs").await;
+    browser.click("tbody a").await;
+    browser.shows("#allocations", "Restart").await;
+    rig.inspect("job").await;
+    browser.click("a.task").await;
+    browser.shows("#log", "<b>first</b>").await;
+    std::fs::write(gate, "").unwrap();
+    browser.shows("#log", "<b>first</b>\nsecond").await;
+    rig.inspect("log").await;
+
+    rig.open("/ui/job?name=clock").await;
+    browser.click("#allocations [data-asks]").await;
+    browser.click("dialog .primary").await;
+    browser.shows("#allocations", "1 restart").await;
+    let node = browser
+        .script("return document.querySelector('#allocations td a').textContent")
+        .await;
+    rig.open(&format!("/ui/?dies={}", node.as_str().unwrap())).await;
+    browser.shows("#outage", "1 allocation of clock").await;
+    rig.open("/ui/job?name=clock").await;
+    browser.click("#action-Stop a").await;
+    browser.click("dialog .primary").await;
+    browser.shows("#facts", "stopped").await;
+    assert!(rig.run("audit").contains("clock"));
+}
+
+async fn a_viewer_only_looks(rig: &WebRig) {
+    let browser = &rig.browser;
+    let token = rig.run("token create --as ada --role view");
+    rig.log_in(&rig.run_with_token(&token, "ui")).await;
+    rig.open("/ui/resource?kind=Secret&namespace=shop&name=web").await;
+    browser.shows("h1", "Not allowed").await;
+    rig.inspect("refusal").await;
+    rig.open("/ui/resource?kind=ConfigMap&namespace=shop&name=web").await;
+    browser.shows("#action-Delete:has(:disabled)", "may not delete").await;
+    rig.run("user remove ada");
+    browser.shows("main", "Your session has ended").await;
+}
+
+/// Returns the time from the block of the promotion to the change of the page.
+async fn watches_a_takeover(rig: &mut WebRig) -> Duration {
+    let (leader, workers) = (
+        rig.jobs.cluster.leader().await,
+        rig.jobs.cluster.followers_and_workers().await.1,
+    );
+    let victim = if leader == rig.node {
+        rig.jobs.cluster.followers_and_workers().await.0[0]
+    } else {
+        leader
+    };
+    let (dying, heir, browser) = (rig.name(victim), rig.name(workers[0]), &rig.browser);
+    let switch = format!("#node-{dying} [role=switch]");
+    browser.tab_to(&switch).await;
+    browser.press(' ').await;
+    browser
+        .shows("#outage", &format!("{heir} is promoted in place of {dying}"))
+        .await;
+    rig.inspect("overview").await;
+    let watch = format!(
+        "const role = () => document.querySelector('#node-{heir} .role').textContent;
+        new MutationObserver(() => role().includes('control-plane') && (window.promoted ??= Date.now()))
+            .observe(document.body, {{ subtree: true, childList: true, characterData: true }});"
+    );
+    browser.script(&watch).await;
+
+    rig.jobs.cluster.nodes[victim].kill();
+    browser.shows(&format!("#node-{heir}"), "voter").await;
+    browser.shows("#problems", &format!("{dying} is down")).await;
+    assert!(browser.has_focus(&format!("{switch}:checked")).await);
+    let shown = Duration::from_millis(browser.script("return window.promoted").await.as_u64().unwrap());
+    let history: Value = serde_json::from_str(&rig.run("history -o json")).unwrap();
+    let mut blocks = history["items"].as_array().unwrap().iter().rev();
+    let promotion = blocks.find(|block| block["transition"] == "promote").unwrap();
+    let committed: SystemTime = humantime::parse_rfc3339(promotion["time"].as_str().unwrap()).unwrap();
+    rig.inspect("takeover").await;
+    browser.click(&format!("#node-{dying} a")).await;
+    browser.shows("#actions", &format!("revoada remove {dying}")).await;
+    rig.inspect("node").await;
+    rig.open("/ui/events").await;
+    browser.shows("tbody", "node-down").await;
+    rig.inspect("events").await;
+    (UNIX_EPOCH + shown).duration_since(committed).unwrap_or_default()
+}
+
+/// Verifies the real export, and copies of it in which the last block is damaged in four ways.
+const TAMPERING: &str = "
+    const { verifyChain, deriveKey } = await import(document.querySelector('script').src);
+    const real = new Uint8Array(await (await fetch('/ui/chain/export')).arrayBuffer());
+    const trust = await (await fetch('/ui/chain/trust')).text();
+    const starts = [];
+    for (let at = 84; real[at] === 66; at += 40 + new DataView(real.buffer).getUint32(at + 4)) starts.push(at);
+    const [start, end] = [starts.at(-1), real.length - 68 - 32];
+    const changed = (at, isSealed) => {
+        const bytes = real.slice();
+        bytes[at] ^= 1;
+        const seal = deriveKey('revoada 2026-11 attest export part v1', bytes.subarray(start, end));
+        if (isSealed) bytes.set(seal.match(/../g).map(pair => parseInt(pair, 16)), end);
+        return bytes;
+    };
+    const swapped = Uint8Array.of(...real.subarray(0, starts.at(-2)), ...real.subarray(start, end + 32),
+        ...real.subarray(starts.at(-2), start), ...real.subarray(end + 32));
+    const files = [real, changed(end - 1, false), changed(end - 1, true), changed(start + 8 + 66 + 40, true), swapped];
+    const problems = await Promise.all(files.map(async file => (await verifyChain(file, trust)).blocks.at(-1).problem ?? ''));
+    const digests = [0, 64, 1024, 1025, 5000].map(size => deriveKey('test', new Uint8Array(size).map((_, at) => at % 251)));
+    return { problems, digests };";
+
+async fn verifies_the_chain(rig: &WebRig) {
+    let browser = &rig.browser;
+    rig.open("/ui/chain").await;
+    browser.shows("#verdict", "Verified by this browser").await;
+    browser.shows(".timeline li.good:first-child", "witnessed by").await;
+    browser.click("#trust summary").await;
+    let keys = browser
+        .script("return document.querySelector('textarea').value.trim()")
+        .await;
+    assert_eq!(keys, rig.run("chain trust"));
+    rig.inspect("chain").await;
+
+    let found = browser.script(TAMPERING).await;
+    let problems = [
+        "",
+        "its bytes were changed",
+        "its signature is wrong",
+        "a witness did not sign it",
+        "it does not follow the block before",
+    ];
+    assert_eq!(found["problems"], json!(problems));
+    let digests = [0, 64, 1_024, 1_025, 5_000].map(|size: usize| {
+        let bytes: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
+        blake3::Hash::from(blake3::derive_key("test", &bytes)).to_string()
+    });
+    assert_eq!(found["digests"], json!(digests));
+
+    // Words that were not signed are replaced, and so is the verdict under other keys.
+    let forge = "document.querySelector('[data-signed=reason]').textContent = 'forged';
+        document.querySelector('#trust button').click();
+        await new Promise(resolve => setTimeout(resolve));
+        return document.body.innerText.includes('forged')";
+    assert_eq!(browser.script(forge).await, false);
+    browser
+        .script("document.querySelector('textarea').value = 'ab'.repeat(32) + ' stranger'")
+        .await;
+    browser.click("#trust button").await;
+    browser.shows("#verdict", "The chain is not valid").await;
+    browser.shows(".timeline li.bad", "its signer is not trusted").await;
+    rig.inspect("tampered").await;
+}
+
+async fn outlives_the_quorum(rig: &mut WebRig) {
+    rig.open("/ui/").await;
+    for (index, node) in rig.jobs.cluster.nodes.iter_mut().enumerate() {
+        if index != rig.node {
+            node.kill();
+        }
+    }
+    rig.browser.shows(".headline", "The cluster has no quorum").await;
+    rig.log_in(&rig.run("ui")).await;
+    rig.inspect("no-quorum").await;
+    rig.open("/ui/resource?kind=ConfigMap&namespace=shop&name=web").await;
+    rig.browser.shows("#stale", "may be stale").await;
+    rig.browser.shows("#document", "greeting: hello").await;
+    rig.jobs.cluster.nodes[rig.node].kill();
+    rig.browser.shows("#offline", "revoada ui").await;
+    rig.inspect("offline").await;
+}
+
+async fn loads_nothing_from_elsewhere(rig: &WebRig) {
+    let mut urls = Vec::new();
+    until("the requests are logged", PATIENCE, async || {
+        let events = rig.browser.log("performance").await;
+        let events = events.iter().map(|event| serde_json::from_str::<Value>(event).unwrap());
+        let of_page = events.filter(|event| {
+            let document = event["message"]["params"]["documentURL"].as_str();
+            document.is_some_and(|url| url.starts_with(&rig.origin))
+        });
+        urls.extend(
+            of_page.filter_map(|event| Some(event["message"]["params"]["request"]["url"].as_str()?.to_owned())),
+        );
+        (!urls.is_empty()).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    urls.retain(|url| !url.starts_with(&format!("{}/", rig.origin)));
+    assert_eq!(urls, [""; 0]);
+    // Refused and failed requests are expected; errors of the script and of the content security policy are not.
+    let mut errors = rig.browser.log("browser").await;
+    errors.retain(|error| !error.contains("Failed to load resource"));
+    assert_eq!(errors, [""; 0]);
+}

@@ -1,0 +1,139 @@
+//! A cluster with a job and some resources, and a browser that looks at it.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use revoada::core::declaration::{FabricFace, FaceSpec};
+use revoada::node::config::JobsConfig;
+use serde_json::{Value, json};
+
+use super::browser::TestBrowser;
+use crate::jobs::JobsRig;
+use crate::support::{TestCluster, free_address, not_run, own_loopback, patient, peer, program};
+
+pub struct WebRig {
+    pub browser: TestBrowser,
+    pub jobs: JobsRig,
+    /// The node that serves the page, and its URL.
+    pub node: usize,
+    pub origin: String,
+    axe: Option<String>,
+}
+
+impl WebRig {
+    /// Starts three voters and a worker. A busy machine changes none of their roles.
+    pub async fn start() -> Self {
+        let host = own_loopback();
+        let mut cluster = TestCluster::prepare_as_at("cluster-3m-nw", &[host; 4], |draft| {
+            let region = "global".to_owned();
+            draft.face = FabricFace::new(FaceSpec::Nomad { region });
+            patient(draft);
+            draft.strategy.membership.failsafe_timeout = std::time::Duration::from_secs(3);
+        });
+        for node in &mut cluster.nodes {
+            node.config.jobs = Some(JobsConfig {
+                listen: free_address(host),
+                engine: Some("/bin/false".into()),
+                ..JobsConfig::default()
+            });
+        }
+        let mut jobs = JobsRig { cluster };
+        let (browser, ()) = tokio::join!(TestBrowser::start(), jobs.start());
+        let node = jobs.cluster.followers_and_workers().await.0[0];
+        let axe = peer("axe.min.js", "axe-core").inspect_err(|why| not_run("the checks of accessibility", why));
+        Self {
+            origin: format!(
+                "https://{}",
+                jobs.cluster.nodes[node].config.http.as_ref().unwrap().listen
+            ),
+            axe: axe.ok().map(|path| fs::read_to_string(path).unwrap()),
+            browser,
+            jobs,
+            node,
+        }
+    }
+
+    pub fn name(&self, node: usize) -> String {
+        self.jobs.cluster.nodes[node].name().to_owned()
+    }
+
+    fn output(&self, place: &[&str], line: &str) -> String {
+        let mut command = Command::new(program());
+        command
+            .current_dir(self.jobs.cluster.path())
+            .args(place)
+            .args(line.split(' '));
+        let Output { status, stdout, stderr } = command.output().unwrap();
+        assert!(status.success(), "{line}: {}", String::from_utf8_lossy(&stderr));
+        String::from_utf8(stdout).unwrap().trim().to_owned()
+    }
+
+    fn folder(&self) -> &str {
+        self.jobs.cluster.nodes[self.node].config.folder.to_str().unwrap()
+    }
+
+    /// Runs a command on the control socket of the page's node.
+    pub fn run(&self, line: &str) -> String {
+        self.output(&["--endpoint", self.folder()], line)
+    }
+
+    /// Runs a command over HTTPS.
+    pub fn run_with_token(&self, token: &str, line: &str) -> String {
+        fs::write(self.jobs.cluster.path().join("user.token"), token).unwrap();
+        let ca = format!("{}/ca.crt", self.folder());
+        self.output(
+            &["--endpoint", &self.origin, "--token", "user.token", "--ca", &ca],
+            line,
+        )
+    }
+
+    pub fn apply(&self, content: &Value) {
+        fs::write(self.jobs.cluster.path().join("applied.json"), content.to_string()).unwrap();
+        self.run("apply -f applied.json");
+    }
+
+    pub async fn log_in(&self, link: &str) {
+        self.browser.open(link).await;
+        self.browser.shows("h1", "Overview").await;
+    }
+
+    pub async fn open(&self, path: &str) {
+        self.browser.open(&format!("{}{path}", self.origin)).await;
+    }
+
+    /// Checks the present view with axe-core: light on a desk, and dark on a phone, where it has to fit. With
+    /// `REVOADA_PICTURES` it checks all four combinations, and saves pictures of them in that folder.
+    pub async fn inspect(&self, view: &str) {
+        let (browser, pictures) = (&self.browser, std::env::var_os("REVOADA_PICTURES").map(PathBuf::from));
+        if let Some(axe) = &self.axe
+            && browser.script("return !window.axe").await == true
+        {
+            browser.devtools("Runtime.evaluate", json!({"expression": axe})).await;
+        }
+        let looks = [("light", 375), ("dark", 1_440), ("dark", 375), ("light", 1_440)];
+        for (scheme, width) in &looks[if pictures.is_some() { 0 } else { 2 }..] {
+            let screen = json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false});
+            browser.devtools("Emulation.setDeviceMetricsOverride", screen).await;
+            let media = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
+            browser.devtools("Emulation.setEmulatedMedia", media).await;
+            if let Some(folder) = &pictures {
+                let picture = browser
+                    .devtools("Page.captureScreenshot", json!({"captureBeyondViewport": true}))
+                    .await;
+                let picture = STANDARD.decode(picture["data"].as_str().unwrap()).unwrap();
+                fs::write(folder.join(format!("{view}-{scheme}-{width}.png")), picture).unwrap();
+            }
+            let faults = browser.script(FAULTS).await;
+            assert_eq!(faults, json!([]), "{view}, {scheme}, {width} pixels");
+        }
+    }
+}
+
+/// Returns the violations of accessibility, and the overflow of the screen.
+const FAULTS: &str = "
+    const { violations = [] } = await window.axe?.run({ resultTypes: ['violations'], preload: false }) ?? {};
+    const faults = violations.flatMap(rule => rule.nodes.map(node => `${rule.id}: ${node.html}: ${node.failureSummary}`));
+    return document.documentElement.scrollWidth > innerWidth ? [...faults, 'wider than the screen'] : faults;";
