@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{DATA_INTERVAL, ECHO_AFTER, HEARTBEAT_INTERVAL, NODES_INTERVAL, PULSE_INTERVAL};
-use crate::page::PageState;
+use crate::page::WebPageState;
 use crate::sessions::PageLogin;
 
 /// The numbers by which changes are noticed, at one moment.
@@ -26,7 +26,7 @@ pub struct PagePulse {
     taken: Instant,
 }
 
-impl PageState {
+impl WebPageState {
     /// Returns a recent pulse, which all streams share.
     fn pulse(&self) -> PagePulse {
         let mut last = self.last_pulse.lock();
@@ -41,7 +41,7 @@ impl PageState {
 
 /// The state of one stream.
 struct LiveStream {
-    page: Arc<PageState>,
+    page: Arc<WebPageState>,
     secret: String,
     announced: PagePulse,
     nodes_at: Instant,
@@ -94,7 +94,7 @@ impl LiveStream {
 }
 
 /// Opens a stream for the session with this secret.
-pub fn open(page: &Arc<PageState>, login: &PageLogin, secret: &str) -> Response {
+pub fn open(page: &Arc<WebPageState>, login: &PageLogin, secret: &str) -> Response {
     let places = [&page.streams, &login.streams].map(|places| places.clone().try_acquire_owned());
     let [Ok(of_node), Ok(of_session)] = places else {
         // The script then asks at intervals.

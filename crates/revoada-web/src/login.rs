@@ -18,7 +18,7 @@ use revoada_store::access::AuthenticatedCaller;
 
 use crate::assets;
 use crate::limits::{SESSION_LIFETIME, TICKET_LIFETIME};
-use crate::page::{PageState, html};
+use crate::page::{WebPageState, html};
 use crate::parts::{CommandChip, PageProse};
 use crate::query::PageQuery;
 
@@ -44,7 +44,7 @@ pub fn ask_to_log_in(status: StatusCode, problem: Option<&str>) -> Response {
 
 /// Issues a ticket to a caller of the API.
 pub async fn issue_ticket(
-    State(page): State<Arc<PageState>>,
+    State(page): State<Arc<WebPageState>>,
     Extension(caller): Extension<AuthenticatedCaller>,
 ) -> Result<Json<PageTicket>, Failure> {
     let node = page.surroundings.node.clone();
@@ -67,7 +67,7 @@ pub async fn issue_ticket(
 }
 
 /// Exchanges the ticket of a form, or a whole link that was pasted into it, for a session.
-pub fn log_in(page: &PageState, headers: &HeaderMap, form: &PageQuery) -> Response {
+pub fn log_in(page: &WebPageState, headers: &HeaderMap, form: &PageQuery) -> Response {
     let secret = form.get("ticket").trim().rsplit('#').next().unwrap_or_default();
     let Some(ticket) = page.tickets.take(secret) else {
         let problem = "This link was used already, has expired, or is for another node.";
@@ -83,13 +83,13 @@ pub fn log_in(page: &PageState, headers: &HeaderMap, form: &PageQuery) -> Respon
     }
 }
 
-pub fn log_out(page: &PageState, headers: &HeaderMap) -> Response {
+pub fn log_out(page: &WebPageState, headers: &HeaderMap) -> Response {
     page.sessions.take(session_secret(page, headers));
     with_cookie(page, "", 0, LOGIN_PATH)
 }
 
 /// Returns the secret in the request's cookie; empty if it has none.
-pub fn session_secret<'a>(page: &PageState, headers: &'a HeaderMap) -> &'a str {
+pub fn session_secret<'a>(page: &WebPageState, headers: &'a HeaderMap) -> &'a str {
     let lines = headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
     let mut cookies = lines
         .flat_map(|line| line.split(';'))
@@ -98,7 +98,7 @@ pub fn session_secret<'a>(page: &PageState, headers: &'a HeaderMap) -> &'a str {
     own.map_or("", |(_, secret)| secret)
 }
 
-fn with_cookie(page: &PageState, secret: &str, lifetime_s: u64, next: &str) -> Response {
+fn with_cookie(page: &WebPageState, secret: &str, lifetime_s: u64, next: &str) -> Response {
     let name = &page.cookie_name;
     let cookie = format!("{name}={secret}; Max-Age={lifetime_s}; Path=/; Secure; HttpOnly; SameSite=Strict");
     ([(SET_COOKIE, cookie)], Redirect::to(next)).into_response()

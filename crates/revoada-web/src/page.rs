@@ -47,7 +47,7 @@ const HEADERS: [(&str, &str); 6] = [
     ("cross-origin-resource-policy", "same-origin"),
 ];
 
-type RandomSource = Arc<dyn Fn(&mut [u8]) -> io::Result<()> + Send + Sync>;
+type PageEntropy = Arc<dyn Fn(&mut [u8]) -> io::Result<()> + Send + Sync>;
 
 /// The node that serves a page. The functions must not block.
 pub struct PageSurroundings {
@@ -66,15 +66,15 @@ pub struct PageSurroundings {
     /// Returns the time, in milliseconds since 1970.
     pub clock_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// Draws secret random bytes.
-    pub entropy: RandomSource,
+    pub entropy: PageEntropy,
     /// Becomes true when the node stops; streams end then.
     pub stopping: watch::Receiver<bool>,
 }
 
 /// The web page of one node, with its tickets and sessions.
-pub struct WebPage(Arc<PageState>);
+pub struct WebPage(Arc<WebPageState>);
 
-pub struct PageState {
+pub struct WebPageState {
     pub surroundings: PageSurroundings,
     /// Browsers ignore ports in cookies, so the nodes of one machine need different names.
     pub cookie_name: String,
@@ -91,7 +91,7 @@ impl WebPage {
     /// Makes the page. It starts no task.
     pub fn new(surroundings: PageSurroundings) -> Self {
         let port = surroundings.address.map_or(0, |address| address.port());
-        Self(Arc::new(PageState {
+        Self(Arc::new(WebPageState {
             cookie_name: format!("__Host-revoada-{port}"),
             surroundings,
             tickets: LoginTable::new(TICKET_LIFETIME),
@@ -116,7 +116,7 @@ impl WebPage {
     }
 }
 
-impl PageState {
+impl WebPageState {
     pub fn random(&self) -> Result<[u8; 32], Failure> {
         let mut random = [0; 32];
         let drawn = (self.surroundings.entropy)(&mut random);
@@ -140,7 +140,7 @@ impl PageState {
 
 /// A request of somebody who is logged in.
 pub struct SessionRequest {
-    pub page: Arc<PageState>,
+    pub page: Arc<WebPageState>,
     pub login: Arc<PageLogin>,
     pub calls: PageCalls,
     pub query: PageQuery,
@@ -148,7 +148,7 @@ pub struct SessionRequest {
     pub standing: Result<CallerStanding, String>,
 }
 
-async fn serve(State((page, api)): State<(Arc<PageState>, Router)>, request: Request) -> Response {
+async fn serve(State((page, api)): State<(Arc<WebPageState>, Router)>, request: Request) -> Response {
     let mut response = Box::pin(route(page, api, request)).await;
     let headers = response.headers_mut();
     for (name, value) in HEADERS {
@@ -159,7 +159,7 @@ async fn serve(State((page, api)): State<(Arc<PageState>, Router)>, request: Req
     response
 }
 
-async fn route(page: Arc<PageState>, api: Router, request: Request) -> Response {
+async fn route(page: Arc<WebPageState>, api: Router, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let (path, headers) = (head.uri.path(), &head.headers);
     let form = match head.method {
