@@ -8,37 +8,46 @@ use revoada_core::roles::MemberLiveness;
 use revoada_store::admin::QuorumState;
 use serde_json::json;
 
-use super::rig::{PageRig, assert_has, between};
+use super::rig::{PageRig, RigSession, assert_has, between};
 
-#[tokio::test]
-async fn the_first_view_of_1000_nodes_and_10000_resources_is_small_and_quick() {
+/// Returns a cluster of 1,000 nodes, of which one is dead, with 10,000 resources.
+async fn large_cluster() -> PageRig {
     let rig = PageRig::of(1_000);
     for number in 0..10_000 {
-        rig.store(json!({"kind": "ConfigMap", "metadata": {"name": format!("map-{number:05}")}}))
+        let name = format!("map-{number:05}");
+        rig.store(json!({"kind": "ConfigMap", "metadata": {"name": name}}))
             .await;
     }
     rig.cluster.status.lock().nodes[876].membership = MemberLiveness::Dead;
-    let session = rig.as_root().await;
-    // The best of several, because other tests run beside this one. None uses the answers of the one before.
-    let (mut best, mut bytes) = (Duration::MAX, 0);
-    for round in 0..20 {
-        rig.nodes_digest.store(round, Ordering::Relaxed);
-        let began = Instant::now();
-        bytes = 0;
-        for path in ["/ui/", "/ui/page.css", "/ui/page.js", "/ui/icon.svg"] {
-            bytes += session.page(path).await.len();
-        }
-        best = best.min(began.elapsed());
-        if best <= Duration::from_millis(300) {
-            break;
-        }
-    }
-    println!("first view: {bytes} bytes in {best:?}");
-    assert!(
-        bytes <= 150_000 && best <= Duration::from_millis(300),
-        "{bytes} bytes in {best:?}"
-    );
+    rig
+}
 
+/// Loads everything of the first view, and returns its size.
+async fn first_view_bytes(session: &RigSession<'_>) -> usize {
+    let mut bytes = 0;
+    for path in ["/ui/", "/ui/page.css", "/ui/page.js", "/ui/icon.svg"] {
+        bytes += session.page(path).await.len();
+    }
+    bytes
+}
+
+#[tokio::test]
+#[ignore = "long: it measures time, on a quiet machine"]
+async fn the_first_view_of_a_large_cluster_takes_at_most_300_ms() {
+    let rig = large_cluster().await;
+    let (session, began) = (rig.as_root().await, Instant::now());
+    let (bytes, took) = (first_view_bytes(&session).await, began.elapsed());
+    println!("first view: {bytes} bytes in {took:?}");
+    assert!(took <= Duration::from_millis(300), "{took:?}");
+}
+
+// Virtual time keeps a slow machine from reaching the time limits.
+#[tokio::test(start_paused = true)]
+async fn a_large_cluster_is_paged_and_its_first_view_is_at_most_150_kb() {
+    let rig = large_cluster().await;
+    let session = rig.as_root().await;
+    let bytes = first_view_bytes(&session).await;
+    assert!(bytes <= 150_000, "{bytes} bytes");
     assert_has(
         &session.page("/ui/").await,
         &["999 of 1000", "1–50 of 1000", ">node-877<", "1 h ago"],

@@ -305,7 +305,7 @@ async fn outlives_the_quorum(rig: &mut WebRig) {
 }
 
 async fn loads_nothing_from_elsewhere(rig: &WebRig) {
-    let mut urls = Vec::new();
+    let mut urls: Vec<String> = Vec::new();
     until("the requests are logged", PATIENCE, async || {
         let events = rig.browser.log("performance").await;
         let events = events.iter().map(|event| serde_json::from_str::<Value>(event).unwrap());

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::browser::TestBrowser;
 use crate::jobs::JobsRig;
-use crate::support::{TestCluster, free_address, not_run, own_loopback, patient, peer, program};
+use crate::support::{TestCluster, free_address, not_run, own_loopback, peer, program};
 
 pub struct WebRig {
     pub browser: TestBrowser,
@@ -30,8 +31,8 @@ impl WebRig {
         let mut cluster = TestCluster::prepare_as_at("cluster-3m-nw", &[host; 4], |draft| {
             let region = "global".to_owned();
             draft.face = FabricFace::new(FaceSpec::Nomad { region });
-            patient(draft);
-            draft.strategy.membership.failsafe_timeout = std::time::Duration::from_secs(3);
+            draft.strategy.membership.failsafe_timeout = Duration::from_secs(3);
+            draft.strategy.reconciliation = Duration::from_secs(4);
         });
         for node in &mut cluster.nodes {
             node.config.jobs = Some(JobsConfig {
@@ -83,7 +84,7 @@ impl WebRig {
     /// Runs a command over HTTPS.
     pub fn run_with_token(&self, token: &str, line: &str) -> String {
         fs::write(self.jobs.cluster.path().join("user.token"), token).unwrap();
-        let ca = format!("{}/ca.crt", self.folder());
+        let ca = format!("{}/http.crt", self.folder());
         self.output(
             &["--endpoint", &self.origin, "--token", "user.token", "--ca", &ca],
             line,
