@@ -34,6 +34,9 @@ const TOOLS: &[(&str, &str)] = &[
     ("nsenter", "util-linux"),
     ("flock", "util-linux"),
     ("git", "git"),
+    ("chromium", "chromium"),
+    ("chromedriver", "chromium-driver"),
+    ("npm", "npm"),
     ("/usr/share/zoneinfo/Asia/Tokyo", "tzdata"),
 ];
 

@@ -143,12 +143,17 @@ async fn nodes_mirror_public_and_private_images_and_serve_them_while_upstream_is
     drop((public, private));
     for (upstream, login, image) in [(open, None, &new), (closed, Some(RIGHT), &secret)] {
         // A slow cluster may store a layer after its pull has ended.
-        let pulled = until("the cluster serves its copy", PATIENCE, async || user.pull(upstream, &nodes[2], login));
+        let pulled = until("the cluster serves its copy", PATIENCE, async || {
+            user.pull(upstream, &nodes[2], login)
+        });
         assert_eq!(pulled.await, image.digest());
     }
     for login in [Some(WRONG), None] {
         let error = user.pull(closed, &nodes[2], login).unwrap_err();
-        assert!(error.contains("needs credentials that it has accepted before"), "{error}");
+        assert!(
+            error.contains("needs credentials that it has accepted before"),
+            "{error}"
+        );
     }
     let said = format!("serving the newest known {open}/team/app:1, which is {}", new.digest());
     assert!(cluster.nodes[2].log_text().contains(&said));

@@ -4,5 +4,5 @@ mod files;
 mod images;
 mod mirror;
 mod registry;
-mod work;
 mod rollout;
+mod work;
