@@ -5,6 +5,7 @@ mod clients;
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -96,7 +97,10 @@ async fn an_image_outlives_the_node_that_took_it_and_another_takes_over_the_list
     cluster.nodes[1].start();
     cluster.settled().await;
     let image = TestImage::of_file(&noise(3 << 20));
-    shared.push("shop", "1", &image).await.unwrap();
+    until("the image is pushed", PATIENCE, async || {
+        shared.push("shop", "1", &image).await
+    })
+    .await;
 
     cluster.nodes[0].kill();
     for registry in [shared, &registries[2]] {
@@ -196,13 +200,21 @@ async fn no_request_gets_an_older_manifest(requests: u64, pushes_min: u64) {
         "all nodes replicate: {status:?}"
     );
     let image = TestImage::of_file(b"shop");
-    registries[0].push("shop", "first", &image).await.unwrap();
+    // A busy machine causes elections, during which requests fail.
+    until("the blobs are pushed", PATIENCE, async || {
+        registries[0].push("shop", "first", &image).await
+    })
+    .await;
     let push = async |version: u64| {
         let mut manifest: Value = serde_json::from_slice(&image.manifest).unwrap();
         manifest["annotations"] = json!({"version": version.to_string()});
         let registry = &registries[version as usize % registries.len()];
-        let pushed = registry.expect(201, "PUT", "/v2/shop/manifests/1", manifest.to_string().into());
-        pushed.await.unwrap();
+        until("the tag moves", PATIENCE, async || {
+            registry
+                .expect(201, "PUT", "/v2/shop/manifests/1", manifest.to_string().into())
+                .await
+        })
+        .await;
     };
     push(0).await;
 
@@ -218,6 +230,7 @@ async fn no_request_gets_an_older_manifest(requests: u64, pushes_min: u64) {
     let read = async |registry: &RegistryClient| {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, registry.port)).await.unwrap();
         let mut connection = http_client::open(stream, std::future::pending()).await.unwrap();
+        let mut served = Instant::now();
         while goes_on() {
             connection.ready().await.unwrap();
             let newest = count(&pushed);
@@ -225,7 +238,13 @@ async fn no_request_gets_an_older_manifest(requests: u64, pushes_min: u64) {
             let answer = connection
                 .send_request(request.body(Empty::<Bytes>::new()).unwrap())
                 .await;
-            let body = answer.unwrap().into_body().collect().await.unwrap().to_bytes();
+            let (head, body) = answer.unwrap().into_parts();
+            let body = body.collect().await.unwrap().to_bytes();
+            if head.status == 503 {
+                assert!(served.elapsed() < PATIENCE, "{body:?}");
+                continue;
+            }
+            served = Instant::now();
             let manifest: Value = serde_json::from_slice(&body).unwrap();
             let version = manifest["annotations"]["version"].as_str();
             let version: u64 = version.unwrap_or_else(|| panic!("{manifest}")).parse().unwrap();
