@@ -112,7 +112,7 @@ impl MirrorUser {
 #[ignore = "needs docker-registry, skopeo"]
 async fn nodes_mirror_public_and_private_images_and_serve_them_while_upstream_is_down() {
     let [open, closed] = [(); 2].map(|()| free_address(own_loopback()).unwrap());
-    let mut cluster = TestCluster::prepare_as("quorum-3", 3, |draft| {
+    let mut cluster = TestCluster::prepare_as("quorum-3m", 3, |draft| {
         patient(draft);
         draft.strategy.content.upstreams = vec![format!("http://{open}"), format!("http://{closed}")];
     });
