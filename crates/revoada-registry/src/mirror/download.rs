@@ -128,9 +128,6 @@ impl BlobDownload {
             Ok(None) => self.enter(DownloadPhase::Passing),
             Err(error) => {
                 let resource = UpstreamResource::Blob(self.wanted.digest);
-                if error.is_outage() {
-                    tracing::warn!("cannot download {}: {error}", self.pull.title(resource));
-                }
                 self.enter(DownloadPhase::Failed(self.pull.failed(resource, &error)));
             }
         }

@@ -86,11 +86,12 @@ impl MirrorPull {
                 },
                 format!("{title} does not exist upstream; check the name"),
             ),
-            UpstreamError::Unusable(reason) => {
-                tracing::warn!("cannot mirror {title}: {reason}");
-                (RegistryCode::Unavailable, format!("cannot mirror {title}: {reason}"))
-            }
+            UpstreamError::Unusable(reason) => (RegistryCode::Unavailable, format!("cannot mirror {title}: {reason}")),
         };
+        if matches!(code, RegistryCode::Unavailable | RegistryCode::Toomanyrequests) {
+            // Engines show only the status of these answers.
+            tracing::warn!("{message}");
+        }
         RegistryError::new(code, message)
     }
 

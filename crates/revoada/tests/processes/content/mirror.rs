@@ -36,6 +36,8 @@ impl RealUpstream {
         }
         fs::write(folder.join("config.yml"), config.to_string()).unwrap();
         let mut command = Command::new("docker-registry");
+        // It reads this variable of podman as a setting of its own.
+        command.env_remove("REGISTRY_AUTH_FILE");
         command.arg("serve").arg(folder.join("config.yml"));
         let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let upstream = Self { address, process };
@@ -143,12 +145,17 @@ async fn nodes_mirror_public_and_private_images_and_serve_them_while_upstream_is
     drop((public, private));
     for (upstream, login, image) in [(open, None, &new), (closed, Some(RIGHT), &secret)] {
         // A slow cluster may store a layer after its pull has ended.
-        let pulled = until("the cluster serves its copy", PATIENCE, async || user.pull(upstream, &nodes[2], login));
+        let pulled = until("the cluster serves its copy", PATIENCE, async || {
+            user.pull(upstream, &nodes[2], login)
+        });
         assert_eq!(pulled.await, image.digest());
     }
     for login in [Some(WRONG), None] {
         let error = user.pull(closed, &nodes[2], login).unwrap_err();
-        assert!(error.contains("needs credentials that it has accepted before"), "{error}");
+        assert!(
+            error.contains("needs credentials that it has accepted before"),
+            "{error}"
+        );
     }
     let said = format!("serving the newest known {open}/team/app:1, which is {}", new.digest());
     assert!(cluster.nodes[2].log_text().contains(&said));
