@@ -62,6 +62,8 @@ struct MirrorUser(PathBuf);
 impl MirrorUser {
     fn copy(&self, options: &[&str], from: &str, to: &str) -> Result<(), String> {
         let output = Command::new("skopeo")
+            .arg("--registries-conf")
+            .arg(self.0.join("registries.conf"))
             .args(["--insecure-policy", "copy", "--preserve-digests"])
             .args(options)
             .args([from, to])
@@ -69,7 +71,6 @@ impl MirrorUser {
             .env("PATH", std::env::var_os("PATH").unwrap())
             .env("HOME", &self.0)
             .env("REGISTRY_AUTH_FILE", self.0.join("auth.json"))
-            .env("CONTAINERS_REGISTRIES_CONF", self.0.join("registries.conf"))
             .output()
             .unwrap();
         let error = || String::from_utf8_lossy(&output.stderr).into_owned();
