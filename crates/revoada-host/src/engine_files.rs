@@ -52,7 +52,8 @@ impl EngineFile {
         Self {
             path: root.join(CONTAINERD_HOSTS).join(&upstream.name).join(HOSTS_FILE),
             text: format!(
-                "{MARK}server = \"{scheme}://{authority}\"\n\n[host.\"http://localhost:{port}\"]\ncapabilities = [\"pull\", \"resolve\"]\n"
+                "{MARK}server = \"{scheme}://{authority}\"\n\n[host.\"http://localhost:{port}\"]\n\
+                 capabilities = [\"pull\", \"resolve\"]\n"
             ),
         }
     }
@@ -175,7 +176,8 @@ mod tests {
             keep_for_containerd(root.path(), 5555, &upstreams).unwrap(),
             [hosts("quay.io")]
         );
-        let expected = "server = \"https://registry-1.docker.io\"\n\n[host.\"http://localhost:5555\"]\ncapabilities = [\"pull\", \"resolve\"]\n";
+        let expected = "server = \"https://registry-1.docker.io\"\n\n[host.\"http://localhost:5555\"]\n\
+                        capabilities = [\"pull\", \"resolve\"]\n";
         assert_eq!(
             fs::read_to_string(hosts("docker.io")).unwrap(),
             format!("{MARK}{expected}")

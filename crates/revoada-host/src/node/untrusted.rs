@@ -1,4 +1,4 @@
-//! The services of an untrusted node: its agent, its registry, its port for members, and a control socket that knows only this node.
+//! The services of an untrusted node: its agent and registry, its port for members, and a control socket for itself alone.
 //!
 //! Nothing else starts: no log, no gossip, no API. Root on the machine is nobody in the cluster, so the control socket
 //! refuses everything that concerns the cluster. Rejected: passing requests on to a member, which would have to believe
