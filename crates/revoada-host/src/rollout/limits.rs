@@ -46,7 +46,7 @@ pub(super) const PROBE_BYTES_MAX: u64 = 16 * 1024;
 
 /// Returns the time for which a program on trial may not serve, its start included, before its node goes back.
 pub fn silence_max(trial: Duration) -> Duration {
-    trial.max(Duration::from_secs(20))
+    trial.max(Duration::from_secs(60))
 }
 
 /// Returns the time after which a program that has not passed its trial is given up, whatever it reports.

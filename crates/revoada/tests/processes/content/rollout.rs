@@ -268,19 +268,19 @@ async fn an_untrusted_node_follows_and_its_task_runs_on() {
 #[ignore = "long: needs minisign"]
 async fn a_program_that_hangs_on_a_later_node_sends_all_back() {
     let desk = ReleaseDesk::new();
-    let cluster = desk.cluster("cluster-3m-nw", 3).await;
+    let cluster = desk.cluster("cluster-3m-nw", 4).await;
     let second_hangs = format!("mkdir '{}' || exec sleep 600", desk.path("first"));
     let new = desk.release("new", &second_hangs);
-    ends_with(&cluster, &["--to", &new, "--trial", "1s"], 1, "did not serve for 20 s").await;
+    ends_with(&cluster, &["--to", &new, "--trial", "1s"], 1, "did not serve for 60 s").await;
     cluster.settled().await;
-    assert_eq!(running(&cluster, &new), [false; 3]);
+    assert_eq!(running(&cluster, &new), [false; 4]);
 }
 
 #[tokio::test]
 #[ignore = "long: needs minisign"]
 async fn the_real_program_serves_for_a_minute_first_and_yields_to_one_that_is_installed_later() {
     let desk = ReleaseDesk::new();
-    let mut cluster = desk.cluster("cluster-3m-nw", 3).await;
+    let mut cluster = desk.cluster("cluster-3m-nw", 4).await;
     fs::copy(program(), desk.path("new")).unwrap();
     let new = desk.sign("new");
     let folders: Vec<PathBuf> = cluster.nodes.iter().map(|node| node.config.folder.clone()).collect();
@@ -295,9 +295,9 @@ async fn the_real_program_serves_for_a_minute_first_and_yields_to_one_that_is_in
     };
     let measure = async { (reaches(1).await, reaches(2).await) };
     let arguments = ["--to", &new];
-    let ((), (first, second)) = tokio::join!(ends_with(&cluster, &arguments, 0, "3 of 3"), measure);
+    let ((), (first, second)) = tokio::join!(ends_with(&cluster, &arguments, 0, "4 of 4"), measure);
     assert!((second - first).as_secs() >= 59, "{:?}", second - first);
-    assert_eq!(switched(), 3);
+    assert_eq!(switched(), 4);
 
     cluster.nodes[1].stop().await;
     let mut installed = fs::OpenOptions::new().append(true).open(&new).unwrap();
@@ -306,5 +306,5 @@ async fn the_real_program_serves_for_a_minute_first_and_yields_to_one_that_is_in
     cluster.nodes[1].program = Some(new);
     cluster.nodes[1].start();
     rollout_when(&cluster, "it is replaced", |status| status["nodes"][1]["state"] == "replaced").await;
-    assert_eq!(switched(), 2);
+    assert_eq!(switched(), 3);
 }
