@@ -17,6 +17,9 @@ mod names;
 mod network;
 mod nftables;
 mod options;
+mod private_images;
+mod pulls;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -43,9 +46,10 @@ use tokio::sync::{OnceCell, watch};
 
 use self::engine::{CHANGE_TIME, EngineCallError, EngineClient};
 use self::environment::EngineVariables;
-use self::images::ImagePulls;
 use self::network::SharedNetwork;
 use self::options::ContainerOptions;
+use self::pulls::ImagePulls;
+pub use self::sources::LoopbackRegistry;
 use crate::agent::AgentSettings;
 use crate::driver::{CommandLine, ContainerControl, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage};
 use crate::duplex::ByteStream;
@@ -226,6 +230,9 @@ impl TaskDriver for ContainerDrivers {
     async fn prepare(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError> {
         let engine = self.engine().await?;
         let flags = arguments::container_flags(task, &engine).map_err(invalid)?;
+        if let Some(message) = crate::cgroups::unenforced(&arguments::lacking_controllers(task, &engine)) {
+            progress(message);
+        }
         let variables = EngineVariables::of(&task.env).map_err(invalid)?;
         if !variables.skipped.is_empty() {
             progress(format!("The engine accepts no variables named {:?}", variables.skipped));

@@ -5,7 +5,13 @@
 #[cfg(not(feature = "content"))]
 mod absent;
 #[cfg(feature = "content")]
+mod containerd;
+#[cfg(feature = "content")]
+mod image_names;
+#[cfg(feature = "content")]
 mod listener;
+#[cfg(feature = "content")]
+mod login;
 #[cfg(feature = "content")]
 mod needs;
 #[cfg(feature = "content")]
@@ -14,15 +20,17 @@ mod peers;
 mod present;
 #[cfg(feature = "content")]
 mod reads;
+#[cfg(all(feature = "content", feature = "jobs"))]
+mod untrusted;
 
 use std::sync::Arc;
 
 use revoada_core::genesis::Genesis;
 use revoada_mesh::membership::GossipView;
 use revoada_node::member::ClusterMember;
-use revoada_store::Keyspace;
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
+use revoada_store::{Keyspace, StoreBackend};
 use tokio::sync::watch;
 
 #[cfg(not(feature = "content"))]
@@ -31,6 +39,8 @@ pub(crate) use absent::{NoContent as NodeContent, with_record_reads};
 pub(crate) use present::NodeContent;
 #[cfg(feature = "content")]
 pub(crate) use reads::with_record_reads;
+#[cfg(all(feature = "content", feature = "jobs"))]
+pub(crate) use untrusted::forward_registry;
 
 use crate::node::NodeOptions;
 
@@ -45,6 +55,8 @@ pub(crate) struct ContentSurroundings<'a> {
     pub member: &'a ClusterMember,
     pub view: watch::Receiver<GossipView>,
     pub keyspace: Arc<dyn Keyspace>,
+    /// The resources of the declared backend.
+    pub resources: Arc<dyn StoreBackend>,
     pub access: AccessControl,
     pub audit: AuditTrail,
 }

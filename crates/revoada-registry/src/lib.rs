@@ -5,10 +5,24 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
+mod body;
+mod engine_login;
 mod error;
+mod limits;
+mod lists;
+mod login;
 mod manifest;
 mod mirror;
+mod pull;
+mod push;
 mod registry;
+mod reply;
+mod route;
+#[cfg(test)]
+mod tests;
+mod uploads;
+mod work;
 
+pub use engine_login::{EngineLogins, IssuedEngineToken};
 pub use error::{RegistryCode, RegistryError};
 pub use registry::{ImageRegistry, RegistrySettings};

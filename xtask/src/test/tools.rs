@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// A program or the path of a file, and the Debian package that brings it.
-const TOOLS: [(&str, &str); 23] = [
+const TOOLS: &[(&str, &str)] = &[
     ("strace", "strace"),
     ("nft", "nftables"),
     ("ip", "iproute2"),
@@ -17,9 +17,13 @@ const TOOLS: [(&str, &str); 23] = [
     ("unshare", "util-linux"),
     ("setpriv", "util-linux"),
     ("podman", "podman"),
+    ("skopeo", "skopeo"),
+    ("containerd", "containerd"),
+    ("ctr", "containerd"),
     ("runc", "runc"),
     ("busybox", "busybox-static"),
     ("dockerd", "docker.io"),
+    ("docker-registry", "docker-registry"),
     ("iptables", "iptables"),
     ("host-local", "containernetworking-plugins"),
     ("ssh-keygen", "openssh-client"),
@@ -30,12 +34,15 @@ const TOOLS: [(&str, &str); 23] = [
     ("nsenter", "util-linux"),
     ("flock", "util-linux"),
     ("git", "git"),
+    ("chromium", "chromium"),
+    ("chromedriver", "chromium-driver"),
+    ("npm", "npm"),
     ("/usr/share/zoneinfo/Asia/Tokyo", "tzdata"),
 ];
 
 /// Installs what is missing, as root on a machine with apt; says what it does and what it could not do.
 pub fn install() {
-    install_missing(&TOOLS);
+    install_missing(TOOLS);
 }
 
 /// Installs those of `tools` that are missing, in the same way.

@@ -1,5 +1,6 @@
 //! The driver against a script that plays the engine, and its parts as data.
 
+mod pulls;
 mod real;
 
 use std::net::Ipv4Addr;
@@ -21,7 +22,7 @@ const ENGINE_SCRIPT: &str = r#"#!/bin/sh
 cd "$HOME"; echo "$*" >> calls
 case $1 in
 info) echo '{"host": {"cgroupControllers": ["cpu", "memory"]}, "version": {"Version": "4.3.1"}}';;
-image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo 'IMAGE {"StopSignal": "quit"'"$(cat present)}";;
+image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo "IMAGE $(cat tags || echo null) []" '{"StopSignal": "quit"'"$(cat present)}";;
 pull) cat "$DOCKER_CONFIG/config.json" > credentials; [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
 create) for word; do case $word in --env-file=*) cat "${word#*=}" > variables;; esac; done; env > inherited; echo ID;;
 volume) [ "$2" = rm ] || cat volumes;;
@@ -63,6 +64,7 @@ impl TestMachine {
             cpu_mhz: None,
             memory_mb: None,
             engine,
+            registry: None,
             watchdog: None,
             peers,
         };
@@ -241,6 +243,19 @@ async fn options_become_flags_and_no_value_becomes_one() {
         --volume=~/00000000/alloc:/alloc:z --volume=~/00000000/web/local:/local:z --volume=~/00000000/web/secrets:/secrets:z
         --entrypoint=["[init]"] IMAGE -- --privileged -x 2"#;
     assert_eq!(words, expected.split_whitespace().collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn a_limit_that_the_engine_cannot_enforce_has_an_event() {
+    let (machine, events) = (TestMachine::scripted(), Mutex::new(Vec::new()));
+    let task = json!({"Config": {"pids_limit": 9}, "Resources": {"CPU": 500, "MemoryMB": 64}});
+    let note = |message| events.lock().push(message);
+    machine.drivers.prepare(&machine.task(task, 0), &note).await.unwrap();
+    let events = events.into_inner().join("\n");
+    assert!(
+        events.starts_with("The task runs without its limits of pids:"),
+        "{events}"
+    );
 }
 
 #[tokio::test]

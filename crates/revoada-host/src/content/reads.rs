@@ -6,13 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use revoada_content::answer_record_read;
-use revoada_mesh::consensus::{Consensus, EXTRA_VERBS};
+use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::RaftKeyspace;
 use revoada_mesh::runtime::Runtime;
+use revoada_node::FEATURE_VERBS;
 use revoada_node::features::{NodeFeature, NodeFeatures};
 
-/// Number of these requests. Those of `revoada-node` end below it.
-const RECORD_READ: u8 = EXTRA_VERBS + 32;
+/// Number of these requests.
+const RECORD_READ: u8 = FEATURE_VERBS[4];
 /// The longest wait for the leader's answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 

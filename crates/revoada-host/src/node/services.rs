@@ -48,6 +48,7 @@ use crate::jobs::{JobsSurroundings, NodeJobs};
 use crate::kubernetes::{self, Kubernetes, KubernetesSettings, KubernetesSurroundings};
 use crate::listen::{self, ControlSocket, EtcdListener, ListenerOrigins, ServiceSlot};
 use crate::login_secret;
+use crate::page::{PageContext, PageSlot};
 use crate::process_metrics;
 use crate::rollout::{NodeRollout, RolloutSurroundings};
 use crate::roster::{self, EtcdMemberSettings};
@@ -346,13 +347,14 @@ impl NodeServices {
         let access = access::open(options, member.consensus(), keyspace.clone(), api_token);
         let audit = AuditTrail::new(audit, &access);
         let store = access.in_snapshots_of(store);
-        let mut versions = versions::of(options, &genesis, &access, keyspace.clone(), plain);
+        let mut versions = versions::of(options, &genesis, &access, keyspace.clone(), plain.clone());
         let content = NodeContent::start(ContentSurroundings {
             options,
             genesis: &genesis,
             member: &member,
             view: gossip.view(),
             keyspace: keyspace.clone(),
+            resources: plain,
             access: access.clone(),
             audit: audit.clone(),
         })
@@ -378,6 +380,10 @@ impl NodeServices {
             versions = jobs.running_resources_of(versions);
             handlers.insert(NodeProtocol::Work, jobs.handler());
             routes = routes.merge(jobs.routes());
+            #[cfg(all(feature = "content", feature = "jobs"))]
+            if let Some(content) = &content {
+                content.serve_work(jobs.service());
+            }
         }
         let rollout = rollout.start(RolloutSurroundings {
             options,
@@ -412,10 +418,12 @@ impl NodeServices {
         if let Some(content) = &content {
             tasks.spawn(content.run(listeners.clone()));
         }
+        let page = PageSlot::default();
         let entrance = kubernetes::KubernetesEntrance::default();
         if let Some(https) = https {
             tasks.spawn(https.serve(
                 slot.clone(),
+                page.clone(),
                 access.clone(),
                 genesis.digest(),
                 entrance.clone(),
@@ -503,14 +511,18 @@ impl NodeServices {
         tasks.spawn(start_log::joins(config.name.clone(), admin.clone()));
         tasks.spawn(access.keep());
         tasks.spawn(rollout.task);
-        *slot.write() = options.faces.serve(ApiContext {
+        let parts = ApiContext {
             backends,
             admin: admin.clone(),
             metrics,
             stopping: stopping_seen,
             spool,
             routes,
-        });
+        };
+        let for_page = PageContext::of(options, &genesis, &member, gossip.view());
+        let routers = options.faces.serve_with_page(parts, for_page);
+        *slot.write() = routers.api;
+        page.fill(routers.page);
         Ok(Self {
             running: RunningNode { store, admin },
             member,

@@ -33,4 +33,5 @@ mod released;
 mod soak;
 mod strangers;
 mod support;
+mod web;
 mod wishes;

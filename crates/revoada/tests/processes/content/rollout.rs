@@ -42,7 +42,9 @@ impl ReleaseDesk {
     /// Writes the declaration of a cluster that trusts this key.
     fn declaration(&self, mut draft: DraftDeclaration) -> String {
         self.declare(&mut draft);
-        let text = ClusterDeclaration::prove(draft).unwrap().render(DeclarationFormat::Yaml);
+        let text = ClusterDeclaration::prove(draft)
+            .unwrap()
+            .render(DeclarationFormat::Yaml);
         fs::write(self.path("cluster.yaml"), text).unwrap();
         self.path("cluster.yaml")
     }
@@ -67,7 +69,10 @@ impl ReleaseDesk {
 
     /// Returns a program that passes the checks, and runs the commands `before` when it starts as a node.
     fn release(&self, name: &str, before: &str) -> String {
-        let text = format!("case \"$*\" in *--check*) ;; *) {before} ;; esac\nexec '{}' \"$@\"", program());
+        let text = format!(
+            "case \"$*\" in *--check*) ;; *) {before} ;; esac\nexec '{}' \"$@\"",
+            program()
+        );
         self.script(name, &text)
     }
 }
@@ -93,7 +98,10 @@ async fn upgrade(cluster: &TestCluster, arguments: &[&str]) -> (i32, String) {
     command.arg("--endpoint").arg(cluster.nodes[0].config.control_socket());
     let output = command.arg("upgrade").args(arguments).kill_on_drop(true).output();
     let Output { status, stdout, stderr } = tokio::time::timeout(20 * PATIENCE, output).await.unwrap().unwrap();
-    (status.code().unwrap(), String::from_utf8([stdout, stderr].concat()).unwrap())
+    (
+        status.code().unwrap(),
+        String::from_utf8([stdout, stderr].concat()).unwrap(),
+    )
 }
 
 async fn ends_with(cluster: &TestCluster, arguments: &[&str], code: i32, part: &str) {
@@ -119,7 +127,13 @@ async fn a_signed_program_reaches_all_nodes_under_load_and_is_rolled_back() {
     let (_, workers) = cluster.followers_and_workers().await;
     let late = *workers.iter().max().unwrap();
     cluster.nodes[late].kill();
-    ends_with(&cluster, &["--to", &new, "--trial", "1s", "--detach"], 0, "upgrade status").await;
+    ends_with(
+        &cluster,
+        &["--to", &new, "--trial", "1s", "--detach"],
+        0,
+        "upgrade status",
+    )
+    .await;
     ends_with(&cluster, &["finish", "--yes"], 6, "a rollout is running").await;
     rollout_when(&cluster, "three nodes have switched", |status| {
         status.to_string().matches("upgraded").count() >= 3
@@ -196,15 +210,33 @@ async fn a_single_node_goes_back_after_an_exit_a_crash_and_a_power_loss() {
 
     // The way back now leads to a program of a rollout.
     let (good, bad) = (desk.release("good", ":"), desk.release("bad", ":"));
-    ends_with(&cluster, &["--to", &good, "--trial", "1s"], 0, "installed command stays").await;
+    ends_with(
+        &cluster,
+        &["--to", &good, "--trial", "1s"],
+        0,
+        "installed command stays",
+    )
+    .await;
     for why in ["signal 9", "lost power"] {
-        ends_with(&cluster, &["--to", &bad, "--detach", "-o", "json"], 0, "\"trial_ms\":60000").await;
-        rollout_when(&cluster, "it serves", |status| status["nodes"][0]["served_ms"].as_u64() > Some(0)).await;
+        ends_with(
+            &cluster,
+            &["--to", &bad, "--detach", "-o", "json"],
+            0,
+            "\"trial_ms\":60000",
+        )
+        .await;
+        rollout_when(&cluster, "it serves", |status| {
+            status["nodes"][0]["served_ms"].as_u64() > Some(0)
+        })
+        .await;
         assert!(runs(&folder, &bad));
         if why == "lost power" {
             cluster.nodes[0].kill();
             let is_free = || fs::File::open(folder.join("node.pid")).unwrap().try_lock();
-            until("it is off", PATIENCE, async || is_free().map_err(|error| error.to_string())).await;
+            until("it is off", PATIENCE, async || {
+                is_free().map_err(|error| error.to_string())
+            })
+            .await;
             cluster.nodes[0].start();
         } else {
             let pid = rustix::process::Pid::from_raw(pid_in(&folder).parse().unwrap()).unwrap();
@@ -223,7 +255,9 @@ async fn the_commands_of_up_control_a_node_that_has_switched() {
     let (desk, cluster) = (ReleaseDesk::new(), LocalCluster::new(program()));
     let declaration = desk.declaration(prescribed_for("solo", 1).unwrap());
     let up = ["up", "--detach", "--nodes", "1", "--declaration", &declaration];
-    cluster.run(&[&up[..], &["--node-arg", "registry.enabled=false"]].concat()).await;
+    cluster
+        .run(&[&up[..], &["--node-arg", "registry.enabled=false"]].concat())
+        .await;
     let (new, folder) = (desk.release("new", ":"), cluster.folder().join("nodes/node-1"));
     let done = cluster.json(&["upgrade", "--to", &new, "--trial", "1s"]).await;
     assert_eq!(done["phase"], "done");
@@ -237,7 +271,10 @@ async fn the_commands_of_up_control_a_node_that_has_switched() {
     // A node that is stopped on trial stays down.
     let newer = desk.release("newer", ":");
     cluster.run(&["upgrade", "--to", &newer, "--detach"]).await;
-    until("it is on trial", PATIENCE, async || runs(&folder, &newer).then_some(()).ok_or_else(String::new)).await;
+    until("it is on trial", PATIENCE, async || {
+        runs(&folder, &newer).then_some(()).ok_or_else(String::new)
+    })
+    .await;
     cluster.run(&["down"]).await;
     for file in ["node.pid", "programs/launcher.pid"] {
         fs::File::open(folder.join(file)).unwrap().try_lock().unwrap();
@@ -253,7 +290,10 @@ async fn an_untrusted_node_follows_and_its_task_runs_on() {
     draft.face = FabricFace::new(FaceSpec::Nomad { region });
     let (first, other) = (site.machine("a"), site.machine("b"));
     first.does(&["init", "--declaration", &desk.declaration(draft)], "");
-    other.does(&["join"], &first.token(&["--uses", "2", "--from", "127.0.0.0/8", "--name", "rack4-{}"]));
+    other.does(
+        &["join"],
+        &first.token(&["--uses", "2", "--from", "127.0.0.0/8", "--name", "rack4-{}"]),
+    );
     let task = crate::jobs::untrusted::run_task(&site, &first).await;
 
     let new = desk.release("new", ":");
@@ -305,6 +345,9 @@ async fn the_real_program_serves_for_a_minute_first_and_yields_to_one_that_is_in
     drop(installed);
     cluster.nodes[1].program = Some(new);
     cluster.nodes[1].start();
-    rollout_when(&cluster, "it is replaced", |status| status["nodes"][1]["state"] == "replaced").await;
+    rollout_when(&cluster, "it is replaced", |status| {
+        status["nodes"][1]["state"] == "replaced"
+    })
+    .await;
     assert_eq!(switched(), 3);
 }

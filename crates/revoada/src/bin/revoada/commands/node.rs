@@ -148,7 +148,11 @@ async fn serve(mut config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcom
         |what: &str, why: &dyn std::fmt::Display| CliError::new(ErrorKind::Unavailable, format!("{what}: {why}"));
     let not_started = |error: &node::BootError| ended("this node could not start", &ErrorChain(error));
     let node = node::ClusterNode::prepare(options).map_err(|error| not_started(&error))?;
-    match node.run(stop, |_| tracing::info!("this node has started")).await {
+    let outcome = node.run(stop, |_| {
+        crate::startup_pages::release();
+        tracing::info!("this node has started");
+    });
+    match outcome.await {
         NodeOutcome::Asked => launcher.finish(signalled.is_cancelled()),
         NodeOutcome::Removed => launcher.finish(true),
         NodeOutcome::NeverBooted(error) => Err(not_started(&error)),
