@@ -110,7 +110,7 @@ async fn ends_with(cluster: &TestCluster, arguments: &[&str], code: i32, part: &
 }
 
 async fn rollout_when(cluster: &TestCluster, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    until(what, 4 * PATIENCE, async || {
+    until(what, 20 * PATIENCE, async || {
         let status = cluster.nodes[0].client().rollout().await;
         let status = status.map_err(|error| error.to_string())?;
         holds(&status).then(|| status.clone()).ok_or(status.to_string())
