@@ -65,12 +65,13 @@ const STATUS: u8 = EXTRA_VERBS + 1;
 const SHAPE: u8 = EXTRA_VERBS + 2;
 pub(crate) const ROSTER: u8 = EXTRA_VERBS + 3;
 /// Numbers of the requests that features answer.
-pub const FEATURE_VERBS: [u8; 5] = [
+pub const FEATURE_VERBS: [u8; 6] = [
     EXTRA_VERBS + 4,
     EXTRA_VERBS + 5,
     EXTRA_VERBS + 14,
     EXTRA_VERBS + 15,
-    EXTRA_VERBS + 32,
+    EXTRA_VERBS + 18,
+    EXTRA_VERBS + 19,
 ];
 const FINISH_UPGRADE: u8 = EXTRA_VERBS + 6;
 pub(crate) const JOIN: u8 = EXTRA_VERBS + 7;

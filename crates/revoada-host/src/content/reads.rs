@@ -13,7 +13,7 @@ use revoada_node::FEATURE_VERBS;
 use revoada_node::features::{NodeFeature, NodeFeatures};
 
 /// Number of these requests.
-const RECORD_READ: u8 = FEATURE_VERBS[4];
+const RECORD_READ: u8 = FEATURE_VERBS[5];
 /// The longest wait for the leader's answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 

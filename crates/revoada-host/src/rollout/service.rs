@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use revoada_attest::NodeId;
 use revoada_content::{BlobInfo, BlobStream, ContentError};
 use revoada_core::error::ErrorKind;
-use revoada_mesh::consensus::{Consensus, EXTRA_VERBS, ProposeError};
+use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::runtime::Runtime;
 use revoada_node::features::{NodeFeature, NodeFeatures};
 use tokio::time::timeout;
@@ -33,7 +33,7 @@ use super::{RolloutSurroundings, StartedRollout};
 use crate::listen::error_response;
 
 /// The number of a [`RolloutCall`] among the requests between nodes.
-pub(super) const ROLLOUT_VERB: u8 = EXTRA_VERBS + 18;
+pub(super) const ROLLOUT_VERB: u8 = revoada_node::FEATURE_VERBS[4];
 
 /// The rollouts of a trusted node. It answers other nodes once it is started, and does not keep the node's parts alive.
 #[derive(Clone, Default)]
