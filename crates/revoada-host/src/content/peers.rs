@@ -43,9 +43,11 @@ impl ContentPeers for MemberPeers {
         self.transport.id()
     }
 
-    /// A node that does not replicate has old records or none, so gossip completes them.
+    /// A node that does not replicate has old records or none, so gossip completes them. The leader counts before gossip reports
+    /// it, or a node that has just started would take itself for a cluster of one, and keep a single copy.
     fn members(&self) -> Vec<NodeId> {
         let mut members: BTreeSet<NodeId> = self.view.borrow().keys().copied().collect();
+        members.extend(self.consensus.leader());
         self.consensus.read(|state| {
             members.retain(|id| state.roles().get(id).is_none_or(|record| record.is_member()));
             members.extend(state.roles().members().map(|record| record.id));
