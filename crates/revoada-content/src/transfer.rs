@@ -103,6 +103,8 @@ impl BlobExchange {
     /// Returns when this node has all of a blob durably.
     pub async fn fetch(&self, source: BlobSource) -> Result<(), ContentError> {
         let blob = self.store().open_blob(source.address, source.size_bytes)?;
+        // The caller counts on this copy from now on, even if it is one that the sweeper has just chosen.
+        blob.mark_used();
         self.complete(&blob, &source.holders).await
     }
 

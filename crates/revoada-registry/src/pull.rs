@@ -121,7 +121,12 @@ impl RegistryState {
         let blob = match from {
             PulledRepository::Own(name) => {
                 let blob = self.content.linked(name, digest).await?;
-                blob.ok_or_else(|| unknown_blob(name, digest))?
+                let blob = blob.ok_or_else(|| unknown_blob(name, digest))?;
+                // A push skips each layer that it finds, so it could never replace a lost one.
+                if call.method() == Method::HEAD && !Box::pin(self.content.has_copy(&blob)).await? {
+                    return Err(unknown_blob(name, digest));
+                }
+                blob
             }
             PulledRepository::Mirrored {
                 repository,

@@ -60,6 +60,21 @@ impl ContentService {
         self.0.exchange.read(source_of(*blob, holders), range).await
     }
 
+    /// Returns true if this node or a holder confirms a complete copy. A push has to upload any other blob again.
+    pub async fn has_copy(&self, blob: &BlobInfo) -> Result<bool, ContentError> {
+        if self.0.store.has(&blob.address) {
+            return Ok(true);
+        }
+        let mut holders = self.holders(blob.address).await?;
+        holders.sort_by_key(|node| !self.peers().is_alive(node));
+        for node in holders {
+            if self.held_by(node, &[blob.address]).await == Some(vec![true]) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the holders of a blob. They are only a hint for a reader, so a recent state is enough.
     async fn holders(&self, address: ContentAddress) -> Result<Vec<NodeId>, ContentError> {
         let query = RangeQuery::of(KeyRange::One(keys::blob(address)));
@@ -142,12 +157,7 @@ impl ContentService {
             };
             tried.push(node);
             let source = source_of(blob, sources.to_vec());
-            let copied = match node == peers.me() {
-                true if self.0.store.has(&blob.address) => Ok(()),
-                true => self.0.exchange.fetch(source).await,
-                false => self.0.exchange.copy_to(node, source).await,
-            };
-            match copied {
+            match self.0.exchange.copy_to(node, source).await {
                 Ok(()) => holders.push(node),
                 Err(error) => failures.push(format!("{}: {error}", peers.name(&node))),
             }

@@ -16,6 +16,7 @@ use super::limits::{
 };
 use super::reader::{RecordReader, page_of};
 use super::record::{ContentChange, RecordBody, RecordLife, RecordSlot, put_record};
+use super::repair::require_copies;
 use super::{ContentService, contended, keys};
 use crate::{BlobInfo, ContentError, ImageDigest, ImageReference, ManifestRecord};
 
@@ -73,7 +74,8 @@ impl ContentService {
     /// Records a manifest whose bytes are committed, and points these tags at it, all at once.
     ///
     /// # Errors
-    /// `NotFound` if it is not mirrored and the repository lacks one of its blobs or manifests.
+    /// `NotFound` if it is not mirrored and the repository lacks one of its blobs or manifests; `Unavailable` if two nodes
+    /// cannot keep one of those blobs.
     pub async fn put_manifest(
         &self,
         repository: &str,
@@ -82,6 +84,11 @@ impl ContentService {
     ) -> Result<(), ContentError> {
         let tags: BTreeSet<&str> = tags.iter().map(String::as_str).collect();
         validate_manifest(repository, &tags, manifest)?;
+        if !manifest.is_mirrored {
+            let link = |digest: &ImageDigest| keys::link(repository, *digest);
+            let links: Vec<Bytes> = manifest.blobs.iter().map(link).collect();
+            Box::pin(require_copies(self, links)).await?;
+        }
         for _ in 0..CHANGE_ATTEMPTS_MAX {
             let reader = self.reader().await?;
             if manifest.is_mirrored && self.is_put_recently(&reader, repository, &tags, manifest).await? {

@@ -205,6 +205,26 @@ async fn repair(service: &ContentService, missing: MissingCopy) -> (ContentAddre
     (record.blob.address, repaired.await)
 }
 
+/// Returns when two nodes have confirmed each blob of these links. A push skips the layers that the cluster lists, and their
+/// holders may be down or have lost them.
+pub(super) async fn require_copies(service: &ContentService, links: Vec<Bytes>) -> Result<(), ContentError> {
+    let reader = service.reader().await?;
+    let mut blobs = BTreeSet::new();
+    for slot in reader.slots(links).await? {
+        blobs.extend(slot.link().map(|blob| keys::blob(blob.address)));
+    }
+    let blobs: Vec<Bytes> = blobs.into_iter().collect();
+    let slots = reader.slots(blobs).await?;
+    drop(reader);
+    for slot in slots {
+        if let Some(RecordBody::Blob(record)) = slot.body {
+            let holders = Vec::new();
+            repair(service, MissingCopy { record, holders }).await.1?;
+        }
+    }
+    Ok(())
+}
+
 /// Records other holders, unless the blob was deleted or got others in the meantime.
 async fn replace_holders(
     service: &ContentService,

@@ -88,6 +88,11 @@ impl OpenBlob {
         self.with_copy(|copy| copy.progress.is_none()) == Some(true)
     }
 
+    /// Counts as a use, so that a deletion that was decided before does not happen.
+    pub fn mark_used(&self) {
+        self.with_copy(|copy| copy.used = SystemTime::now());
+    }
+
     /// Returns the first chunk from `start` on that has to be fetched.
     pub fn first_missing(&self, start: u32) -> Option<u32> {
         let first = self.with_copy(|copy| Some(copy.progress.as_ref()?.expected.first_absent(start)));

@@ -30,7 +30,9 @@ impl RepositoryWrite<'_> {
             let why = "this registry has only digests of sha256";
             return Err(RegistryError::new(RegistryCode::DigestInvalid, why));
         }
-        if let Some(blob) = self.mountable().await? {
+        if let Some(blob) = self.mountable().await?
+            && Box::pin(registry.content.has_copy(&blob)).await?
+        {
             registry.content.link(self.name, &blob).await?;
             return Ok(self.created("blobs", blob.digest));
         }

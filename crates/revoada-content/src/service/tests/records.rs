@@ -185,3 +185,21 @@ async fn a_commit_prefers_another_zone_and_fails_without_a_second_node() {
     );
     assert_eq!(node.records(), []);
 }
+
+#[tokio::test]
+async fn a_push_fails_while_a_layer_that_it_has_skipped_lacks_copies() {
+    let node = NodeUnderTest::start(HOUR).await;
+    let (service, manifest) = (&node.service, node.manifest("image", &["layer"]).await);
+    node.cluster.others.lock().push((NodeId::from_bytes([2; 32]), "here"));
+    let refused = service.put_manifest("shop", &[], &manifest).await.unwrap_err();
+    assert_eq!(refused.kind, ErrorKind::Unavailable);
+    node.cluster.others.lock().clear();
+
+    let layer = service.linked("shop", manifest.blobs[0]).await.unwrap().unwrap();
+    let later = std::time::SystemTime::now() + HOUR;
+    assert!(service.0.store.delete(layer.address, later).await.unwrap());
+    assert!(!service.has_copy(&layer).await.unwrap());
+    node.layer("layer").await;
+    assert!(service.has_copy(&layer).await.unwrap());
+    node.put(&["1"], &manifest).await;
+}
