@@ -36,6 +36,8 @@ impl RealUpstream {
         }
         fs::write(folder.join("config.yml"), config.to_string()).unwrap();
         let mut command = Command::new("docker-registry");
+        // It reads this variable of podman as a setting of its own.
+        command.env_remove("REGISTRY_AUTH_FILE");
         command.arg("serve").arg(folder.join("config.yml"));
         let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let upstream = Self { address, process };
@@ -60,6 +62,8 @@ struct MirrorUser(PathBuf);
 impl MirrorUser {
     fn copy(&self, options: &[&str], from: &str, to: &str) -> Result<(), String> {
         let output = Command::new("skopeo")
+            .arg("--registries-conf")
+            .arg(self.0.join("registries.conf"))
             .args(["--insecure-policy", "copy", "--preserve-digests"])
             .args(options)
             .args([from, to])
@@ -67,7 +71,6 @@ impl MirrorUser {
             .env("PATH", std::env::var_os("PATH").unwrap())
             .env("HOME", &self.0)
             .env("REGISTRY_AUTH_FILE", self.0.join("auth.json"))
-            .env("CONTAINERS_REGISTRIES_CONF", self.0.join("registries.conf"))
             .output()
             .unwrap();
         let error = || String::from_utf8_lossy(&output.stderr).into_owned();
@@ -112,7 +115,7 @@ impl MirrorUser {
 #[ignore = "needs docker-registry, skopeo"]
 async fn nodes_mirror_public_and_private_images_and_serve_them_while_upstream_is_down() {
     let [open, closed] = [(); 2].map(|()| free_address(own_loopback()).unwrap());
-    let mut cluster = TestCluster::prepare_as("quorum-3", 3, |draft| {
+    let mut cluster = TestCluster::prepare_as("quorum-3m", 3, |draft| {
         patient(draft);
         draft.strategy.content.upstreams = vec![format!("http://{open}"), format!("http://{closed}")];
     });
