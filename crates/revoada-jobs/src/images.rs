@@ -33,7 +33,11 @@ impl PlacedTask<'_> {
                 return Some(name);
             };
             let (variable, after) = rest.split_once('}')?;
-            name = [before, self.value(variable)?, after].concat();
+            let value = self.value(variable)?;
+            if self.node.is_some_and(|node| !node.trusted) && lets_node_choose(before, variable, value) {
+                return None;
+            }
+            name = [before, value, after].concat();
             if name.len() > IMAGE_NAME_BYTES_MAX {
                 break;
             }
@@ -70,6 +74,15 @@ impl PlacedTask<'_> {
         };
         Some(value)
     }
+}
+
+/// Returns true if a value that a node reports about itself does more than continue a word or fill in a tag. `before` is the
+/// name up to the variable.
+fn lets_node_choose(before: &str, variable: &str, value: &str) -> bool {
+    let sources = ["meta.", "attr.", "node.", "NOMAD_DC"];
+    let is_reported = variable != "node.unique.name" && sources.iter().any(|source| variable.starts_with(source));
+    let is_word = value.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    is_reported && (!is_word || before.is_empty() || before.ends_with('/'))
 }
 
 fn add_group(job: &JobDocument, group: &TaskGroup, node: Option<&WorkNode>, images: &mut BTreeSet<String>) {
@@ -142,5 +155,21 @@ mod tests {
         let (job, mut images) = (JobDocument::parse(job).unwrap(), BTreeSet::new());
         add_group(&job, &job.task_groups[0], None, &mut images);
         assert_eq!(Vec::from_iter(images), ["plain", "web:v2"]);
+    }
+
+    #[test]
+    fn a_node_may_report_the_end_of_a_word_or_a_tag_but_no_repository() {
+        for (before, variable, value, is_chosen) in [
+            ("localhost:5555/shop:", "attr.cpu.arch", "arm64", false),
+            ("localhost:5555/shop-", "meta.rack", "a", false),
+            ("localhost:5555/", "node.unique.name", "rack-1", false),
+            ("", "NOMAD_META_image", "localhost:5555/shop:1", false),
+            ("", "meta.image", "payroll", true),
+            ("localhost:5555/", "node.class", "payroll", true),
+            ("localhost:5555/team", "NOMAD_DC", "/payroll", true),
+            ("localhost:5555/shop:1-", "attr.cpu.arch", "x@sha256:12", true),
+        ] {
+            assert_eq!(lets_node_choose(before, variable, value), is_chosen, "{before}{value}");
+        }
     }
 }
