@@ -20,6 +20,8 @@ const USUAL_PORT: u16 = 5555;
 const PROBE_TIME: Duration = Duration::from_secs(5);
 /// The longest answer to that request.
 const PROBE_BYTES_MAX: usize = 64 << 10;
+/// The part of its challenge that tells it from other servers.
+const CHALLENGE_MARK: &str = "service=\"revoada\"";
 
 /// Returns the registries that the cluster mirrors. It may block.
 pub type DeclaredUpstreams = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Send + Sync>;
@@ -99,16 +101,20 @@ impl LoopbackRegistry {
                 .is_ok_and(|port: u16| port == self.port || port == USUAL_PORT)
     }
 
-    /// Returns true if it answers. An engine would find out only after its own attempts, or never.
+    /// Returns true if it answers. An engine would find out only after its own attempts, or never. Another server that happens
+    /// to have the port does not count: it would get the credentials for upstream.
     pub async fn answers(&self) -> bool {
         let asking = async {
             let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await.ok()?;
             let request = Request::get("/v2/").header(header::HOST, format!("localhost:{}", self.port));
             let request = request.body(Body::empty()).ok()?;
-            let answer = revoada_net::http_client::exchange(stream, request, PROBE_BYTES_MAX).await;
-            Some(answer.ok()?.status())
+            let answer = revoada_net::http_client::exchange(stream, request, PROBE_BYTES_MAX)
+                .await
+                .ok()?;
+            let challenge = answer.headers().get(header::WWW_AUTHENTICATE)?.to_str().ok()?;
+            Some(challenge.contains(CHALLENGE_MARK))
         };
-        let status = tokio::time::timeout(PROBE_TIME, Box::pin(asking)).await;
-        matches!(status, Ok(Some(status)) if !status.is_server_error())
+        let is_ours = tokio::time::timeout(PROBE_TIME, Box::pin(asking)).await;
+        matches!(is_ours, Ok(Some(true)))
     }
 }

@@ -9,13 +9,18 @@ use crate::LoopbackRegistry;
 
 /// Returns a machine whose cluster mirrors `docker.io`, the port of its registry, and the task that answers there.
 async fn with_registry() -> (TestMachine, u16, JoinHandle<()>) {
+    with_server("Bearer realm=\"x\",service=\"revoada\"").await
+}
+
+/// Returns the same with a server that sends this challenge.
+async fn with_server(challenge: &str) -> (TestMachine, u16, JoinHandle<()>) {
+    let answer = format!("HTTP/1.1 401 Unauthorized\r\nWWW-Authenticate: {challenge}\r\nContent-Length: 0\r\n\r\n");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let server = tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             assert!(stream.read(&mut [0; 512]).await.unwrap() > 0);
-            let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
-            stream.write_all(answer).await.unwrap();
+            stream.write_all(answer.as_bytes()).await.unwrap();
         }
     });
     let upstreams = Arc::new(|| vec![UpstreamRegistry::parse("docker.io").unwrap()]);
@@ -81,6 +86,16 @@ async fn an_image_of_a_declared_upstream_comes_through_the_mirror_or_else_direct
         pulled,
         [mirrored.as_str(), mirrored.as_str(), "docker.io/library/nginx:1"]
     );
+}
+
+#[tokio::test]
+async fn another_server_at_the_port_of_the_registry_gets_no_pull() {
+    let (machine, _, _server) = with_server("Basic realm=\"other\"").await;
+    let config = json!({"force_pull": true, "auth": [{"username": "me", "password": "hidden"}]});
+    start(&machine, config).await.unwrap();
+    let pulls = machine.calls("pull");
+    assert_eq!(pulls.len(), 1);
+    assert!(pulls[0].ends_with("docker://docker.io/library/nginx:1"), "{pulls:?}");
 }
 
 #[tokio::test]
