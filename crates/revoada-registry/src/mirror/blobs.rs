@@ -14,7 +14,7 @@ use revoada_core::error::ErrorKind;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::client::UpstreamResource;
-use super::download::{BlobDownload, DownloadPhase, WantedBlob};
+use super::download::{DownloadPhase, MirrorDownload, WantedBlob};
 use super::failure::UpstreamError;
 use super::limits::{DOWNLOADS_MAX, LONG_WAIT, PIECES_WAITING_MAX};
 use super::{MirrorPull, MirroredBlob};
@@ -120,7 +120,7 @@ impl MirrorPull {
         })?;
         let (client, live) = mpsc::channel(PIECES_WAITING_MAX);
         let (phase, watched) = watch::channel(DownloadPhase::Starting);
-        let download = BlobDownload::new(self.clone(), wanted, phase, client);
+        let download = MirrorDownload::new(self.clone(), wanted, phase, client);
         let stop = self.node.stop.clone();
         tokio::spawn(async move {
             stop.run_until_cancelled(Box::pin(download.run(stores))).await;

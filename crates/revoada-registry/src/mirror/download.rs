@@ -47,7 +47,7 @@ pub(super) enum DownloadPhase {
 }
 
 /// One download.
-pub(super) struct BlobDownload {
+pub(super) struct MirrorDownload {
     pull: MirrorPull,
     wanted: WantedBlob,
     phase: watch::Sender<DownloadPhase>,
@@ -57,7 +57,7 @@ pub(super) struct BlobDownload {
     writer: Option<BlobWriter>,
 }
 
-impl BlobDownload {
+impl MirrorDownload {
     pub fn new(
         pull: MirrorPull,
         wanted: WantedBlob,
