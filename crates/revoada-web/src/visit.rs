@@ -43,7 +43,7 @@ impl PageVisit {
         PageTime::parse(text, self.now_ms)
     }
 
-    /// Reads resources: the newest ones if a quorum confirms them soon, or else this node's copy, which the frame marks.
+    /// Reads resources or jobs: the newest ones if a quorum confirms them soon, or else this node's copy, which the frame marks.
     pub async fn read_or_stale(&self, path: PathBuilder) -> Result<axum::http::Response<Bytes>, Failure> {
         let calls = &self.request.calls;
         if self.has_quorum() && !self.has_read_stale.load(Ordering::Relaxed) {

@@ -51,7 +51,7 @@ async fn execute(calls: &PageCalls, action: &PageAction) -> Result<String, Failu
     match action {
         PageAction::Node(request, node) => change_role(calls, *request, node).await,
         PageAction::StopJob(job) => {
-            calls.change(Method::DELETE, &job.path(&[])).await?;
+            calls.change(Method::DELETE, &job.path(&[]).build()).await?;
             Ok(format!("The job {} is stopped.", job.name))
         }
         PageAction::RestartJob(job) => restart_job(calls, job).await,
@@ -133,7 +133,7 @@ async fn ask_kubernetes(calls: &PageCalls, node: &str, verb: &str) -> Result<Vec
 }
 
 async fn restart_job(calls: &PageCalls, job: &JobAddress) -> Result<String, Failure> {
-    let all: Value = calls.read(&job.path(&["allocations"])).await?;
+    let all: Value = calls.read(&job.path(&["allocations"]).build()).await?;
     let runs = |one: &&Value| one["ClientStatus"] == "running" && one["DesiredStatus"] == "run";
     let running: Vec<&Value> = items(&all).iter().filter(runs).collect();
     for (done, one) in running.iter().enumerate() {

@@ -8,7 +8,7 @@ use askama::Template;
 use revoada_client::Failure;
 use serde_json::Value;
 
-use super::jobs::{JobAddress, fields, items, job_badge, number, require_leader, state_badge, text_of};
+use super::jobs::{JobAddress, fields, items, job_badge, number, read_nomad, state_badge, text_of};
 use super::problems::{PageProblem, ProblemList};
 use crate::actions::{ActionList, PageAction};
 use crate::limits::SENTENCE_CHARS_MAX;
@@ -47,23 +47,13 @@ struct JobPage {
 }
 
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
-    require_leader(visit)?;
     let address = JobAddress::of(&visit.request.query);
-    let calls = &visit.request.calls;
-    let paths = [
-        &[][..],
-        &["summary"],
-        &["deployment"],
-        &["evaluations"],
-        &["allocations"],
-    ]
-    .map(|part| address.path(part));
     let (job, summary, deployment, evaluations, all) = tokio::try_join!(
-        calls.read::<Value>(&paths[0]),
-        calls.read::<Value>(&paths[1]),
-        calls.read::<Value>(&paths[2]),
-        calls.read::<Value>(&paths[3]),
-        calls.read::<Value>(&paths[4]),
+        read_nomad(visit, address.path(&[])),
+        read_nomad(visit, address.path(&["summary"])),
+        read_nomad(visit, address.path(&["deployment"])),
+        read_nomad(visit, address.path(&["evaluations"])),
+        read_nomad(visit, address.path(&["allocations"])),
     )?;
     let mut stubs: Vec<&Value> = items(&all).iter().collect();
     stubs.sort_by_key(|stub| {

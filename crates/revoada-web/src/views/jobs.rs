@@ -4,14 +4,13 @@
 //! scheduler's own records, to which Nomad's API applies the permissions.
 
 use askama::Template;
-use revoada_client::Failure;
+use revoada_client::{Failure, PathBuilder};
 use revoada_core::access::{AccessRequest, AccessVerb};
 use revoada_core::declaration::FaceKind;
-use revoada_core::error::ErrorKind;
 use revoada_core::jobs::DEFAULT_NAMESPACE;
 use serde_json::Value;
 
-use crate::calls::nomad_path;
+use crate::calls::{nomad_path, parse};
 use crate::parts::{CommandChip, ListPager, PageTone, StateBadge};
 use crate::query::{PageQuery, link};
 use crate::text::command;
@@ -48,8 +47,8 @@ impl JobAddress {
     }
 
     /// Returns its path in Nomad's API, or that of a part.
-    pub fn path(&self, part: &[&str]) -> String {
-        nomad_path(&[&["job", self.name.as_str()][..], part].concat(), &self.namespace).build()
+    pub fn path(&self, part: &[&str]) -> PathBuilder {
+        nomad_path(&[&["job", self.name.as_str()][..], part].concat(), &self.namespace)
     }
 
     pub fn command(&self, program: &str) -> String {
@@ -91,13 +90,9 @@ pub fn runs_jobs(visit: &PageVisit) -> bool {
     visit.status.cluster.id.split('/').next() == Some(FaceKind::Nomad.name())
 }
 
-/// Refuses at once what would only time out.
-pub fn require_leader(visit: &PageVisit) -> Result<(), Failure> {
-    let why = "The leader answers for jobs and their logs, and the cluster has none. They are back with the quorum.";
-    visit
-        .has_quorum()
-        .then_some(())
-        .ok_or_else(|| Failure::new(ErrorKind::Unavailable, why))
+/// Reads from Nomad's API; without a quorum, from this node's copy of the jobs.
+pub async fn read_nomad(visit: &PageVisit, path: PathBuilder) -> Result<Value, Failure> {
+    parse(visit.read_or_stale(path).await?.into_body()).await
 }
 
 /// Returns the state of a job, an allocation or a task in its colour.
@@ -149,8 +144,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
         page.switch_on = Some(CommandChip::new("revoada up --api nomad"));
         return PageView::of("Jobs", "", ViewUpdates::Nodes, &page);
     }
-    require_leader(visit)?;
-    let all: Value = visit.request.calls.read(&nomad_path(&["jobs"], "*").build()).await?;
+    let all = read_nomad(visit, nomad_path(&["jobs"], "*")).await?;
     let wanted = page.filter.trim().to_lowercase();
     let matches = |stub: &&Value| {
         let words = ["ID", "Namespace", "Type", "Status"].map(|field| text_of(&stub[field]));

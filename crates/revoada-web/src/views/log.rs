@@ -6,9 +6,10 @@
 use askama::Template;
 use revoada_client::Failure;
 use revoada_client::nomad::frame_bytes;
+use revoada_core::error::ErrorKind;
 use serde_json::Value;
 
-use super::jobs::{JobAddress, number, require_leader, text_of};
+use super::jobs::{JobAddress, number, text_of};
 use crate::calls::nomad_path;
 use crate::limits::{LOG_BYTES_MAX, LOG_LINES_MAX};
 use crate::text::{command, without_colours};
@@ -39,7 +40,10 @@ struct LogPage<'a> {
 }
 
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
-    require_leader(visit)?;
+    if !visit.has_quorum() {
+        let why = "The leader forwards logs, and the cluster has none. They are back with the quorum.";
+        return Err(Failure::new(ErrorKind::Unavailable, why));
+    }
     let query = &visit.request.query;
     let (job, id, task) = (JobAddress::of(query), visit.get("allocation"), visit.get("task"));
     let is_stderr = visit.get("stream") == "stderr";

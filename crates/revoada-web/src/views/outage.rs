@@ -12,9 +12,8 @@ use revoada_core::NodeId;
 use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_sim::fleet::{OutageEvent, OutageForecast, OutageStep, RunningCluster, forecast_outage};
-use serde_json::Value;
 
-use super::jobs::{items, runs_jobs, text_of};
+use super::jobs::{items, read_nomad, runs_jobs, text_of};
 use crate::calls::{nomad_path, off_thread};
 use crate::limits::{READ_WITHIN, SUMMARY_ITEMS_MAX};
 use crate::parts::{PageProse, PageTone};
@@ -170,12 +169,12 @@ fn line_of(step: &OutageStep) -> OutageLine {
 
 /// Describes the allocations on the dying nodes, as far as the visitor may see them.
 async fn allocations(visit: &PageVisit, dying: &BTreeSet<&str>, keeps_quorum: bool) -> Option<String> {
-    if !runs_jobs(visit) || !visit.has_quorum() {
+    if !runs_jobs(visit) {
         return None;
     }
     let path = nomad_path(&["allocations"], "*").parameter("task_states", Some(false));
     let path = path.parameter("filter", Some(r#"ClientStatus == "running""#));
-    let all: Value = visit.request.calls.read(&path.build()).await.ok()?;
+    let all = read_nomad(visit, path).await.ok()?;
     let lost = items(&all)
         .iter()
         .filter(|one| dying.contains(text_of(&one["NodeName"])));
