@@ -157,6 +157,8 @@ async fn reads_a_log(rig: &WebRig) {
         .await;
     rig.open(&format!("/ui/?dies={}", node.as_str().unwrap())).await;
     browser.shows("#outage", "1 allocation of clock").await;
+    // The audit log records changes of jobs only in a cluster with users.
+    rig.run("token create --as bob --role view");
     rig.open("/ui/job?name=clock").await;
     browser.click("#action-Stop a").await;
     browser.click("dialog .primary").await;
@@ -173,7 +175,7 @@ async fn a_viewer_only_looks(rig: &WebRig) {
     rig.inspect("refusal").await;
     rig.open("/ui/resource?kind=ConfigMap&namespace=shop&name=web").await;
     browser.shows("#action-Delete:has(:disabled)", "may not delete").await;
-    rig.run("user remove ada");
+    rig.run("user remove ada --yes");
     browser.shows("main", "Your session has ended").await;
 }
 
@@ -296,6 +298,10 @@ async fn outlives_the_quorum(rig: &mut WebRig) {
     rig.browser.shows(".headline", "The cluster has no quorum").await;
     rig.log_in(&rig.run("ui")).await;
     rig.inspect("no-quorum").await;
+    rig.open("/ui/jobs").await;
+    rig.browser.shows("tbody", "clock").await;
+    rig.browser.click("tbody a").await;
+    rig.browser.shows("#facts", "stopped").await;
     rig.open("/ui/resource?kind=ConfigMap&namespace=shop&name=web").await;
     rig.browser.shows("#stale", "may be stale").await;
     rig.browser.shows("#document", "greeting: hello").await;
