@@ -61,6 +61,8 @@ pub(super) struct RolloutFollower {
     served: Duration,
     /// The moment up to which that is counted.
     served_until: Option<Instant>,
+    /// The last step was a rest, so there is no program to delete.
+    has_rested: bool,
 }
 
 impl RolloutFollower {
@@ -76,6 +78,7 @@ impl RolloutFollower {
             started: Instant::now(),
             served: Duration::ZERO,
             served_until: None,
+            has_rested: false,
         };
         follower.notice_other_program();
         let mut backoff = Backoff::new(REPORT_PAUSE_MIN, REPORT_PAUSE_MAX);
@@ -142,6 +145,7 @@ impl RolloutFollower {
 
     async fn obey(&mut self, RolloutOrder { step, pause_ms }: RolloutOrder) {
         let pause = Duration::from_millis(pause_ms).clamp(REPORT_PAUSE_MIN, REPORT_PAUSE_MAX);
+        let has_rested = std::mem::take(&mut self.has_rested);
         let taken = match step {
             RolloutStep::GoBack => self.go_back().await,
             _ if self.on_trial().is_some() => self.count_served().await,
@@ -151,7 +155,10 @@ impl RolloutFollower {
             RolloutStep::Rest => {
                 // A refusal stays, so that the status of the rollout has it.
                 self.offered.take_if(|offered| !offered.state.is_settled());
-                self.tidy().await;
+                if !has_rested {
+                    self.tidy().await;
+                }
+                self.has_rested = true;
                 return self.source.rest(pause).await;
             }
         };

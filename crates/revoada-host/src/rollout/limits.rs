@@ -26,6 +26,8 @@ pub(super) const REPORT_PAUSE_MIN: Duration = Duration::from_millis(250);
 pub(super) const REPORT_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The part of that pause for each node of the cluster: the leader gets 200 reports a second.
 pub(super) const REPORT_PAUSE_PER_NODE: Duration = Duration::from_millis(5);
+/// A trusted node at rest reports after so many of those pauses: one that was cut off or paused has missed the leader's call.
+pub(super) const TRUSTED_REST_PAUSES: u32 = 240;
 /// The time limit of a request to another node.
 pub(super) const REQUEST_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The time for which the leader waits for the nodes that it wakes.

@@ -195,6 +195,16 @@ pub struct RolloutStatus {
     pub nodes: Vec<RolloutNodeStatus>,
 }
 
+impl RolloutStatus {
+    /// Returns true while a node may go back to its former program. One that follows late has its trial after the end.
+    pub fn is_unsettled(&self) -> bool {
+        let is_switching = |node: &RolloutNodeStatus| {
+            node.has_turn || (node.alive && matches!(node.state, RolloutNodeState::Trying { .. }))
+        };
+        !self.phase.has_ended() || self.nodes.iter().any(is_switching)
+    }
+}
+
 /// One node of a [`RolloutStatus`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutNodeStatus {

@@ -96,7 +96,9 @@ pub(super) fn advance(record: &RolloutRecord, cluster: &RolloutClusterView) -> R
         RolloutPhase::Preparing => choose_first(&mut next, cluster),
         RolloutPhase::Trial => {
             // A first node that has left the cluster, or runs another program by now, has proved nothing.
-            let has_passed = |node: &RolloutNodeView| node.state == RolloutNodeState::Upgraded;
+            // Nor has any other node: an untrusted one may report anything.
+            let has_passed =
+                |node: &RolloutNodeView| record.turns.contains(&node.id) && node.state == RolloutNodeState::Upgraded;
             next.phase = match cluster.nodes.iter().any(has_passed) {
                 true => RolloutPhase::Spreading,
                 false => RolloutPhase::Preparing,

@@ -27,8 +27,8 @@ use tokio::time::timeout;
 use super::choice::{ProgramFolder, launcher};
 use super::follower::{EMBEDDED, RolloutFollower, RolloutSource};
 use super::leader::RolloutLeader;
-use super::limits::REQUEST_WAIT_MAX;
-use super::model::{RolloutAnswer, RolloutCall, RolloutOrder, RolloutReport, RolloutStep};
+use super::limits::{REPORT_PAUSE_MAX, REQUEST_WAIT_MAX, TRUSTED_REST_PAUSES};
+use super::model::{RolloutAnswer, RolloutCall, RolloutNodeState, RolloutOrder, RolloutReport, RolloutStep};
 use super::{RolloutSurroundings, StartedRollout};
 use crate::listen::error_response;
 
@@ -212,13 +212,15 @@ impl RolloutService {
 
     /// Sends the leader the report of this node, or of an untrusted one.
     pub async fn forward(&self, node: NodeId, report: RolloutReport) -> Result<RolloutOrder, ContentError> {
+        // A program whose reports nobody understands could never be rolled back, so it must not pass its trial.
+        let is_on_trial = matches!(report.state, RolloutNodeState::Trying { .. });
         match self.call_leader(RolloutCall::Report { node, report }).await {
             Ok(RolloutAnswer::Order(order)) => Ok(order),
-            Err(error) if error.kind != ErrorKind::Unsupported => Err(error),
+            Err(error) if is_on_trial || error.kind != ErrorKind::Unsupported => Err(error),
             // A leader that supports rollouts wakes the node.
             _ => Ok(RolloutOrder {
                 step: RolloutStep::Rest,
-                pause_ms: 0,
+                pause_ms: u64::try_from(REPORT_PAUSE_MAX.as_millis()).unwrap_or(u64::MAX),
             }),
         }
     }
@@ -240,8 +242,9 @@ impl RolloutSource for RolloutService {
         timeout(REQUEST_WAIT_MAX, reported).await.map_err(late)?
     }
 
-    async fn rest(&self, _: Duration) {
-        self.leader.woken.notified().await;
+    async fn rest(&self, pause: Duration) {
+        // Either end leads to a report.
+        let _ = timeout(TRUSTED_REST_PAUSES * pause, self.leader.woken.notified()).await;
     }
 
     async fn read(&self, blob: BlobInfo) -> Result<BlobStream, ContentError> {

@@ -84,6 +84,15 @@ fn a_single_node_is_its_own_first_one_and_an_untrusted_one_never_is() {
 }
 
 #[test]
+fn only_the_first_node_passes_the_trial() {
+    let mut cluster = ObedientCluster::of(&[Leader, Standby, Untrusted]);
+    assert_eq!(cluster.run(2), RolloutPhase::Trial);
+    cluster.view.nodes[1].state = RolloutNodeState::Replaced;
+    cluster.view.nodes[2].state = RolloutNodeState::Upgraded;
+    assert_eq!(cluster.run(1), RolloutPhase::Preparing);
+}
+
+#[test]
 fn a_thousand_nodes_switch_in_bounded_batches_with_few_writes() {
     let mut ranks = vec![Leader, Voter, Voter];
     ranks.resize(1000, Worker);

@@ -102,7 +102,7 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
     }
     if rollout::last(&client, &status)
         .await?
-        .is_some_and(|last| !last.phase.has_ended())
+        .is_some_and(|last| last.is_unsettled())
     {
         let message = "the upgrade cannot be finished: a rollout is running, and its nodes may have to go back";
         return Err(CliError::new(ErrorKind::Conflict, message).hint("`revoada upgrade status` shows it"));
