@@ -432,7 +432,8 @@ async function markBlocks(view) {
     });
     const [index, problem] = [...blocks.map((block, at) => [at, block.problem]), ...marks].find(([, found]) => found) ?? [];
     if (problem) return tell('bad', 'The chain is not valid', `Block ${index} is the first that fails: ${problem}.`);
-    const head = blocks.at(-1)?.digest ?? 'none';
+    if (!blocks.length) throw new Error('it has no blocks');
+    const head = blocks.at(-1).digest;
     tell('good', 'Verified by this browser', `Signatures, digests and parents of all ${blocks.length} blocks hold. The head is ${head}.`);
   } catch (error) {
     const why = error.name === 'NotSupportedError' ? 'this browser has no Ed25519' : error.message;

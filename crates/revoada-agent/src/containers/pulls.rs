@@ -133,9 +133,11 @@ impl ImagePulls {
             Err(error) => error,
         };
         let may_stay = |present: &PresentImage| match PullRefusal::of(&error) {
-            PullRefusal::Denied => !pull.claim().is_marked(present),
+            PullRefusal::Missing if source.is_own() => false,
+            // Docker gives an image that was built on the machine a name at Docker Hub, which has none.
+            PullRefusal::Missing | PullRefusal::Denied => !pull.claim().is_marked(present),
             PullRefusal::DiskFull => false,
-            PullRefusal::Missing | PullRefusal::Other => true,
+            PullRefusal::Other => true,
         };
         match present.filter(may_stay) {
             Some(present) => keep(present, &error.message),
