@@ -3,17 +3,14 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use revoada::core::declaration::{FabricFace, FaceSpec};
-use revoada::node::config::JobsConfig;
 use serde_json::{Value, json};
 
 use super::browser::TestBrowser;
 use crate::jobs::JobsRig;
-use crate::support::{TestCluster, free_address, not_run, own_loopback, peer, program};
+use crate::support::{not_run, peer, program};
 
 pub struct WebRig {
     pub browser: TestBrowser,
@@ -27,22 +24,10 @@ pub struct WebRig {
 impl WebRig {
     /// Starts three voters and a worker. A busy machine changes none of their roles.
     pub async fn start() -> Self {
-        let host = own_loopback();
-        let mut cluster = TestCluster::prepare_as_at("cluster-3m-nw", &[host; 4], |draft| {
-            let region = "global".to_owned();
-            draft.face = FabricFace::new(FaceSpec::Nomad { region });
-            draft.strategy.membership.failsafe_timeout = Duration::from_secs(3);
-            draft.strategy.reconciliation = Duration::from_secs(4);
-        });
-        for node in &mut cluster.nodes {
-            node.config.jobs = Some(JobsConfig {
-                listen: free_address(host),
-                engine: Some("/bin/false".into()),
-                ..JobsConfig::default()
-            });
-        }
-        let mut jobs = JobsRig { cluster };
-        let (browser, ()) = tokio::join!(TestBrowser::start(), jobs.start());
+        let mut jobs = JobsRig::prepare("cluster-3m-nw", 4);
+        // One after the other: a browser that starts takes all of a small machine.
+        let browser = TestBrowser::start().await;
+        jobs.start().await;
         let node = jobs.cluster.followers_and_workers().await.0[0];
         let axe = peer("axe.min.js", "axe-core").inspect_err(|why| not_run("the checks of accessibility", why));
         Self {
