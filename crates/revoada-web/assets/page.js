@@ -162,7 +162,7 @@ function onClick(event) {
   const { target } = event;
   if (event.ctrlKey || event.metaKey || event.shiftKey) return;
   if (target.matches('.command button')) return copy(target);
-  if (target.matches('#trust button')) return markBlocks($('#view'));
+  if (target.matches('#trust > button')) return markBlocks($('#view'));
   if (target.matches('[data-asks]')) ask(target);
   else if (target.matches('dialog [data-cancels]')) $('dialog').close();
   else return;

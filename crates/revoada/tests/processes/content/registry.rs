@@ -22,7 +22,10 @@ use crate::support::{OwnDisk, PATIENCE, TestCluster, not_run, patient, peer, unt
 
 /// Starts a cluster in which each node has a registry of its own.
 async fn start(topology: &str, count: usize) -> (TestCluster, Vec<RegistryClient>) {
-    let mut cluster = TestCluster::prepare_as(topology, count, patient);
+    let mut cluster = TestCluster::prepare_as(topology, count, |draft| {
+        patient(draft);
+        draft.strategy.standbys = 0;
+    });
     let registries = RegistryClient::enable(&mut cluster);
     cluster.start_all();
     cluster.settled().await;

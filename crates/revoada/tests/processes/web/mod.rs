@@ -275,14 +275,14 @@ async fn verifies_the_chain(rig: &WebRig) {
 
     // Words that were not signed are replaced, and so is the verdict under other keys.
     let forge = "document.querySelector('[data-signed=reason]').textContent = 'forged';
-        document.querySelector('#trust button').click();
+        document.querySelector('#trust > button').click();
         await new Promise(resolve => setTimeout(resolve));
         return document.body.innerText.includes('forged')";
     assert_eq!(browser.script(forge).await, false);
     browser
         .script("document.querySelector('textarea').value = 'ab'.repeat(32) + ' stranger'")
         .await;
-    browser.click("#trust button").await;
+    browser.click("#trust > button").await;
     browser.shows("#verdict", "The chain is not valid").await;
     browser.shows(".timeline li.bad", "its signer is not trusted").await;
     rig.inspect("tampered").await;
