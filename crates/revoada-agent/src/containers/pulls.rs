@@ -32,11 +32,13 @@ const PROGRESS_PERIOD: Duration = Duration::from_secs(60);
 /// The last pull of an image that succeeded, with the time of its start. A task holds the lock while it pulls.
 type PullTurn = tokio::sync::Mutex<Option<(Instant, PresentImage)>>;
 
+/// The name of an image, and the credentials of the task that pulls it.
+type PullKey = (String, Option<String>);
+
 /// The pulls in progress.
 #[derive(Default)]
 pub(super) struct ImagePulls {
-    /// By the image's name and the task's credentials.
-    turns: Mutex<BTreeMap<(String, Option<String>), Weak<PullTurn>>>,
+    turns: Mutex<BTreeMap<PullKey, Weak<PullTurn>>>,
     unmarked: UnmarkedPulls,
 }
 

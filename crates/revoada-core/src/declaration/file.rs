@@ -68,7 +68,7 @@ enum StrategyOrName {
     /// The name of a predefined strategy.
     Name(#[schemars(extend("enum" = FabricStrategy::NAMES))] String),
     /// A strategy.
-    Whole(FabricStrategy),
+    Whole(Box<FabricStrategy>),
 }
 
 impl<'a> ClusterFile<'a> {
