@@ -106,6 +106,7 @@ impl Cluster {
         )?;
         let nodes = Arc::new(nodes);
         nodes.formed(Duration::from_secs(START_SECONDS)).await?;
+        nodes.backend_read().await;
         *self.running.lock() = ClusterRunState::Running(nodes);
         std::mem::forget(starting);
         Ok(())

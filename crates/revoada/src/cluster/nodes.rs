@@ -34,6 +34,9 @@ const SEGMENT_BYTES: u32 = 4 << 20;
 /// Time for which a node that stores the state is remembered before the status is read again.
 const HOLDER_LASTS: Duration = Duration::from_millis(500);
 
+/// The longest wait of a start for the backend. One that is unreachable does not keep a cluster from starting.
+const BACKEND_WAIT_MAX: Duration = Duration::from_secs(5);
+
 struct EmbeddedNodeThread {
     name: String,
     running: watch::Receiver<Option<RunningNode>>,
@@ -170,6 +173,15 @@ impl EmbeddedNodes {
                 });
             }
             // Off any timer of the caller's runtime, which may have none.
+            self.pause().await;
+        }
+    }
+
+    /// Waits until the backend is healthy: the mirror of another system refuses all requests before its first read.
+    pub async fn backend_read(&self) {
+        let deadline = Instant::now() + BACKEND_WAIT_MAX;
+        let is_healthy = |node: RunningNode| async move { Ok(node.store.health().await.is_healthy()) };
+        while !self.call(is_healthy).await.unwrap_or(false) && Instant::now() < deadline {
             self.pause().await;
         }
     }
