@@ -15,9 +15,15 @@ use crate::cargo;
 const NOT_RUN: &str = "REVOADA_NOT_RUN";
 
 /// The target of the tests of real processes, and prefixes of those among them that need the machine for themselves: three
-/// control planes of Kubernetes need more than two processors, and times are measured.
+/// control planes of Kubernetes need more than two processors, a browser or a rollout under load nearly
+/// as many, and times are measured.
 const PROCESS_TARGET: &str = "processes";
-const TESTS_ALONE: [&str; 2] = ["kubernetes::", "measured::"];
+const TESTS_ALONE: [&str; 4] = [
+    "kubernetes::",
+    "measured::",
+    "web::",
+    "content::rollout::a_signed_program",
+];
 
 /// The targets of the simulation. They run on virtual time, so a busy machine changes no result.
 const SIMULATION_TARGETS: [&str; 2] = ["joins", "seeds"];
