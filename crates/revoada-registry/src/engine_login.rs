@@ -205,11 +205,7 @@ mod tests {
         );
         assert_eq!(EngineTokenClaims::verify(&token, &[1; 32]), Some(claims));
         assert_eq!(EngineTokenClaims::verify(&token, &[2; 32]), None);
-        for changed in [
-            &token.replacen("YWRh", "Ym9i", 1),
-            &token[..token.len() - 1],
-            "rve_.",
-        ] {
+        for changed in [&token.replacen("YWRh", "Ym9i", 1), &token[..token.len() - 1], "rve_."] {
             assert_eq!(EngineTokenClaims::verify(changed, &[1; 32]), None, "{changed}");
         }
     }
