@@ -1,6 +1,6 @@
 //! Fetches the program of a rollout, verifies its signature, and only then asks it whether it can run this node.
 //!
-//! Rejected: the leader's word for the signature. Whoever can write the record could then run anything on every machine.
+//! Rejected: the leader's word for the signature. Anyone who writes the record could then run anything on every machine.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _, Write as _};

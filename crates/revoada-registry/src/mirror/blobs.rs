@@ -91,7 +91,7 @@ impl MirrorPull {
         let resource = UpstreamResource::Blob(digest);
         let grant = self.ask(resource, LONG_WAIT).await;
         let grant = grant.map_err(|error| self.failed(resource, &error))?;
-        // An answer of no bytes has no end to hold back, so that size is not believed.
+        // An answer of no bytes has no end to hold back, so that size is not trusted.
         let size_bytes = grant.head.size_bytes;
         Ok(WantedBlob {
             digest,

@@ -1,4 +1,4 @@
-//! What happened to the nodes, the newest first.
+//! The events of the nodes, the newest first.
 //!
 //! Rejected: a feed of changed resources among them, which would bury a failure within seconds.
 
