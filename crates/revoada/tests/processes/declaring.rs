@@ -75,7 +75,14 @@ async fn a_running_cluster_gets_another_topology() {
 #[tokio::test]
 async fn a_node_that_cannot_start_with_a_change_keeps_the_others_from_restarting() {
     let site = Site::new();
-    let [first, second, third] = three(&site).await;
+    let mut machines = three(&site).await;
+    // The leader restarts last, and the others by name.
+    let mut names = ["node-1", "node-2", "node-3"];
+    let leader = machines[0].status().await.unwrap().cluster.leader.unwrap();
+    let leader = names.iter().position(|name| *name == leader).unwrap();
+    machines[..=leader].rotate_right(1);
+    names[..=leader].rotate_right(1);
+    let ([first, second, third], refuser) = (machines, names[1]);
     let before = first.does(&["get", "Cluster"], "");
     let audited = before.replacen("audit: false", "audit: true", 1);
     assert_ne!(before, audited);
@@ -87,18 +94,19 @@ async fn a_node_that_cannot_start_with_a_change_keeps_the_others_from_restarting
     let told = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{told}");
     assert!(
-        told.contains("node-2 cannot start") && told.contains("with the same file again"),
+        told.contains(&format!("{refuser} cannot start")) && told.contains("with the same file again"),
         "{told}"
     );
-    assert!(
-        third
-            .does(&["status"], "")
-            .contains("node-2 cannot start with the changed declaration")
-    );
+    until("the third node hears of it", PATIENCE, async || {
+        let shown = third.does(&["status"], "");
+        let has_heard = shown.contains(&format!("{refuser} cannot start with the changed declaration"));
+        has_heard.then_some(()).ok_or(shown)
+    })
+    .await;
     let health = third.run(&["health"], "");
     let told = String::from_utf8(health.stdout).unwrap();
     assert!(
-        health.status.code() == Some(1) && told.contains("node-2 runs with the former declaration"),
+        health.status.code() == Some(1) && told.contains(&format!("{refuser} runs with the former declaration")),
         "{told}"
     );
     assert!(!first.folder.join("audit.log").exists(), "the leader has not restarted");
@@ -108,9 +116,10 @@ async fn a_node_that_cannot_start_with_a_change_keeps_the_others_from_restarting
     for machine in [&first, &second, &third] {
         assert!(machine.folder.join("audit.log").exists());
     }
-    let status = first.status().await.unwrap();
-    assert!(
-        status.nodes.iter().all(|node| !node.outdated && node.refused.is_none()),
-        "{status:?}"
-    );
+    until("the first node hears of it", PATIENCE, async || {
+        let nodes = first.status().await?.nodes;
+        let is_done = nodes.iter().all(|node| !node.outdated && node.refused.is_none());
+        is_done.then_some(()).ok_or(format!("{nodes:?}"))
+    })
+    .await;
 }

@@ -1,5 +1,6 @@
 //! The declaration of a running cluster: `apply -f cluster.yaml` changes it, and `get Cluster` prints it.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use revoada_core::error::ErrorKind;
 use revoada_core::resource::KindSelector;
 use revoada_core::roles::MemberLiveness;
 use revoada_store::ApplyAction;
+use revoada_store::admin::ClusterStatus;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
-use revoada_store::admin::{ClusterStatus, NodeStatus};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -27,6 +28,8 @@ pub const NEXT_AFTER_REFUSAL: &str = "correct that and run `revoada apply` with 
 const RESTART_LIMIT: Duration = Duration::from_secs(200);
 /// A refusal counts after this time: the one before another attempt is reported for a moment.
 const REFUSAL_LASTS: Duration = Duration::from_secs(1);
+/// Time for which a node that was due to restart may seem dead: it closes its port meanwhile.
+const RETURN_LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the declaration among the files of `apply`, if there is one.
@@ -142,6 +145,20 @@ pub fn refusal(status: &ClusterStatus) -> Option<String> {
     })
 }
 
+/// The outdated nodes, by name, with the time at which each was last seen alive.
+#[derive(Default)]
+struct AwaitedRestarts(BTreeMap<String, Instant>);
+
+impl AwaitedRestarts {
+    /// Returns true if a node is worth waiting for. One that was dead before the wait began is not.
+    fn includes(&mut self, name: &str, membership: MemberLiveness, now: Instant) -> bool {
+        if membership != MemberLiveness::Dead {
+            self.0.insert(name.to_owned(), now);
+        }
+        self.0.get(name).is_some_and(|seen| now < *seen + RETURN_LIMIT)
+    }
+}
+
 /// Waits until `restarts` nodes have restarted with the changed declaration.
 ///
 /// # Errors
@@ -151,11 +168,13 @@ pub async fn until_restarted(context: &CommandContext, restarts: usize) -> Resul
     let deadline = Instant::now() + limit;
     let mut refused_since = None;
     let mut down = None;
+    let mut awaited = AwaitedRestarts::default();
     while Instant::now() < deadline {
         if let Ok(RespondingNode { status, .. }) = context.find().await {
             let refusal = refusal(&status);
-            let is_outdated = |node: &NodeStatus| node.outdated && node.membership != MemberLiveness::Dead;
-            if refusal.is_none() && !status.nodes.iter().any(is_outdated) {
+            let outdated = status.nodes.iter().filter(|node| node.outdated);
+            let pending = outdated.filter(|node| awaited.includes(&node.name, node.membership, Instant::now()));
+            if pending.count() == 0 && refusal.is_none() {
                 return Ok(());
             }
             let mut nodes = status.nodes.iter();
@@ -260,6 +279,15 @@ mod tests {
     use revoada_core::policy::RehearsedStep;
 
     use super::*;
+
+    #[test]
+    fn a_node_that_seems_dead_while_it_restarts_is_waited_for() {
+        let (mut awaited, now) = (AwaitedRestarts::default(), Instant::now());
+        assert!(!awaited.includes("node-2", MemberLiveness::Dead, now));
+        assert!(awaited.includes("node-1", MemberLiveness::Alive, now));
+        assert!(awaited.includes("node-1", MemberLiveness::Dead, now + PAUSE));
+        assert!(!awaited.includes("node-1", MemberLiveness::Dead, now + RETURN_LIMIT));
+    }
 
     #[test]
     fn a_plan_counts_the_voters_that_there_are_when_the_nodes_restart() {
