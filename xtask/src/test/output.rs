@@ -98,6 +98,7 @@ impl TestOutcomes {
         } else if line == "failures:" || line.starts_with("test result: ") {
             self.is_in_failure = false;
         } else if self.is_in_failure
+            && !is_foreign_frame(line)
             && let Some(failure) = self.failures.last_mut()
         {
             if line.contains(PANIC) && !failure.contains(PANIC) {
@@ -130,6 +131,14 @@ impl TestOutcomes {
             self.ignored.insert(name.to_owned(), reason.to_owned());
         }
     }
+}
+
+/// Returns true for a line of a backtrace that is not about a test. Thirty of them would push the message out of CI's log.
+fn is_foreign_frame(line: &str) -> bool {
+    const FOREIGN: [&str; 5] = ["__rustc::", "core::", "<core::", "std::", "tokio::"];
+    line.trim_start().split_once(": ").is_some_and(|(number, function)| {
+        number.parse::<u32>().is_ok() && FOREIGN.iter().any(|name| function.starts_with(name))
+    })
 }
 
 /// Runs `command`, passing on what it says on both streams in the order it says it; whether it succeeded.
@@ -244,14 +253,14 @@ test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
 
     #[test]
     fn the_output_of_a_failed_test_is_kept_from_its_panic_on() {
-        let printed = "failures:\n\n---- a stdout ----\nprogress\nthread 'a' panicked at a.rs:1:\nwrong\n\n\
-            ---- b stdout ----\nError: no\n\nfailures:\n    a\n    b\n";
+        let printed = "failures:\n\n---- a stdout ----\nprogress\nthread 'a' panicked at a.rs:1:\nwrong\n\
+            1: core::panicking::panic_fmt\n2: a\n\n---- b stdout ----\nError: no\n\nfailures:\n    a\n    b\n";
         let mut outcomes = TestOutcomes::default();
         printed.lines().for_each(|line| outcomes.read(line));
         assert_eq!(
             outcomes.failures,
             [
-                "test a\n    thread 'a' panicked at a.rs:1:\n    wrong\n",
+                "test a\n    thread 'a' panicked at a.rs:1:\n    wrong\n    2: a\n",
                 "test b\n    Error: no\n"
             ]
         );
