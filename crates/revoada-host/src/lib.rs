@@ -34,7 +34,7 @@ mod versions;
 pub use addresses::JOINED_AT;
 pub use backends::{BackendFailure, BackendPlace, Backends, OpenedBackend};
 pub use boot::BootError;
-pub use faces::{ApiContext, EtcdApiContext, NodeApis, NodeRouters};
+pub use faces::{ApiContext, EtcdApiContext, NodeApis, NodeRouters, UpgradeFinishCheck};
 pub use listen::{
     ETCD_PATH, EtcdListen, EtcdListenAddress, EtcdRequestHandler, EtcdServes, ListenError, PeerCertificate,
 };

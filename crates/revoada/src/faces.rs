@@ -27,6 +27,7 @@ impl NodeApis for NativeFaces {
         NativeFace::new(parts.backends, parts.admin, parts.spool)
             .with_metrics(move || figures())
             .with_stopping(parts.stopping)
+            .with_finish_precondition(parts.may_finish_upgrade)
             .router_with(parts.routes)
     }
 

@@ -49,16 +49,21 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
+use futures::future::BoxFuture;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::{FRAME_CONNECTIONS_MAX, SNAPSHOT_TRANSFERS_MAX};
 use revoada_store::ClusterAdmin;
 use revoada_store::access::CallerBackends;
+use revoada_store::admin::AdminError;
 use tokio::sync::{Semaphore, watch};
 
 pub use access::NativeCaller;
 pub use looking::boot_failed;
 pub use resources::ResourceOperations;
 pub use revoada_client::{Failure, FailureBody, Members, message};
+
+/// A check that has to pass before the feature level rises.
+pub type FinishPrecondition = Arc<dyn Fn() -> BoxFuture<'static, Result<(), AdminError>> + Send + Sync>;
 
 /// The native API of a node. Cloning it is cheap, and all clones share their limits.
 #[derive(Clone)]
@@ -69,6 +74,7 @@ pub struct NativeFace(Arc<NativeFaceParts>);
 pub struct NativeFaceParts {
     backends: CallerBackends,
     cluster: Arc<dyn ClusterAdmin>,
+    may_finish_upgrade: Option<FinishPrecondition>,
     metrics: Arc<dyn Fn() -> String + Send + Sync>,
     spool: Arc<PathBuf>,
     stopping: Option<watch::Receiver<bool>>,
@@ -91,6 +97,7 @@ impl NativeFace {
         Self(Arc::new(NativeFaceParts {
             backends,
             cluster,
+            may_finish_upgrade: None,
             metrics: Arc::new(String::new),
             spool: Arc::new(spool.into()),
             stopping: None,
@@ -108,6 +115,13 @@ impl NativeFace {
     #[must_use]
     pub fn with_metrics(mut self, text: impl Fn() -> String + Send + Sync + 'static) -> Self {
         Arc::make_mut(&mut self.0).metrics = Arc::new(text);
+        self
+    }
+
+    /// Refuses to finish an upgrade while `check` fails.
+    #[must_use]
+    pub fn with_finish_precondition(mut self, check: FinishPrecondition) -> Self {
+        Arc::make_mut(&mut self.0).may_finish_upgrade = Some(check);
         self
     }
 

@@ -87,6 +87,9 @@ pub async fn finish_upgrade(
     NativeCaller(caller): NativeCaller,
 ) -> Result<Json<UpgradeFinished>, Failure> {
     tracing::info!(?caller, "an operator requested to finish the upgrade");
+    if let Some(check) = &face.may_finish_upgrade {
+        check().await?;
+    }
     Ok(Json(face.cluster.finish_upgrade().await?))
 }
 

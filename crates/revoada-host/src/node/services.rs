@@ -385,6 +385,7 @@ impl NodeServices {
                 content.serve_work(jobs.service());
             }
         }
+        let may_finish_upgrade = rollout.finish_check();
         let rollout = rollout.start(RolloutSurroundings {
             options,
             member: &member,
@@ -514,6 +515,7 @@ impl NodeServices {
         let parts = ApiContext {
             backends,
             admin: admin.clone(),
+            may_finish_upgrade,
             metrics,
             stopping: stopping_seen,
             spool,

@@ -166,7 +166,7 @@ impl RolloutLeader {
         is_written.then_some(()).ok_or_else(raced)
     }
 
-    fn feature_level(&self) -> u32 {
+    pub fn feature_level(&self) -> u32 {
         self.consensus.read(|state| state.feature_level().number())
     }
 

@@ -63,9 +63,11 @@ pub(super) fn step(record: &RolloutRecord, node: &NodeId, state: &RolloutNodeSta
     let has_turn = record.turns.contains(node);
     if record.phase.is_backward() {
         return match (state.has_switched(), has_turn) {
+            // An upgrade may have been finished at the moment of the rollback.
+            _ if feature_level > record.feature_level => RolloutStep::Rest,
             (true, true) => RolloutStep::GoBack,
-            (true, false) if feature_level <= record.feature_level => RolloutStep::Wait,
-            _ => RolloutStep::Rest,
+            (true, false) => RolloutStep::Wait,
+            (false, _) => RolloutStep::Rest,
         };
     }
     match state {
@@ -88,7 +90,8 @@ pub(super) fn advance(record: &RolloutRecord, cluster: &RolloutClusterView) -> R
         next.revert(failure);
         return next;
     }
-    if cluster.nodes.iter().any(|node| is_taking_turn(record, node)) {
+    let are_turns_valid = can_go_back || !record.phase.is_backward();
+    if are_turns_valid && cluster.nodes.iter().any(|node| is_taking_turn(record, node)) {
         return next;
     }
     next.turns.clear();

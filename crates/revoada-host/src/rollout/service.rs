@@ -18,10 +18,12 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use revoada_attest::NodeId;
 use revoada_content::{BlobInfo, BlobStream, ContentError};
+use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::runtime::Runtime;
 use revoada_node::features::{NodeFeature, NodeFeatures};
+use revoada_store::admin::AdminError;
 use tokio::time::timeout;
 
 use super::choice::{ProgramFolder, launcher};
@@ -30,6 +32,7 @@ use super::leader::RolloutLeader;
 use super::limits::{REPORT_PAUSE_MAX, REQUEST_WAIT_MAX, TRUSTED_REST_PAUSES};
 use super::model::{RolloutAnswer, RolloutCall, RolloutNodeState, RolloutOrder, RolloutReport, RolloutStep};
 use super::{RolloutSurroundings, StartedRollout};
+use crate::faces::UpgradeFinishCheck;
 use crate::listen::error_response;
 
 /// The number of a [`RolloutCall`] among the requests between nodes.
@@ -78,6 +81,35 @@ impl NodeRollout {
             futures::join!(Box::pin(service.leader.run()), Box::pin(follow));
         });
         StartedRollout { routes, task }
+    }
+
+    /// Returns the check that no rollout is running.
+    pub fn finish_check(&self) -> UpgradeFinishCheck {
+        let rollout = self.clone();
+        Arc::new(move || Box::pin(rollout.clone().may_finish_upgrade()))
+    }
+
+    async fn may_finish_upgrade(self) -> Result<(), AdminError> {
+        // A node without content.
+        if self.0.get().is_none() {
+            return Ok(());
+        }
+        let refused = |kind, why: &str| AdminError::ByLeader {
+            kind,
+            what: format!("the upgrade cannot be finished: {why}"),
+        };
+        let service = self.service().map_err(|error| refused(error.kind, &error.message))?;
+        let has_rollouts = service.leader.feature_level() >= FeatureLevel::CONTENT.number();
+        match service.call_leader(RolloutCall::Status).await {
+            Ok(RolloutAnswer::Status(Some(status))) if status.is_unsettled() => Err(refused(
+                ErrorKind::Conflict,
+                "a rollout is running, and its nodes may have to go back: `revoada upgrade status` shows it",
+            )),
+            Err(error) if has_rollouts && error.kind != ErrorKind::Unsupported => {
+                Err(refused(error.kind, &error.message))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn service(&self) -> Result<Arc<RolloutService>, ContentError> {

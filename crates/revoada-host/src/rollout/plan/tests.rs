@@ -61,6 +61,11 @@ impl ObedientCluster {
         self.record.phase
     }
 
+    fn roll_back(&mut self) {
+        let why = String::new();
+        self.record.revert(RolloutFailure { node: None, why });
+    }
+
     fn fail(&mut self, node: usize) {
         self.view.nodes[node].state = RolloutNodeState::Failed { why: "no".into() };
     }
@@ -179,4 +184,16 @@ fn no_node_is_sent_back_to_a_program_below_the_feature_level() {
     cluster.fail(2);
     assert_eq!(cluster.run(40), RolloutPhase::Done);
     assert_eq!(cluster.view.nodes[1].state, RolloutNodeState::Upgraded);
+}
+
+#[test]
+fn a_turn_to_go_back_ends_when_the_feature_level_rises() {
+    let mut cluster = ObedientCluster::of(&[Leader, Standby]);
+    assert_eq!(cluster.run(40), RolloutPhase::Done);
+    cluster.roll_back();
+    cluster.round();
+    assert_eq!(cluster.record.turns.len(), 1);
+    cluster.view.feature_level = 7;
+    assert_eq!(cluster.run(5), RolloutPhase::Reverted);
+    assert_eq!(cluster.restarts, [[1], [0]]);
 }

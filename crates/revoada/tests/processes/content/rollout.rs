@@ -134,7 +134,6 @@ async fn a_signed_program_reaches_all_nodes_under_load_and_is_rolled_back() {
         "upgrade status",
     )
     .await;
-    ends_with(&cluster, &["finish", "--yes"], 6, "a rollout is running").await;
     rollout_when(&cluster, "three nodes have switched", |status| {
         status.to_string().matches("upgraded").count() >= 3
     })
@@ -230,6 +229,9 @@ async fn a_single_node_goes_back_after_an_exit_a_crash_and_a_power_loss() {
         })
         .await;
         assert!(runs(&folder, &bad));
+        ends_with(&cluster, &["finish", "--yes"], 6, "a rollout is running").await;
+        let refused = cluster.nodes[0].client().finish_upgrade().await.unwrap_err();
+        assert!(refused.to_string().contains("a rollout is running"), "{refused}");
         if why == "lost power" {
             cluster.nodes[0].kill();
             let is_free = || fs::File::open(folder.join("node.pid")).unwrap().try_lock();

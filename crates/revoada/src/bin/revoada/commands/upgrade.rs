@@ -100,6 +100,7 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
         return Err(CliError::new(ErrorKind::Conflict, message)
             .hint("start the nodes with the new version first; `revoada status` shows which one each runs"));
     }
+    // The node refuses that too, but only after the question.
     if rollout::last(&client, &status)
         .await?
         .is_some_and(|last| last.is_unsettled())
