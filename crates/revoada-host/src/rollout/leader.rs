@@ -53,6 +53,8 @@ struct HeardReports {
     term: u64,
     rollout: u64,
     is_backward: bool,
+    /// The time of the first report of an untrusted node after the end.
+    ended: Option<Instant>,
     nodes: BTreeMap<NodeId, HeardNode>,
 }
 
@@ -177,7 +179,7 @@ impl RolloutLeader {
     }
 
     /// Calls `look` with the reports that count. One from before a rollout was stopped may hide a switch.
-    fn heard<T>(&self, record: &RolloutRecord, look: impl FnOnce(&mut BTreeMap<NodeId, HeardNode>) -> T) -> T {
+    fn heard<T>(&self, record: &RolloutRecord, look: impl FnOnce(&mut HeardReports) -> T) -> T {
         let (term, rollout, is_backward) = (self.consensus.term(), record.release.id, record.phase.is_backward());
         let mut heard = self.heard.lock();
         if (heard.term, heard.rollout, heard.is_backward) != (term, rollout, is_backward) {
@@ -185,10 +187,11 @@ impl RolloutLeader {
                 term,
                 rollout,
                 is_backward,
+                ended: None,
                 nodes: BTreeMap::new(),
             };
         }
-        look(&mut heard.nodes)
+        look(&mut heard)
     }
 
     async fn observe(&self, record: &RolloutRecord) -> Result<RolloutClusterView, ContentError> {
@@ -213,7 +216,7 @@ impl RolloutLeader {
         let mut nodes: Vec<RolloutNodeView> = trusted.chain(untrusted).collect();
         self.heard(record, |heard| {
             // Nodes that have left the cluster are dropped.
-            let mut before = std::mem::take(heard);
+            let mut before = std::mem::take(&mut heard.nodes);
             for node in &mut nodes {
                 let mut last = before.remove(&node.id).unwrap_or_else(|| HeardNode {
                     state: RolloutNodeState::Unknown,
@@ -224,7 +227,7 @@ impl RolloutLeader {
                     last.since = Instant::now();
                 }
                 node.silence = last.since.elapsed();
-                heard.insert(node.id, last);
+                heard.nodes.insert(node.id, last);
             }
         });
         let redundancy = &status.cluster.redundancy;
@@ -256,6 +259,17 @@ impl RolloutLeader {
         }
     }
 
+    /// Returns true if a node may restart now.
+    fn has_turn(&self, record: &RolloutRecord, node: NodeId) -> bool {
+        let untrusted = self.consensus.read(|state| state.untrusted().clone());
+        let Some(position) = untrusted.nodes().position(|one| one.id == node) else {
+            return record.turns.contains(&node);
+        };
+        let delay = plan::untrusted_delay(record, position, untrusted.nodes().count());
+        let is_due = |heard: &mut HeardReports| heard.ended.get_or_insert_with(Instant::now).elapsed() >= delay;
+        record.phase.has_ended() && self.heard(record, is_due)
+    }
+
     /// Notes a node's report, and returns its next step.
     pub async fn answer(&self, node: NodeId, report: RolloutReport) -> Result<RolloutOrder, ContentError> {
         let pause_ms = u64::try_from(self.pause().as_millis()).unwrap_or(u64::MAX);
@@ -267,12 +281,12 @@ impl RolloutLeader {
             true => report.state.bounded(),
             false => RolloutNodeState::Waiting,
         };
-        let step = plan::step(&record, &node, &state, self.feature_level());
+        let step = plan::step(&record, self.has_turn(&record, node), &state, self.feature_level());
         if step != RolloutStep::Rest || !record.phase.has_ended() {
             self.due.notify_one();
         }
         let since = Instant::now();
-        self.heard(&record, |heard| heard.insert(node, HeardNode { state, since }));
+        self.heard(&record, |heard| heard.nodes.insert(node, HeardNode { state, since }));
         Ok(RolloutOrder { step, pause_ms })
     }
 
@@ -292,6 +306,7 @@ impl RolloutLeader {
             has_turn: record.turns.contains(&node.id),
             name: node.name,
             alive: node.is_alive,
+            untrusted: node.rank == RestartRank::Untrusted,
             state: node.state,
         });
         Ok(Some(RolloutStatus {

@@ -13,7 +13,7 @@ pub const SIGNATURE_BYTES_MAX: usize = 10 * 1024;
 pub(super) const SETTLE_MS: u64 = 5000;
 /// The time in which the components of a switched node have to be ready again.
 pub(super) const COMPONENTS_WAIT_MAX: Duration = Duration::from_secs(180);
-/// The workers switch in this many batches, unless those would be too large.
+/// The untrusted nodes switch in this many batches. So do the workers, unless those would be too large.
 pub(super) const BATCHES: usize = 10;
 /// The greatest number of workers that switch at once.
 pub(super) const BATCH_NODES_MAX: usize = 50;

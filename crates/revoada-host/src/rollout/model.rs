@@ -64,11 +64,11 @@ pub enum RolloutPhase {
     Trial,
     /// The other nodes switch.
     Spreading,
-    /// All nodes that were up have switched. Others follow when they appear.
+    /// All trusted nodes that were up have switched. Others follow when they appear.
     Done,
     /// The nodes go back.
     Reverting,
-    /// All nodes that were up have gone back. Others follow when they appear.
+    /// All trusted nodes that were up have gone back. Others follow when they appear.
     Reverted,
 }
 
@@ -104,7 +104,7 @@ pub(super) struct RolloutRecord {
     pub feature_level: u32,
     /// The version of the program, once a node has reported it.
     pub version: String,
-    /// The nodes that may restart now.
+    /// The trusted nodes that may restart now.
     pub turns: Vec<NodeId>,
     pub failure: Option<RolloutFailure>,
 }
@@ -158,7 +158,7 @@ impl RolloutNodeState {
     }
 
     /// Returns true if the node has nothing left to do on the way forward.
-    pub(super) const fn is_settled(&self) -> bool {
+    pub const fn is_settled(&self) -> bool {
         matches!(
             self,
             Self::Upgraded | Self::Failed { .. } | Self::Reverted | Self::Replaced
@@ -196,10 +196,10 @@ pub struct RolloutStatus {
 }
 
 impl RolloutStatus {
-    /// Returns true while a node may go back to its former program. One that follows late has its trial after the end.
+    /// Returns true while a trusted node may go back to its former program. One that follows late has its trial after the end.
     pub fn is_unsettled(&self) -> bool {
         let is_switching = |node: &RolloutNodeStatus| {
-            node.has_turn || (node.alive && matches!(node.state, RolloutNodeState::Trying { .. }))
+            node.has_turn || (node.alive && !node.untrusted && matches!(node.state, RolloutNodeState::Trying { .. }))
         };
         !self.phase.has_ended() || self.nodes.iter().any(is_switching)
     }
@@ -212,6 +212,8 @@ pub struct RolloutNodeStatus {
     pub name: String,
     /// It is up.
     pub alive: bool,
+    /// It follows after the end, and nothing waits for it.
+    pub untrusted: bool,
     /// It is its turn to restart.
     pub has_turn: bool,
     /// Its last report.

@@ -147,6 +147,7 @@ fn the_answers_are_pinned() {
         nodes: vec![RolloutNodeStatus {
             name: "a".to_owned(),
             alive: true,
+            untrusted: false,
             has_turn: false,
             state: RolloutNodeState::Unknown,
         }],
@@ -158,7 +159,7 @@ fn the_answers_are_pinned() {
     pin(
         &[status, refused, RolloutAnswer::Woken],
         r#"[{"status":{"id":7,"address":"<01>","version":"1","phase":"trial","trial_ms":1,"failure":null,
-"held_up":null,"nodes":[{"name":"a","alive":true,"has_turn":false,"state":"unknown"}]}},
+"held_up":null,"nodes":[{"name":"a","alive":true,"untrusted":false,"has_turn":false,"state":"unknown"}]}},
 {"refused":{"kind":"conflict","message":"no"}},"woken"]"#,
     );
     let (version, feature_level) = ("1".to_owned(), 6);

@@ -1,6 +1,7 @@
 //! The decisions of a rollout, as pure functions of its record and of the nodes' reports.
 //!
 //! The record names the nodes whose turn it is before they learn it, so a new leader never lets a second voter restart.
+//! Untrusted nodes have no part in the record, since they may report anything: they follow its end by the clock.
 //! Rejected: turns that are handed out as soon as one ends. Batches need a few writes, however many nodes there are.
 
 #[cfg(test)]
@@ -13,7 +14,7 @@ use revoada_attest::NodeId;
 use super::limits::{BATCH_NODES_MAX, BATCHES, SETTLE_MS, report_wait_max};
 use super::model::{RolloutFailure, RolloutNodeState, RolloutPhase, RolloutRecord, RolloutStep};
 
-/// The part of a node in its cluster, in the order in which nodes restart.
+/// The part of a node in its cluster. Trusted nodes restart in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RestartRank {
     Untrusted,
@@ -58,9 +59,14 @@ impl RolloutClusterView {
     }
 }
 
+/// Returns the time from the end of a rollout to the turn of the untrusted node at `position` of `count`.
+pub(super) fn untrusted_delay(record: &RolloutRecord, position: usize, count: usize) -> Duration {
+    let batch = position / count.div_ceil(BATCHES).max(1);
+    Duration::from_millis(record.release.trial_ms.min(SETTLE_MS) * batch as u64)
+}
+
 /// Returns the next step of a node that has reported `state`.
-pub(super) fn step(record: &RolloutRecord, node: &NodeId, state: &RolloutNodeState, feature_level: u32) -> RolloutStep {
-    let has_turn = record.turns.contains(node);
+pub(super) fn step(record: &RolloutRecord, has_turn: bool, state: &RolloutNodeState, feature_level: u32) -> RolloutStep {
     if record.phase.is_backward() {
         return match (state.has_switched(), has_turn) {
             // An upgrade may have been finished at the moment of the rollback.
@@ -83,6 +89,9 @@ pub(super) fn step(record: &RolloutRecord, node: &NodeId, state: &RolloutNodeSta
 
 /// Returns the record as it has to be now.
 pub(super) fn advance(record: &RolloutRecord, cluster: &RolloutClusterView) -> RolloutRecord {
+    let mut trusted = cluster.clone();
+    trusted.nodes.retain(|node| node.rank != RestartRank::Untrusted);
+    let cluster = &trusted;
     let mut next = record.clone();
     let can_go_back = cluster.feature_level <= record.feature_level;
     let is_under_way = !record.phase.has_ended() && !record.phase.is_backward();
@@ -99,7 +108,6 @@ pub(super) fn advance(record: &RolloutRecord, cluster: &RolloutClusterView) -> R
         RolloutPhase::Preparing => choose_first(&mut next, cluster),
         RolloutPhase::Trial => {
             // A first node that has left the cluster, or runs another program by now, has proved nothing.
-            // Nor has any other node: an untrusted one may report anything.
             let has_passed =
                 |node: &RolloutNodeView| record.turns.contains(&node.id) && node.state == RolloutNodeState::Upgraded;
             next.phase = match cluster.nodes.iter().any(has_passed) {
@@ -190,7 +198,9 @@ fn spread(next: &mut RolloutRecord, cluster: &RolloutClusterView) {
     // After a change of the leader, the reports of the nodes that come first may be missing.
     let is_unknown = |node: &RolloutNodeView| node.state == RolloutNodeState::Unknown && !is_lost(next, node);
     if next.phase.has_ended() || !cluster.alive().any(is_unknown) {
-        next.turns = batch(cluster, cluster.alive().filter(is_ready).collect());
+        let due = cluster.alive().filter(is_ready).filter(|node| !is_lost(next, node));
+        let due: Vec<_> = due.collect();
+        next.turns = batch(cluster, due);
     }
 }
 
@@ -211,7 +221,7 @@ fn go_back(next: &mut RolloutRecord, cluster: &RolloutClusterView, can_go_back: 
 
 /// Returns those of the `due` nodes that restart next: some workers, or else one replica.
 fn batch(cluster: &RolloutClusterView, mut due: Vec<&RolloutNodeView>) -> Vec<NodeId> {
-    let is_worker = |node: &&RolloutNodeView| node.rank <= RestartRank::Worker;
+    let is_worker = |node: &&RolloutNodeView| node.rank == RestartRank::Worker;
     due.sort_by_key(|node| node.rank);
     match due.first() {
         Some(node) if is_worker(node) => {

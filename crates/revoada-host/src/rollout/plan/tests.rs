@@ -37,7 +37,11 @@ impl ObedientCluster {
     fn round(&mut self) {
         let mut restarted = Vec::new();
         for (number, node) in self.view.nodes.iter_mut().enumerate().filter(|(_, node)| node.is_alive) {
-            let step = step(&self.record, &node.id, &node.state, self.view.feature_level);
+            let has_turn = match node.rank {
+                Untrusted => self.record.phase.has_ended(),
+                _ => self.record.turns.contains(&node.id),
+            };
+            let step = step(&self.record, has_turn, &node.state, self.view.feature_level);
             restarted.extend(matches!(step, RolloutStep::Switch | RolloutStep::GoBack).then_some(number));
             node.state = match (step, node.state.clone()) {
                 (RolloutStep::Prepare { .. }, _) => RolloutNodeState::Ready { version: "1.0".into() },
@@ -77,7 +81,7 @@ fn a_standby_serves_for_the_whole_trial_before_workers_voters_and_the_leader_swi
     assert_eq!(cluster.run(7), RolloutPhase::Trial);
     assert_eq!(cluster.restarts, [[3]]);
     assert_eq!(cluster.run(40), RolloutPhase::Done);
-    assert_eq!(cluster.restarts, [[3], [5], [4], [1], [2], [0]]);
+    assert_eq!(cluster.restarts, [[3], [4], [1], [2], [0], [5]]);
     assert_eq!(cluster.record.version, "1.0");
 }
 
@@ -95,6 +99,44 @@ fn only_the_first_node_passes_the_trial() {
     cluster.view.nodes[1].state = RolloutNodeState::Replaced;
     cluster.view.nodes[2].state = RolloutNodeState::Upgraded;
     assert_eq!(cluster.run(1), RolloutPhase::Preparing);
+}
+
+#[test]
+fn no_report_of_an_untrusted_node_changes_a_rollout_or_its_rollback() {
+    let course = |lie: Option<RolloutNodeState>| {
+        let mut cluster = ObedientCluster::of(&[Leader, Voter, Voter, Worker, Untrusted]);
+        cluster.view.nodes.truncate(4 + usize::from(lie.is_some()));
+        let mut records = Vec::new();
+        for round in 0..60 {
+            if round == 40 {
+                assert_eq!(cluster.record.phase, RolloutPhase::Done, "{lie:?}");
+                cluster.roll_back();
+            }
+            cluster.round();
+            if let Some(lie) = &lie {
+                cluster.view.nodes[4].state = lie.clone();
+            }
+            records.push(cluster.record.clone());
+        }
+        records
+    };
+    let undisturbed = course(None);
+    for lie in [
+        RolloutNodeState::Unknown,
+        RolloutNodeState::Fetching,
+        RolloutNodeState::Ready { version: "9".into() },
+        RolloutNodeState::Trying { served_ms: 0 },
+        RolloutNodeState::Failed { why: "no".into() },
+    ] {
+        assert_eq!(course(Some(lie)), undisturbed);
+    }
+}
+
+#[test]
+fn untrusted_nodes_follow_in_ten_batches_at_most() {
+    let seconds = |position, count| untrusted_delay(&record(), position, count).as_secs();
+    assert_eq!([seconds(0, 1), seconds(1, 2)], [0, 5]);
+    assert_eq!([99, 100, 999].map(|position| seconds(position, 1000)), [0, 5, 45]);
 }
 
 #[test]
@@ -172,13 +214,13 @@ fn nodes_that_were_down_follow_later_and_their_failures_stay_their_own() {
     cluster.fail(3);
     assert_eq!(cluster.run(40), RolloutPhase::Done);
     assert_eq!(cluster.restarts, [[1], [0], [2]]);
-    let rests = |node: &RolloutNodeView| step(&cluster.record, &node.id, &node.state, 6) == RolloutStep::Rest;
+    let rests = |node: &RolloutNodeView| step(&cluster.record, false, &node.state, 6) == RolloutStep::Rest;
     assert!(cluster.view.nodes.iter().all(rests));
 }
 
 #[test]
 fn no_node_is_sent_back_to_a_program_below_the_feature_level() {
-    let mut cluster = ObedientCluster::of(&[Leader, Standby, Untrusted]);
+    let mut cluster = ObedientCluster::of(&[Leader, Standby, Worker]);
     cluster.run(10);
     cluster.view.feature_level = 7;
     cluster.fail(2);

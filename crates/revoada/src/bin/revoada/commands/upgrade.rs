@@ -24,8 +24,9 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
     after_help = "\
 With --to, each node verifies that a key in strategy.content.releaseKeys has
 signed the program. One node tries it; the others follow after it has served for
-a minute. If a node fails, all go back. Or restart one node after the other with
-the new version yourself. Until the upgrade is finished, every node can go back.
+a minute. If a trusted node fails, all go back; untrusted ones follow last. Or
+restart one node after the other with the new version yourself. Until the
+upgrade is finished, every node can go back.
 
 Examples:
   minisign -S -m revoada-new        writes revoada-new.minisig

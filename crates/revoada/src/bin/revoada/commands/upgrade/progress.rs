@@ -1,6 +1,6 @@
 //! A rollout in words: the news while a command follows it, and its state for `upgrade status`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use revoada::node::rollout::{RolloutNodeState, RolloutNodeStatus, RolloutPhase, RolloutStatus};
@@ -61,6 +61,18 @@ fn failure_text(status: &RolloutStatus) -> Option<String> {
     })
 }
 
+/// Returns true for an untrusted node that has yet to follow a rollout that has ended.
+fn is_behind(status: &RolloutStatus, node: &RolloutNodeStatus) -> bool {
+    // A rollout that fails has never reached these nodes.
+    let has_failed = status.failure.as_ref().is_some_and(|failure| failure.node.is_some());
+    let may_have_switched = node.state.has_switched() || node.state == RolloutNodeState::Unknown;
+    match status.phase {
+        RolloutPhase::Done => node.untrusted && !node.state.is_settled(),
+        RolloutPhase::Reverted => node.untrusted && !has_failed && may_have_switched,
+        _ => false,
+    }
+}
+
 /// Returns the state of a rollout, with everything that an operator has to act on.
 pub fn summary(status: &RolloutStatus) -> String {
     let mut lines = vec![headline(status)];
@@ -78,6 +90,9 @@ pub fn summary(status: &RolloutStatus) -> String {
         });
         lines.extend(failures.take(NAMES_MAX));
     }
+    let behind = status.nodes.iter().filter(|node| node.alive && is_behind(status, node));
+    let behind = behind.map(|node| format!("the untrusted node {} has yet to follow", node.name));
+    lines.extend(behind.take(NAMES_MAX));
     let is_left = |node: &&RolloutNodeStatus| !node.alive && node.state != RolloutNodeState::Upgraded;
     let down = status.nodes.iter().filter(is_left).take(NAMES_MAX);
     if status.phase == RolloutPhase::Done {
@@ -92,9 +107,19 @@ pub struct RolloutNarrator {
     phase: Option<RolloutPhase>,
     held_up: Option<String>,
     nodes: BTreeMap<String, &'static str>,
+    /// The nodes that were up at some look. One that restarts, or whose leader does, is down for a moment.
+    were_up: BTreeSet<String>,
 }
 
 impl RolloutNarrator {
+    /// Returns true while untrusted nodes that were up at one of the calls have yet to follow.
+    pub fn awaits_untrusted(&mut self, status: &RolloutStatus) -> bool {
+        let up = status.nodes.iter().filter(|node| node.alive && node.untrusted);
+        self.were_up.extend(up.map(|node| node.name.clone()));
+        let mut behind = status.nodes.iter().filter(|node| is_behind(status, node));
+        behind.any(|node| self.were_up.contains(&node.name))
+    }
+
     /// Returns a line for each change since the last call. The end is left to the summary.
     pub fn news(&mut self, status: &RolloutStatus) -> Vec<String> {
         let mut lines = Vec::new();
@@ -133,6 +158,7 @@ mod tests {
             .map(|(state, name)| RolloutNodeStatus {
                 name: name.to_owned(),
                 alive: state != RolloutNodeState::Unknown,
+                untrusted: name == "b",
                 has_turn: name == "a",
                 state,
             });
@@ -160,6 +186,20 @@ mod tests {
             ["a tries 0.8.0 first, for 1m", "  a: on trial"]
         );
         assert!(narrator.news(&trying(500)).is_empty());
+    }
+
+    #[test]
+    fn an_untrusted_node_is_awaited_after_the_end_if_it_was_up() {
+        let done = |state| example(RolloutPhase::Done, [RolloutNodeState::Upgraded, state]);
+        let mut narrator = RolloutNarrator::default();
+        assert!(!narrator.awaits_untrusted(&done(RolloutNodeState::Unknown)));
+        let mut on_trial = done(RolloutNodeState::Trying { served_ms: 0 });
+        assert!(narrator.awaits_untrusted(&on_trial));
+        assert!(summary(&on_trial).contains("the untrusted node b has yet to follow"));
+        on_trial.nodes[0].has_turn = false;
+        assert!(!on_trial.is_unsettled(), "it does not hold up `upgrade finish`");
+        assert!(narrator.awaits_untrusted(&done(RolloutNodeState::Unknown)));
+        assert!(!narrator.awaits_untrusted(&done(RolloutNodeState::Upgraded)));
     }
 
     #[test]

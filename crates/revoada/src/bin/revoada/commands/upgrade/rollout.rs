@@ -198,10 +198,16 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
     tell("the cluster goes on if you interrupt this command".to_owned());
     let (mut narrator, mut answered) = (RolloutNarrator::default(), Instant::now());
     let outage_max = silence_max(Duration::from_millis(status.trial_ms)) + OUTAGE_MAX;
+    let mut ended = None;
     loop {
         narrator.news(&status).into_iter().for_each(tell);
+        let is_awaiting = narrator.awaits_untrusted(&status);
         if status.phase.has_ended() {
-            break;
+            // An untrusted node gets as much time as a cluster that does not answer.
+            let since: Instant = *ended.get_or_insert_with(Instant::now);
+            if !is_awaiting || since.elapsed() > outage_max {
+                break;
+            }
         }
         tokio::time::sleep(LOOK_EVERY).await;
         match context.call(async |client| client.rollout().await).await {
