@@ -277,10 +277,7 @@ impl RolloutLeader {
             let step = RolloutStep::Rest;
             return Ok(RolloutOrder { step, pause_ms });
         };
-        let state = match report.rollout == record.release.id {
-            true => report.state.bounded(),
-            false => RolloutNodeState::Waiting,
-        };
+        let state = record.state_of(report);
         let step = plan::step(&record, self.has_turn(&record, node), &state, self.feature_level());
         if step != RolloutStep::Rest || !record.phase.has_ended() {
             self.due.notify_one();
@@ -339,7 +336,7 @@ impl RolloutLeader {
         let missing = || ContentError::new(ErrorKind::NotFound, format!("there is no file {}", request.address));
         let program = self.content.file(request.address).await?.ok_or_else(missing)?;
         let id_min = before.as_ref().map_or(1, |before| before.record.release.id + 1);
-        let record = RolloutRecord {
+        let mut record = RolloutRecord {
             keeps: vec![program.address],
             release: SignedRelease {
                 id: (self.clock_ms)().max(id_min),
@@ -348,13 +345,18 @@ impl RolloutLeader {
                 trial_ms: request.trial_ms,
                 allow_older: request.allow_older,
             },
+            continues: None,
             phase: RolloutPhase::Preparing,
             feature_level: self.feature_level(),
             version: String::new(),
             turns: Vec::new(),
             failure: None,
         };
-        self.write(&record, before.map_or(0, |before| before.revision)).await
+        let revision = before.as_ref().map_or(0, |before| before.revision);
+        if let Some(before) = before {
+            record.follow_on(before.record);
+        }
+        self.write(&record, revision).await
     }
 
     /// Sends all nodes back to the programs that they ran before the last rollout.

@@ -99,6 +99,8 @@ pub(super) struct RolloutRecord {
     /// The blobs that the collector has to keep.
     pub keeps: Vec<ContentAddress>,
     pub release: SignedRelease,
+    /// The number of the completed rollout of the same program that this one continues, for the nodes that lack it.
+    pub continues: Option<u64>,
     pub phase: RolloutPhase,
     /// The cluster's feature level at the start. The former programs may support no higher one.
     pub feature_level: u32,
@@ -110,6 +112,25 @@ pub(super) struct RolloutRecord {
 }
 
 impl RolloutRecord {
+    /// Continues `before` if that has brought the same program to the cluster, so that a rollback undoes both.
+    pub fn follow_on(&mut self, before: Self) {
+        if before.phase == RolloutPhase::Done && before.release.program.address == self.release.program.address {
+            self.continues = Some(before.continues.unwrap_or(before.release.id));
+            self.phase = RolloutPhase::Spreading;
+            (self.feature_level, self.version) = (before.feature_level, before.version);
+        }
+    }
+
+    /// Returns the state of a node in this rollout.
+    pub fn state_of(&self, RolloutReport { rollout, state }: RolloutReport) -> RolloutNodeState {
+        let is_continued = self.continues.is_some_and(|first| (first..self.release.id).contains(&rollout));
+        let still_holds = is_continued && (state.has_switched() || self.phase.is_backward());
+        match rollout == self.release.id || still_holds {
+            true => state.bounded(),
+            false => RolloutNodeState::Waiting,
+        }
+    }
+
     /// Sends the nodes back.
     pub fn revert(&mut self, failure: RolloutFailure) {
         self.phase = RolloutPhase::Reverting;

@@ -28,6 +28,7 @@ pub(super) fn record() -> RolloutRecord {
             trial_ms: 60_000,
             allow_older: false,
         },
+        continues: None,
         phase: RolloutPhase::Preparing,
         feature_level: 6,
         version: String::new(),
@@ -68,8 +69,9 @@ fn the_record_and_the_choice_are_pinned() {
         node: Some("a".to_owned()),
         why: "no".to_owned(),
     });
+    record.continues = Some(5);
     record.turns.push(NodeId::from_bytes([3; 32]));
-    let text = r#"{"keeps":["<01>"],"release":RELEASE,"phase":"reverting","feature_level":6,"version":"",
+    let text = r#"{"keeps":["<01>"],"release":RELEASE,"continues":5,"phase":"reverting","feature_level":6,"version":"",
 "turns":["<03>"],"failure":{"node":"a","why":"no"}}"#;
     pin(&record, &text.replace("RELEASE", RELEASE));
     use RolloutPhase::{Done, Preparing, Reverted, Spreading, Trial};

@@ -94,7 +94,8 @@ pub(super) fn advance(record: &RolloutRecord, cluster: &RolloutClusterView) -> R
     let cluster = &trusted;
     let mut next = record.clone();
     let can_go_back = cluster.feature_level <= record.feature_level;
-    let is_under_way = !record.phase.has_ended() && !record.phase.is_backward();
+    // A program that the cluster has run since an earlier rollout stays if one more node fails with it.
+    let is_under_way = !record.phase.has_ended() && !record.phase.is_backward() && record.continues.is_none();
     if let Some(failure) = failure(record, cluster).filter(|_| is_under_way && can_go_back) {
         next.revert(failure);
         return next;

@@ -1,5 +1,6 @@
 use super::RestartRank::{Leader, Standby, Untrusted, Voter, Worker};
 use super::*;
+use crate::rollout::model::RolloutReport;
 use crate::rollout::pinned::record;
 
 /// A cluster whose nodes obey at once. They are called by their positions.
@@ -238,4 +239,25 @@ fn a_turn_to_go_back_ends_when_the_feature_level_rises() {
     cluster.view.feature_level = 7;
     assert_eq!(cluster.run(5), RolloutPhase::Reverted);
     assert_eq!(cluster.restarts, [[1], [0]]);
+}
+
+#[test]
+fn a_repeated_rollout_continues_the_first_and_a_failure_sends_no_node_back() {
+    let mut cluster = ObedientCluster::of(&[Leader, Worker, Worker]);
+    assert_eq!(cluster.run(40), RolloutPhase::Done);
+    for id in [8, 9] {
+        let mut again = record();
+        (again.release.id, again.feature_level) = (id, 7);
+        again.follow_on(cluster.record.clone());
+        assert_eq!((again.continues, again.feature_level), (Some(7), 6));
+        cluster.record = again;
+        cluster.view.nodes[1].state = RolloutNodeState::Waiting;
+        cluster.fail(2);
+        assert_eq!(cluster.run(20), RolloutPhase::Done);
+    }
+    assert_eq!(cluster.restarts[3..], [[1], [1]]);
+    let state_of = |rollout, state| cluster.record.state_of(RolloutReport { rollout, state });
+    assert_eq!(state_of(7, RolloutNodeState::Upgraded), RolloutNodeState::Upgraded);
+    assert_eq!(state_of(6, RolloutNodeState::Upgraded), RolloutNodeState::Waiting);
+    assert_eq!(state_of(8, RolloutNodeState::Replaced), RolloutNodeState::Waiting);
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use revoada::client::Client;
 use revoada::node::rollout::{
-    ReleaseSignatureError, RolloutPhase, RolloutRequest, RolloutStatus, SIGNATURE_BYTES_MAX, TRIAL_MAX, TRIAL_MIN,
+    ReleaseSignatureError, RolloutNodeState, RolloutPhase, RolloutRequest, RolloutStatus, SIGNATURE_BYTES_MAX, TRIAL_MAX, TRIAL_MIN,
     silence_max, verify_release,
 };
 use revoada_content::ContentError;
@@ -181,7 +181,8 @@ async fn verify(client: &Client, program: &Path, signature: &str) -> Result<(), 
     })
 }
 
-/// Reports the progress until the rollout has ended. The answer is yes if it ends in the phase `wanted`.
+/// Reports the progress until the rollout has ended. The answer is yes if it ends in the phase `wanted`, and no trusted node
+/// stays behind after a failure.
 async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: RolloutPhase) -> CommandOutcome {
     let lost = |message: &str| CliError::new(ErrorKind::OutcomeUnknown, message).hint("see `revoada upgrade status`");
     let mut status = parse(first)?.ok_or_else(|| lost("the cluster has no rollout"))?;
@@ -228,5 +229,8 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
         ));
         tell("`revoada upgrade rollback` goes back until you run `revoada upgrade finish`".to_owned());
     }
-    Ok(CommandExit::of_answer(status.phase == wanted))
+    let mut trusted = status.nodes.iter().filter(|node| !node.untrusted);
+    let has_failure = trusted.any(|node| matches!(node.state, RolloutNodeState::Failed { .. }));
+    let is_partial = has_failure && status.phase == RolloutPhase::Done;
+    Ok(CommandExit::of_answer(status.phase == wanted && !is_partial))
 }
