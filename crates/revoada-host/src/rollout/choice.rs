@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::PROGRAMS_FOLDER;
+use super::model::ProgramDescription;
 
 static LAUNCHER: OnceLock<ProgramLauncher> = OnceLock::new();
 
@@ -113,6 +114,21 @@ impl ProgramFolder {
     /// Returns the path of a program. Its name is the one that `ps` shows.
     pub fn program(&self, address: ContentAddress) -> PathBuf {
         self.0.join(address.to_string()).join("revoada")
+    }
+
+    fn description_file(&self, address: ContentAddress) -> PathBuf {
+        self.0.join(address.to_string()).join("description.json")
+    }
+
+    /// Reads the description that a program has given of itself.
+    pub fn description(&self, address: ContentAddress) -> Option<ProgramDescription> {
+        serde_json::from_slice(&fs::read(self.description_file(address)).ok()?).ok()
+    }
+
+    /// Stores that description durably.
+    pub(super) fn describe(&self, address: ContentAddress, description: &ProgramDescription) -> io::Result<()> {
+        let bytes = serde_json::to_vec(description)?;
+        durable_file::write(&self.description_file(address), &bytes, FileReaders::Owner)
     }
 
     /// Returns the file that a launcher locks, and in which it writes its process id while it is the node's parent.

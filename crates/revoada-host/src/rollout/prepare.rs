@@ -62,7 +62,10 @@ impl ProgramPreparation {
         let late = || format!("the program has not answered within {} s", PROBE_WAIT_MAX.as_secs());
         let program = described.map_err(|_| late())?;
         let program = program.map_err(|error| failed("run the program", error))?;
-        check_version(&program, VERSION, self.feature_level, self.release.allow_older).map(|()| program.version)
+        check_version(&program, VERSION, self.feature_level, self.release.allow_older)?;
+        let (folder, address) = (self.folder.clone(), self.release.program.address);
+        let stored = blocking(move || folder.describe(address, &program).map(|()| program.version)).await;
+        stored.map_err(|error| failed("write into the node's folder", error))
     }
 
     async fn fetch_patiently(&self) -> io::Result<DurableFile> {

@@ -253,6 +253,32 @@ async fn a_single_node_goes_back_after_an_exit_a_crash_and_a_power_loss() {
 
 #[tokio::test]
 #[ignore = "needs minisign"]
+async fn a_program_outlasts_an_older_installed_one_and_is_rolled_back_after_two_rollouts() {
+    let desk = ReleaseDesk::new();
+    let mut cluster = desk.cluster("solo", 1).await;
+    let folder = cluster.nodes[0].config.folder.clone();
+    let describe = r#"case "$*" in *--check*) echo '{"version":"99.0.0","feature_level":99}'; exit ;; esac"#;
+    let new = desk.script("new", &format!("{describe}\nexec '{}' \"$@\"", program()));
+    for _ in 0..2 {
+        ends_with(&cluster, &["--to", &new, "--trial", "1s"], 0, "99.0.0 runs on 1 of 1").await;
+    }
+
+    // To the launcher, another hash means that the program under test was installed afterwards.
+    cluster.nodes[0].stop().await;
+    let file = folder.join("programs/choice.json");
+    let mut choice: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    choice["installed"] = "00".repeat(32).into();
+    fs::write(&file, choice.to_string()).unwrap();
+    cluster.nodes[0].start();
+    cluster.apply_patiently(0, "kept", "x").await;
+    assert!(runs(&folder, &new) && cluster.nodes[0].log_text().contains("too old for this node's data"));
+
+    ends_with(&cluster, &["rollback", "--yes"], 0, "run their former program").await;
+    assert!(!runs(&folder, &new));
+}
+
+#[tokio::test]
+#[ignore = "needs minisign"]
 async fn the_commands_of_up_control_a_node_that_has_switched() {
     let (desk, cluster) = (ReleaseDesk::new(), LocalCluster::new(program()));
     let declaration = desk.declaration(prescribed_for("solo", 1).unwrap());

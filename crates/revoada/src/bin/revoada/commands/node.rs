@@ -50,7 +50,7 @@ A configuration, in YAML or JSON; relative paths start from its folder:
 cluster file. `revoada backup --help` explains the backups.
 
 After `revoada upgrade --to`, this command starts the program of that upgrade,
-until you install another one.")]
+until you install another one that supports its feature level.")]
 pub struct NodeArguments {
     /// Configuration file of the node
     #[arg(long, value_name = "FILE")]

@@ -13,6 +13,7 @@ use std::process::Command;
 
 use revoada::node::rollout::{ChoiceStage, ProgramFolder, ProgramLauncher, address_of, provide_launcher};
 use revoada_content::ContentAddress;
+use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
@@ -162,7 +163,10 @@ impl NodeLauncher {
             }
         }
         let stored = choice.clone();
-        if choice.program.is_some() && address_of(Path::new(THIS_PROGRAM)).ok() != choice.installed {
+        if let Some(program) = choice.program
+            && address_of(Path::new(THIS_PROGRAM)).ok() != choice.installed
+            && self.may_replace(program)
+        {
             tracing::warn!("another program was installed after the last rollout, and this node runs that");
             choice.replace();
         } else if choice.stage == ChoiceStage::Trying {
@@ -183,6 +187,20 @@ impl NodeLauncher {
             }
         }
         Ok(false)
+    }
+
+    /// Returns true if this program reads all data that the program of a rollout may have written.
+    fn may_replace(&self, program: ContentAddress) -> bool {
+        let chosen = self.programs.description(program);
+        let Some(newer) = chosen.filter(|chosen| chosen.feature_level > FeatureLevel::NEWEST.number()) else {
+            return true;
+        };
+        tracing::warn!(
+            version = ?newer.version,
+            "the installed program may be too old for this node's data, so the node keeps that of the last rollout: \
+             install a newer one, or run `revoada upgrade rollback`"
+        );
+        false
     }
 
     /// Becomes a program that dies with its parent, even one that never gets to ask for that. Returns only an error.
