@@ -114,7 +114,8 @@ impl ProgramPreparation {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .kill_on_drop(true)
-            .spawn()?;
+            .spawn()
+            .map_err(explain_denial)?;
         let (stdout, stderr) = (beginning(child.stdout.take()), beginning(child.stderr.take()));
         let (stdout, stderr, status) = tokio::try_join!(stdout, stderr, child.wait())?;
         if !status.success() {
@@ -154,14 +155,35 @@ fn check_processor(program: &Path) -> io::Result<()> {
         File::open(path)
             .and_then(|mut file| file.read_exact(&mut header))
             .ok()?;
-        header.starts_with(b"\x7fELF").then_some([header[18], header[19]])
+        let machine = u16::from_le_bytes([header[18], header[19]]);
+        header.starts_with(b"\x7fELF").then_some(machine)
     };
     match (processor(program), processor(Path::new("/proc/self/exe"))) {
         (Some(its), Some(own)) if its != own => Err(io::Error::other(format!(
-            "it is built for another processor than this machine's {}",
-            std::env::consts::ARCH
+            "it is built for {}, and this machine has {}: take the right file, or upgrade by hand if the nodes have mixed \
+             processors",
+            processor_name(its),
+            processor_name(own)
         ))),
         _ => Ok(()),
+    }
+}
+
+const fn processor_name(machine: u16) -> &'static str {
+    match machine {
+        62 => "x86-64",
+        183 => "ARM64",
+        _ => "another processor",
+    }
+}
+
+/// Names the usual reason why the kernel does not start a file that is executable.
+fn explain_denial(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => io::Error::other(format!(
+            "{error}: the node's folder must not be mounted noexec, or be in NoExecPaths= of its systemd unit"
+        )),
+        _ => error,
     }
 }
 
@@ -208,8 +230,16 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0\x02\0\x16\0").unwrap();
         let error = check_processor(file.path()).unwrap_err();
-        assert!(error.to_string().contains("another processor"), "{error}");
+        assert!(error.to_string().contains("built for another processor"), "{error}");
+        assert!(error.to_string().contains("by hand"), "{error}");
         check_processor(Path::new("/proc/self/exe")).unwrap();
+    }
+
+    #[test]
+    fn a_program_that_may_not_start_is_explained() {
+        let explained = |kind: io::ErrorKind| explain_denial(kind.into()).to_string();
+        assert!(explained(io::ErrorKind::PermissionDenied).contains("noexec"));
+        assert!(!explained(io::ErrorKind::NotFound).contains("noexec"));
     }
 
     #[test]

@@ -49,6 +49,10 @@ fn headline(status: &RolloutStatus) -> String {
             format!("{program} runs on {upgraded} of {all}")
         }
         RolloutPhase::Reverting => "the nodes go back to their former program".to_owned(),
+        // The version is set when the first node gets its turn.
+        RolloutPhase::Reverted if status.version.is_empty() => {
+            "the rollout was stopped before any node restarted".to_owned()
+        }
         RolloutPhase::Reverted => "the rollout was stopped, and the nodes run their former program".to_owned(),
     }
 }
