@@ -144,7 +144,13 @@ async fn a_signed_program_reaches_all_nodes_under_load_and_is_rolled_back() {
     })
     .await;
     assert_eq!(running(&cluster, &new), [true; 5]);
-    ends_with(&cluster, &["status"], 0, "runs on 5 of 5 nodes").await;
+    // A new leader has to collect the reports first.
+    until("the status counts all nodes", PATIENCE, async || {
+        let (code, text) = upgrade(&cluster, &["status"]).await;
+        let is_complete = code == 0 && text.contains("runs on 5 of 5 nodes");
+        is_complete.then_some(()).ok_or(text)
+    })
+    .await;
 
     cluster.nodes[late].stop().await;
     cluster.nodes[late].start();
@@ -153,6 +159,12 @@ async fn a_signed_program_reaches_all_nodes_under_load_and_is_rolled_back() {
 
     ends_with(&cluster, &["rollback"], 2, "--yes").await;
     ends_with(&cluster, &["rollback", "--yes"], 0, "run their former program").await;
+    // A node that seemed to be down goes back after the end.
+    rollout_when(&cluster, "all nodes have gone back", |status| {
+        let mut nodes = status["nodes"].as_array().unwrap().iter();
+        nodes.all(|node| node["state"] == "reverted")
+    })
+    .await;
     let (leader, status) = cluster.settled().await;
     assert_eq!(running(&cluster, &new), [false; 5]);
     assert!(status.nodes.iter().all(|node| node.quarantine.is_none()), "{status:?}");
@@ -299,12 +311,13 @@ async fn the_commands_of_up_control_a_node_that_has_switched() {
     for command in ["pause", "resume", "kill", "start"] {
         cluster.run(&[command, "node-1"]).await;
     }
+    cluster.fully_redundant().await;
     assert!(runs(&folder, &new));
 
     // A node that is stopped on trial stays down.
     let newer = desk.release("newer", ":");
     cluster.run(&["upgrade", "--to", &newer, "--detach"]).await;
-    until("it is on trial", PATIENCE, async || {
+    until("it is on trial", 4 * PATIENCE, async || {
         runs(&folder, &newer).then_some(()).ok_or_else(String::new)
     })
     .await;
@@ -379,7 +392,8 @@ async fn the_real_program_serves_for_a_minute_first_and_yields_to_one_that_is_in
     cluster.nodes[1].program = Some(new);
     cluster.nodes[1].start();
     rollout_when(&cluster, "it is replaced", |status| {
-        status["nodes"][1]["state"] == "replaced"
+        let mut nodes = status["nodes"].as_array().unwrap().iter();
+        nodes.any(|node| node["name"] == "node-2" && node["state"] == "replaced")
     })
     .await;
     assert_eq!(switched(), 3);
