@@ -123,7 +123,9 @@ impl RolloutRecord {
 
     /// Returns the state of a node in this rollout.
     pub fn state_of(&self, RolloutReport { rollout, state }: RolloutReport) -> RolloutNodeState {
-        let is_continued = self.continues.is_some_and(|first| (first..self.release.id).contains(&rollout));
+        let is_continued = self
+            .continues
+            .is_some_and(|first| (first..self.release.id).contains(&rollout));
         let still_holds = is_continued && (state.has_switched() || self.phase.is_backward());
         match rollout == self.release.id || still_holds {
             true => state.bounded(),

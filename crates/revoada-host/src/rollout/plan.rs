@@ -66,7 +66,12 @@ pub(super) fn untrusted_delay(record: &RolloutRecord, position: usize, count: us
 }
 
 /// Returns the next step of a node that has reported `state`.
-pub(super) fn step(record: &RolloutRecord, has_turn: bool, state: &RolloutNodeState, feature_level: u32) -> RolloutStep {
+pub(super) fn step(
+    record: &RolloutRecord,
+    has_turn: bool,
+    state: &RolloutNodeState,
+    feature_level: u32,
+) -> RolloutStep {
     if record.phase.is_backward() {
         return match (state.has_switched(), has_turn) {
             // An upgrade may have been finished at the moment of the rollback.

@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::Args;
 use revoada::client::Client;
 use revoada::node::rollout::{
-    ReleaseSignatureError, RolloutNodeState, RolloutPhase, RolloutRequest, RolloutStatus, SIGNATURE_BYTES_MAX, TRIAL_MAX, TRIAL_MIN,
-    silence_max, verify_release,
+    ReleaseSignatureError, RolloutNodeState, RolloutPhase, RolloutRequest, RolloutStatus, SIGNATURE_BYTES_MAX,
+    TRIAL_MAX, TRIAL_MIN, silence_max, verify_release,
 };
 use revoada_content::ContentError;
 use revoada_core::FeatureLevel;
