@@ -64,11 +64,11 @@ pub enum RolloutPhase {
     Trial,
     /// The other nodes switch.
     Spreading,
-    /// All nodes that were up have switched. Others follow when they appear.
+    /// All trusted nodes that were up have switched. Others follow when they appear.
     Done,
     /// The nodes go back.
     Reverting,
-    /// All nodes that were up have gone back. Others follow when they appear.
+    /// All trusted nodes that were up have gone back. Others follow when they appear.
     Reverted,
 }
 
@@ -99,17 +99,40 @@ pub(super) struct RolloutRecord {
     /// The blobs that the collector has to keep.
     pub keeps: Vec<ContentAddress>,
     pub release: SignedRelease,
+    /// The number of the completed rollout of the same program that this one continues, for the nodes that lack it.
+    pub continues: Option<u64>,
     pub phase: RolloutPhase,
     /// The cluster's feature level at the start. The former programs may support no higher one.
     pub feature_level: u32,
     /// The version of the program, once a node has reported it.
     pub version: String,
-    /// The nodes that may restart now.
+    /// The trusted nodes that may restart now.
     pub turns: Vec<NodeId>,
     pub failure: Option<RolloutFailure>,
 }
 
 impl RolloutRecord {
+    /// Continues `before` if that has brought the same program to the cluster, so that a rollback undoes both.
+    pub fn follow_on(&mut self, before: Self) {
+        if before.phase == RolloutPhase::Done && before.release.program.address == self.release.program.address {
+            self.continues = Some(before.continues.unwrap_or(before.release.id));
+            self.phase = RolloutPhase::Spreading;
+            (self.feature_level, self.version) = (before.feature_level, before.version);
+        }
+    }
+
+    /// Returns the state of a node in this rollout.
+    pub fn state_of(&self, RolloutReport { rollout, state }: RolloutReport) -> RolloutNodeState {
+        let is_continued = self
+            .continues
+            .is_some_and(|first| (first..self.release.id).contains(&rollout));
+        let still_holds = is_continued && (state.has_switched() || self.phase.is_backward());
+        match rollout == self.release.id || still_holds {
+            true => state.bounded(),
+            false => RolloutNodeState::Waiting,
+        }
+    }
+
     /// Sends the nodes back.
     pub fn revert(&mut self, failure: RolloutFailure) {
         self.phase = RolloutPhase::Reverting;
@@ -158,7 +181,7 @@ impl RolloutNodeState {
     }
 
     /// Returns true if the node has nothing left to do on the way forward.
-    pub(super) const fn is_settled(&self) -> bool {
+    pub const fn is_settled(&self) -> bool {
         matches!(
             self,
             Self::Upgraded | Self::Failed { .. } | Self::Reverted | Self::Replaced
@@ -196,10 +219,10 @@ pub struct RolloutStatus {
 }
 
 impl RolloutStatus {
-    /// Returns true while a node may go back to its former program. One that follows late has its trial after the end.
+    /// Returns true while a trusted node may go back to its former program. One that follows late has its trial after the end.
     pub fn is_unsettled(&self) -> bool {
         let is_switching = |node: &RolloutNodeStatus| {
-            node.has_turn || (node.alive && matches!(node.state, RolloutNodeState::Trying { .. }))
+            node.has_turn || (node.alive && !node.untrusted && matches!(node.state, RolloutNodeState::Trying { .. }))
         };
         !self.phase.has_ended() || self.nodes.iter().any(is_switching)
     }
@@ -212,6 +235,8 @@ pub struct RolloutNodeStatus {
     pub name: String,
     /// It is up.
     pub alive: bool,
+    /// It follows after the end, and nothing waits for it.
+    pub untrusted: bool,
     /// It is its turn to restart.
     pub has_turn: bool,
     /// Its last report.

@@ -134,7 +134,6 @@ async fn a_signed_program_reaches_all_nodes_under_load_and_is_rolled_back() {
         "upgrade status",
     )
     .await;
-    ends_with(&cluster, &["finish", "--yes"], 6, "a rollout is running").await;
     rollout_when(&cluster, "three nodes have switched", |status| {
         status.to_string().matches("upgraded").count() >= 3
     })
@@ -145,7 +144,13 @@ async fn a_signed_program_reaches_all_nodes_under_load_and_is_rolled_back() {
     })
     .await;
     assert_eq!(running(&cluster, &new), [true; 5]);
-    ends_with(&cluster, &["status"], 0, "runs on 5 of 5 nodes").await;
+    // A new leader has to collect the reports first.
+    until("the status counts all nodes", PATIENCE, async || {
+        let (code, text) = upgrade(&cluster, &["status"]).await;
+        let is_complete = code == 0 && text.contains("runs on 5 of 5 nodes");
+        is_complete.then_some(()).ok_or(text)
+    })
+    .await;
 
     cluster.nodes[late].stop().await;
     cluster.nodes[late].start();
@@ -154,6 +159,12 @@ async fn a_signed_program_reaches_all_nodes_under_load_and_is_rolled_back() {
 
     ends_with(&cluster, &["rollback"], 2, "--yes").await;
     ends_with(&cluster, &["rollback", "--yes"], 0, "run their former program").await;
+    // A node that seemed to be down goes back after the end.
+    rollout_when(&cluster, "all nodes have gone back", |status| {
+        let mut nodes = status["nodes"].as_array().unwrap().iter();
+        nodes.all(|node| node["state"] == "reverted")
+    })
+    .await;
     let (leader, status) = cluster.settled().await;
     assert_eq!(running(&cluster, &new), [false; 5]);
     assert!(status.nodes.iter().all(|node| node.quarantine.is_none()), "{status:?}");
@@ -195,6 +206,12 @@ async fn a_program_that_no_trusted_key_has_signed_never_runs() {
     ends_with(&cluster, &["--to", &older], 1, "--allow-older").await;
     let broken = desk.script("broken", "echo no such library >&2; exit 127");
     ends_with(&cluster, &["--to", &broken], 1, "no such library").await;
+    // The header of a program for s390.
+    let header = b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0\x02\0\x16\0";
+    fs::write(desk.path("s390"), header).unwrap();
+    let refusal =
+        "before any node restarted\nnode-1 failed: cannot take the program: it is built for another processor";
+    ends_with(&cluster, &["--to", &desk.sign("s390")], 1, refusal).await;
     assert_eq!(pid_in(&cluster.nodes[0].config.folder), pid);
 }
 
@@ -230,6 +247,9 @@ async fn a_single_node_goes_back_after_an_exit_a_crash_and_a_power_loss() {
         })
         .await;
         assert!(runs(&folder, &bad));
+        ends_with(&cluster, &["finish", "--yes"], 6, "a rollout is running").await;
+        let refused = cluster.nodes[0].client().finish_upgrade().await.unwrap_err();
+        assert!(refused.to_string().contains("a rollout is running"), "{refused}");
         if why == "lost power" {
             cluster.nodes[0].kill();
             let is_free = || fs::File::open(folder.join("node.pid")).unwrap().try_lock();
@@ -251,6 +271,32 @@ async fn a_single_node_goes_back_after_an_exit_a_crash_and_a_power_loss() {
 
 #[tokio::test]
 #[ignore = "needs minisign"]
+async fn a_program_outlasts_an_older_installed_one_and_is_rolled_back_after_two_rollouts() {
+    let desk = ReleaseDesk::new();
+    let mut cluster = desk.cluster("solo", 1).await;
+    let folder = cluster.nodes[0].config.folder.clone();
+    let describe = r#"case "$*" in *--check*) echo '{"version":"99.0.0","feature_level":99}'; exit ;; esac"#;
+    let new = desk.script("new", &format!("{describe}\nexec '{}' \"$@\"", program()));
+    for _ in 0..2 {
+        ends_with(&cluster, &["--to", &new, "--trial", "1s"], 0, "99.0.0 runs on 1 of 1").await;
+    }
+
+    // To the launcher, another hash means that the program under test was installed afterwards.
+    cluster.nodes[0].stop().await;
+    let file = folder.join("programs/choice.json");
+    let mut choice: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    choice["installed"] = "00".repeat(32).into();
+    fs::write(&file, choice.to_string()).unwrap();
+    cluster.nodes[0].start();
+    cluster.apply_patiently(0, "kept", "x").await;
+    assert!(runs(&folder, &new) && cluster.nodes[0].log_text().contains("too old for this node's data"));
+
+    ends_with(&cluster, &["rollback", "--yes"], 0, "run their former program").await;
+    assert!(!runs(&folder, &new));
+}
+
+#[tokio::test]
+#[ignore = "needs minisign"]
 async fn the_commands_of_up_control_a_node_that_has_switched() {
     let (desk, cluster) = (ReleaseDesk::new(), LocalCluster::new(program()));
     let declaration = desk.declaration(prescribed_for("solo", 1).unwrap());
@@ -266,12 +312,13 @@ async fn the_commands_of_up_control_a_node_that_has_switched() {
     for command in ["pause", "resume", "kill", "start"] {
         cluster.run(&[command, "node-1"]).await;
     }
+    cluster.fully_redundant().await;
     assert!(runs(&folder, &new));
 
     // A node that is stopped on trial stays down.
     let newer = desk.release("newer", ":");
     cluster.run(&["upgrade", "--to", &newer, "--detach"]).await;
-    until("it is on trial", PATIENCE, async || {
+    until("it is on trial", 4 * PATIENCE, async || {
         runs(&folder, &newer).then_some(()).ok_or_else(String::new)
     })
     .await;
@@ -346,7 +393,8 @@ async fn the_real_program_serves_for_a_minute_first_and_yields_to_one_that_is_in
     cluster.nodes[1].program = Some(new);
     cluster.nodes[1].start();
     rollout_when(&cluster, "it is replaced", |status| {
-        status["nodes"][1]["state"] == "replaced"
+        let mut nodes = status["nodes"].as_array().unwrap().iter();
+        nodes.any(|node| node["name"] == "node-2" && node["state"] == "replaced")
     })
     .await;
     assert_eq!(switched(), 3);

@@ -24,8 +24,9 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
     after_help = "\
 With --to, each node verifies that a key in strategy.content.releaseKeys has
 signed the program. One node tries it; the others follow after it has served for
-a minute. If a node fails, all go back. Or restart one node after the other with
-the new version yourself. Until the upgrade is finished, every node can go back.
+a minute. If a trusted node fails, all go back; untrusted ones follow last. Or
+restart one node after the other with the new version yourself. Until the
+upgrade is finished, every node can go back.
 
 Examples:
   minisign -S -m revoada-new        writes revoada-new.minisig
@@ -100,6 +101,7 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
         return Err(CliError::new(ErrorKind::Conflict, message)
             .hint("start the nodes with the new version first; `revoada status` shows which one each runs"));
     }
+    // The node refuses that too, but only after the question.
     if rollout::last(&client, &status)
         .await?
         .is_some_and(|last| last.is_unsettled())

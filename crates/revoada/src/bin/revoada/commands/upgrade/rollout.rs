@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::Args;
 use revoada::client::Client;
 use revoada::node::rollout::{
-    ReleaseSignatureError, RolloutPhase, RolloutRequest, RolloutStatus, SIGNATURE_BYTES_MAX, TRIAL_MAX, TRIAL_MIN,
-    silence_max, verify_release,
+    ReleaseSignatureError, RolloutNodeState, RolloutPhase, RolloutRequest, RolloutStatus, SIGNATURE_BYTES_MAX,
+    TRIAL_MAX, TRIAL_MIN, silence_max, verify_release,
 };
 use revoada_content::ContentError;
 use revoada_core::FeatureLevel;
@@ -181,7 +181,8 @@ async fn verify(client: &Client, program: &Path, signature: &str) -> Result<(), 
     })
 }
 
-/// Reports the progress until the rollout has ended. The answer is yes if it ends in the phase `wanted`.
+/// Reports the progress until the rollout has ended. The answer is yes if it ends in the phase `wanted`, and no trusted node
+/// stays behind after a failure.
 async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: RolloutPhase) -> CommandOutcome {
     let lost = |message: &str| CliError::new(ErrorKind::OutcomeUnknown, message).hint("see `revoada upgrade status`");
     let mut status = parse(first)?.ok_or_else(|| lost("the cluster has no rollout"))?;
@@ -198,10 +199,16 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
     tell("the cluster goes on if you interrupt this command".to_owned());
     let (mut narrator, mut answered) = (RolloutNarrator::default(), Instant::now());
     let outage_max = silence_max(Duration::from_millis(status.trial_ms)) + OUTAGE_MAX;
+    let mut ended = None;
     loop {
         narrator.news(&status).into_iter().for_each(tell);
+        let is_awaiting = narrator.awaits_untrusted(&status);
         if status.phase.has_ended() {
-            break;
+            // An untrusted node gets as much time as a cluster that does not answer.
+            let since: Instant = *ended.get_or_insert_with(Instant::now);
+            if !is_awaiting || since.elapsed() > outage_max {
+                break;
+            }
         }
         tokio::time::sleep(LOOK_EVERY).await;
         match context.call(async |client| client.rollout().await).await {
@@ -222,5 +229,8 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
         ));
         tell("`revoada upgrade rollback` goes back until you run `revoada upgrade finish`".to_owned());
     }
-    Ok(CommandExit::of_answer(status.phase == wanted))
+    let mut trusted = status.nodes.iter().filter(|node| !node.untrusted);
+    let has_failure = trusted.any(|node| matches!(node.state, RolloutNodeState::Failed { .. }));
+    let is_partial = has_failure && status.phase == RolloutPhase::Done;
+    Ok(CommandExit::of_answer(status.phase == wanted && !is_partial))
 }
