@@ -3,19 +3,27 @@
 //! After such a pull the image gets a further tag, a *mark*, with hashes of its repository and of the credentials. A task may
 //! use a marked image only with a mark of its own, which it gets when the registry allows its pull. Rejected: a list in the
 //! node's folder. Nodes on one machine share their engine, and would not see each other's lists.
+//!
+//! An engine cannot pull and mark at once, so the node records an *intent* before the pull, as the kubelet does (KEP-2535). While
+//! a repository has one, its images without marks count as private.
 
-use std::sync::{Arc, Weak};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
 
-use parking_lot::Mutex;
+use revoada_net::durable_file::{self, FileReaders};
 
 use super::engine::{CHANGE_TIME, EngineClient};
 use super::images::{ImageName, PresentImage};
+use super::{blocking, recoverable, unwritable};
 use crate::driver::TaskSetupError;
 
 /// The beginning of a mark: `REPOSITORY/HOLDER:ID` follows.
 pub(super) const MARK_PREFIX: &str = "localhost/revoada-access/";
 /// The holder for a pull without a task's credentials, which every task could repeat.
 const EVERYONE: &str = "all";
+/// The folder of the intents, in that of the agent. Each is an empty file, `REPOSITORY-PULL`.
+const INTENTS_FOLDER: &str = "private-pulls";
 /// The length of the hashes in a mark.
 const HASH_DIGITS: usize = 32;
 
@@ -32,9 +40,13 @@ pub(super) struct ImageClaim<'a> {
     pub credentials: Option<&'a str>,
 }
 
+fn repository_hash(repository: &str) -> String {
+    hash("repository", repository)
+}
+
 impl ImageClaim<'_> {
     fn repository(&self) -> String {
-        hash("repository", &self.name.repository())
+        repository_hash(&self.name.repository())
     }
 
     fn holder(&self, repository: &str) -> String {
@@ -65,11 +77,18 @@ impl ImageClaim<'_> {
     }
 
     /// Records that the registry has allowed the pull.
-    pub async fn mark(&self, engine: &EngineClient, image: &PresentImage) -> Result<(), TaskSetupError> {
+    pub async fn mark(
+        &self,
+        engine: &EngineClient,
+        image: &PresentImage,
+        unmarked: &UnmarkedPulls,
+    ) -> Result<(), TaskSetupError> {
         let repository = self.repository();
         let id = image.id.trim_start_matches("sha256:");
         let mark = format!("{MARK_PREFIX}{repository}/{}:{id}", self.holder(&repository));
-        if image.tags.contains(&mark) || (self.credentials.is_none() && !self.is_marked(image)) {
+        let is_public =
+            self.credentials.is_none() && !self.is_marked(image) && !unmarked.may_have_brought(self.name, image);
+        if is_public || image.tags.contains(&mark) {
             return Ok(());
         }
         let marked = engine.call(&engine.command(&["tag", id, &mark]), CHANGE_TIME).await;
@@ -79,23 +98,73 @@ impl ImageClaim<'_> {
     }
 }
 
-/// The repositories of the pulls with credentials that are in progress. Their images may lack their marks.
-#[derive(Default)]
-pub(super) struct UnmarkedPulls(Mutex<Vec<Weak<String>>>);
+/// The record of a pull with credentials. It stays unless it is withdrawn, also after a crash.
+pub(super) struct PullIntent {
+    path: PathBuf,
+    /// An interrupted pull has left the same record. Its image may be another one than that of this pull.
+    is_inherited: bool,
+}
 
-impl UnmarkedPulls {
-    /// Adds a repository until the result is dropped.
-    pub fn begin(&self, repository: String) -> Arc<String> {
-        let (repository, mut pulls) = (Arc::new(repository), self.0.lock());
-        pulls.retain(|pull| pull.strong_count() > 0);
-        pulls.push(Arc::downgrade(&repository));
-        repository
+impl PullIntent {
+    /// Records a pull durably, in the agent's folder. Only one pull of a name with the same credentials may run at a time.
+    pub async fn record(agent: &Path, name: &ImageName, credentials: &str) -> Result<Self, TaskSetupError> {
+        let (agent, repository) = (agent.to_owned(), repository_hash(&name.repository()));
+        let file = format!("{repository}-{}", hash(&name.full(), credentials));
+        blocking(move || Self::write(&agent, &file).map_err(unwritable)).await
     }
 
-    /// Returns them.
-    pub fn repositories(&self) -> Vec<String> {
-        let pulls = self.0.lock();
-        let live = pulls.iter().filter_map(Weak::upgrade);
-        live.map(|repository| String::clone(&repository)).collect()
+    fn write(agent: &Path, file: &str) -> io::Result<Self> {
+        let folder = agent.join(INTENTS_FOLDER);
+        let path = folder.join(file);
+        let is_inherited = path.try_exists()?;
+        fs::create_dir_all(&folder)?;
+        durable_file::sync_folder(agent)?;
+        durable_file::write(&path, &[], FileReaders::Owner)?;
+        Ok(Self { path, is_inherited })
+    }
+
+    /// Deletes the record, after a pull that has left no image without its mark.
+    pub async fn withdraw(self) {
+        if !self.is_inherited {
+            // One that stays costs other tasks a pull.
+            drop(tokio::fs::remove_file(self.path).await);
+        }
+    }
+}
+
+/// The hashes of the repositories with pulls with credentials that are in progress or were interrupted.
+#[derive(Default)]
+pub(super) struct UnmarkedPulls(Vec<String>);
+
+impl UnmarkedPulls {
+    /// Adds those that the agent's folder has now.
+    pub async fn read(mut self, agent: &Path) -> Result<Self, TaskSetupError> {
+        let folder = agent.join(INTENTS_FOLDER);
+        blocking(move || match self.add_from(&folder) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(recoverable(format!("Failed to read {}: {error}", folder.display())))
+            }
+            _ => Ok(self),
+        })
+        .await
+    }
+
+    fn add_from(&mut self, folder: &Path) -> io::Result<()> {
+        for entry in fs::read_dir(folder)? {
+            let file = entry?.file_name().to_string_lossy().into_owned();
+            self.0.extend(file.get(..HASH_DIGITS).map(str::to_owned));
+        }
+        Ok(())
+    }
+
+    /// Returns true if an image that was found by this name may come from one of them.
+    pub fn may_have_brought(&self, name: &ImageName, image: &PresentImage) -> bool {
+        let has = |repository: String| self.0.contains(&repository_hash(&repository));
+        match name.is_tag() {
+            true => !image.is_built_here && has(name.repository()),
+            // An image loses its name when its tag moves on.
+            false if image.tags.is_empty() => !self.0.is_empty(),
+            false => image.repositories().any(has),
+        }
     }
 }

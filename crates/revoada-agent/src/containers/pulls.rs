@@ -16,7 +16,7 @@ use super::credentials::{self, PullCredentials, RegistryLogin};
 use super::engine::{CHANGE_TIME, CallOutput, EngineCallError, EngineClient};
 use super::images::{ImageName, PresentImage, inspect};
 use super::options::ContainerOptions;
-use super::private_images::{ImageClaim, UnmarkedPulls};
+use super::private_images::{ImageClaim, PullIntent, UnmarkedPulls};
 use super::sources::ImageSource;
 use super::{blocking, invalid, recoverable};
 use crate::driver::{TaskProgress, TaskSetupError};
@@ -39,7 +39,6 @@ type PullKey = (String, Option<String>);
 #[derive(Default)]
 pub(super) struct ImagePulls {
     turns: Mutex<BTreeMap<PullKey, Weak<PullTurn>>>,
-    unmarked: UnmarkedPulls,
 }
 
 /// The pull of one task.
@@ -49,7 +48,6 @@ struct TaskPull<'a> {
     source: ImageSource,
     /// The user and the password of the task's `auth` block.
     credentials: Option<String>,
-    unmarked: &'a UnmarkedPulls,
     output: CallOutput,
 }
 
@@ -72,7 +70,6 @@ impl ImagePulls {
             task,
             source: blocking(move || Ok(ImageSource::of(image, registry.as_ref()))).await?,
             credentials: credentials::of_task(options).map_err(invalid)?,
-            unmarked: &self.unmarked,
             output: CallOutput::default(),
         };
         let (source, archive) = (&pull.source, options.text("load").map_err(invalid)?);
@@ -172,7 +169,8 @@ impl TaskPull<'_> {
     /// The engine never gets a short name. podman would answer with an image of that name from any registry, and Docker with one
     /// whose id begins like it; any other job can have pulled those.
     async fn find(&self) -> Result<Option<PresentImage>, TaskSetupError> {
-        let (engine, name, mut unmarked) = (self.engine, &self.source.name, self.unmarked.repositories());
+        let (engine, name, folder) = (self.engine, &self.source.name, &self.task.of.settings.folder);
+        let unmarked = UnmarkedPulls::default().read(folder).await?;
         let mut present = inspect(engine, &if name.is_id() { name.given.clone() } else { name.full() }).await?;
         // A digest cannot be given another name, so it has that of the mirror.
         if let (None, Some(mirrored), false) =
@@ -186,13 +184,9 @@ impl TaskPull<'_> {
             present = inspect(engine, &format!("localhost/{}", name.given)).await?;
             present.iter_mut().for_each(|image| image.is_built_here = true);
         }
-        unmarked.extend(self.unmarked.repositories());
-        let claim = self.claim();
-        let may_lack_mark = |image: &PresentImage| match name.is_tag() {
-            true => unmarked.contains(&name.repository()) && !image.is_built_here,
-            false => image.repositories().any(|own| unmarked.contains(&own)),
-        };
-        Ok(present.filter(|image| claim.allows(image) && (claim.is_marked(image) || !may_lack_mark(image))))
+        let (unmarked, claim) = (unmarked.read(folder).await?, self.claim());
+        let may_lack_mark = |image: &PresentImage| !claim.is_marked(image) && unmarked.may_have_brought(name, image);
+        Ok(present.filter(|image| claim.allows(image) && !may_lack_mark(image)))
     }
 
     /// Loads the image from an archive in the task's `local` folder.
@@ -208,9 +202,37 @@ impl TaskPull<'_> {
         self.find().await?.ok_or_else(missing)
     }
 
-    /// Pulls with the credentials that apply, and without any after that if the task allows it.
+    /// Pulls. With a task's credentials, an intent hides the image from other tasks until it has its mark.
     async fn run(&self, is_served: bool) -> Result<Result<PresentImage, EngineCallError>, TaskSetupError> {
-        let _unmarked = (self.credentials.as_ref()).map(|_| self.unmarked.begin(self.source.name.repository()));
+        let Some(credentials) = &self.credentials else {
+            return Box::pin(self.pull_and_mark(is_served)).await;
+        };
+        let before = self.present_ids().await;
+        let intent = PullIntent::record(&self.task.of.settings.folder, &self.source.name, credentials).await?;
+        let pulled = Box::pin(self.pull_and_mark(is_served)).await?;
+        // A command that fails, or is killed, may have stored the image before.
+        if pulled.is_ok() || (before.is_some() && before == self.present_ids().await) {
+            intent.withdraw().await;
+        }
+        Ok(pulled)
+    }
+
+    /// Returns the ids of the images with the names that the task may pull; none if the engine does not answer.
+    async fn present_ids(&self) -> Option<Vec<Option<String>>> {
+        let mut ids = Vec::new();
+        let names = [
+            Some(self.source.name.full()),
+            self.source.in_cluster.as_ref().map(ImageName::full),
+        ];
+        for name in names.into_iter().flatten() {
+            let image = inspect(self.engine, &name).await.ok()?;
+            ids.push(image.map(|image| image.id));
+        }
+        Some(ids)
+    }
+
+    /// Pulls with the credentials that apply, and without any after that if the task allows it.
+    async fn pull_and_mark(&self, is_served: bool) -> Result<Result<PresentImage, EngineCallError>, TaskSetupError> {
         let (engine, name) = (Arc::clone(self.engine), self.source.name.clone());
         let login = match &self.credentials {
             Some(credentials) => RegistryLogin::Password(credentials.clone()),
@@ -233,7 +255,8 @@ impl TaskPull<'_> {
         };
         let deleted = || recoverable(format!("The image `{}` was deleted right after its pull", name.given));
         let image = inspect(self.engine, &pulled.full()).await?.ok_or_else(deleted)?;
-        claim.mark(self.engine, &image).await?;
+        let unmarked = UnmarkedPulls::default().read(&self.task.of.settings.folder).await?;
+        claim.mark(self.engine, &image, &unmarked).await?;
         if pulled != name && name.is_tag() {
             let command = self.engine.command(&["tag", &image.id, &name.full()]);
             let named = self.engine.call(&command, CHANGE_TIME).await;

@@ -25,6 +25,7 @@ info) echo '{"host": {"cgroupControllers": ["cpu", "memory"]}, "version": {"Vers
 image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo "IMAGE $(cat tags || echo null) []" '{"StopSignal": "quit"'"$(cat present)}";;
 pull) cat "$DOCKER_CONFIG/config.json" > credentials; [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
 create) for word; do case $word in --env-file=*) cat "${word#*=}" > variables;; esac; done; env > inherited; echo ID;;
+tag) [ ! -e untaggable ];;
 volume) [ "$2" = rm ] || cat volumes;;
 hang) exec tail -f /dev/null;;
 esac

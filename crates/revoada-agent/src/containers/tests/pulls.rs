@@ -128,3 +128,33 @@ async fn an_image_that_came_with_credentials_is_refused_to_tasks_without_them_by
     start(&machine, json!({"image": "team/app:1"})).await.unwrap();
     assert!(machine.calls("tag").iter().any(|call| call.ends_with("/all:IMAGE")));
 }
+
+#[tokio::test]
+async fn an_image_whose_pull_ended_before_its_mark_is_refused_to_other_tasks_also_after_a_restart() {
+    let mut machine = TestMachine::scripted();
+    let auth = json!([{"username": "me", "password": "right"}]);
+    let private = json!({"image": "team/app:1", "force_pull": true, "auth": auth});
+    let anonymous = json!({"image": "team/app:1"});
+    // A pull that brings nothing takes nothing from others.
+    machine.write("refusal", "Error: connection refused");
+    start(&machine, private.clone()).await.unwrap_err();
+    start(&machine, anonymous.clone()).await.unwrap();
+
+    std::fs::remove_file(machine.home.path().join("refusal")).unwrap();
+    machine.write("untaggable", "");
+    start(&machine, private.clone()).await.unwrap_err();
+    let (settings, env) = (Arc::clone(&machine.drivers.settings), machine.drivers.env.clone());
+    machine.drivers = ContainerDrivers::with_environment(settings, machine.assignment.subscribe(), env);
+    machine.write("refusal", "Error: unauthorized");
+    start(&machine, private).await.unwrap_err();
+    start(&machine, anonymous.clone()).await.unwrap_err();
+    start(&machine, json!({"image": "a".repeat(64)})).await.unwrap_err();
+    start(&machine, json!({"image": "team/other:1"})).await.unwrap();
+
+    // The image turns out to be public.
+    for file in ["refusal", "untaggable"] {
+        std::fs::remove_file(machine.home.path().join(file)).unwrap();
+    }
+    start(&machine, anonymous).await.unwrap();
+    assert!(machine.calls("tag").iter().any(|call| call.ends_with("/all:IMAGE")));
+}
