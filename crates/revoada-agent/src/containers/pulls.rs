@@ -28,6 +28,10 @@ const PULL_TIME: Duration = Duration::from_secs(300);
 const PULL_TIME_MAX: Duration = Duration::from_secs(86_400);
 /// Time between two events about a pull.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(60);
+/// The most looks for the cluster's registry before a start fails. It may be starting, or moving to another node of the machine.
+const REGISTRY_LOOKS_MAX: usize = 4;
+/// Time between two of them.
+const REGISTRY_LOOK_EVERY: Duration = Duration::from_millis(700);
 
 /// The last pull of an image that succeeded, with the time of its start. A task holds the lock while it pulls.
 type PullTurn = tokio::sync::Mutex<Option<(Instant, PresentImage)>>;
@@ -115,12 +119,19 @@ impl ImagePulls {
             Ok(present)
         };
         let turn = self.turn(pull);
-        let is_served = match (&source.in_cluster, &pull.task.of.settings.registry) {
-            (Some(_), Some(registry)) => registry.answers().await,
-            _ => false,
-        };
-        if let Some(present) = present.clone().filter(|_| source.is_own() && !is_served) {
-            return keep(present, &format!("{} does not answer", name.registry));
+        let needs_registry = source.is_own() && present.is_none();
+        let is_served = pull
+            .is_served(if needs_registry { REGISTRY_LOOKS_MAX } else { 1 })
+            .await;
+        if source.is_own() && !is_served {
+            let why = format!("the cluster's registry does not answer at {}", name.registry);
+            return match present {
+                Some(present) => keep(present, &why),
+                None => Err(recoverable(format!(
+                    "Failed to pull `{}`: {why}; see `revoada status`, and stop any other program that has its port",
+                    name.given
+                ))),
+            };
         }
         let mut last = turn.lock().await;
         if let Some((_, image)) = last.as_ref().filter(|(began, _)| *began > asked) {
@@ -162,6 +173,20 @@ impl TaskPull<'_> {
             name: &self.source.name,
             credentials: self.credentials.as_deref(),
         }
+    }
+
+    /// Returns true if the cluster's registry has or mirrors the image, and answers within so many looks.
+    async fn is_served(&self, looks: usize) -> bool {
+        let (Some(_), Some(registry)) = (&self.source.in_cluster, &self.task.of.settings.registry) else {
+            return false;
+        };
+        for _ in 1..looks {
+            if registry.answers().await {
+                return true;
+            }
+            tokio::time::sleep(REGISTRY_LOOK_EVERY).await;
+        }
+        registry.answers().await
     }
 
     /// Returns the image if the engine has it, and the task may use it.

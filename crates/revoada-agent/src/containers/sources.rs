@@ -3,7 +3,9 @@
 //! The agent names the mirror in its pull, so the engine needs no configuration. Rejected: the engines' own settings for
 //! mirrors. They belong to the machine's operator, and podman gives a mirror none of the credentials for its upstream.
 
-use std::net::Ipv4Addr;
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use axum::http::{Request, header};
 use revoada_core::declaration::UpstreamRegistry;
 use tokio::net::TcpStream;
 
+use super::holder::parse_listener;
 use super::images::ImageName;
 
 /// The port that names the cluster's registry in an image, whichever port this node has.
@@ -22,6 +25,10 @@ const PROBE_TIME: Duration = Duration::from_secs(5);
 const PROBE_BYTES_MAX: usize = 64 << 10;
 /// The part of its challenge that tells it from other servers.
 const CHALLENGE_MARK: &str = "service=\"revoada\"";
+/// The header in which it names its cluster.
+const CLUSTER_HEADER: &str = "x-revoada-cluster";
+/// The sockets of this process's network (proc_net(5)). A machine without IPv6 lacks the second table.
+const SOCKET_TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
 
 /// Returns the registries that the cluster mirrors. It may block.
 pub type DeclaredUpstreams = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Send + Sync>;
@@ -31,6 +38,8 @@ pub type DeclaredUpstreams = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Send + Sync
 pub struct LoopbackRegistry {
     /// Its port.
     pub port: u16,
+    /// The digest of its cluster.
+    pub cluster: String,
     /// The registries that it mirrors.
     pub upstreams: DeclaredUpstreams,
 }
@@ -101,8 +110,9 @@ impl LoopbackRegistry {
                 .is_ok_and(|port: u16| port == self.port || port == USUAL_PORT)
     }
 
-    /// Returns true if it answers. An engine would find out only after its own attempts, or never. Another server that happens
-    /// to have the port does not count: it would get the credentials for upstream.
+    /// Returns true if it answers. An engine would find out only after its own attempts, or never. Another server that has the
+    /// port does not count: it would get the credentials for upstream, and choose the image. Any server can name the cluster, so
+    /// the kernel has to confirm that its user is the node's own or root, who can read the node's key anyway.
     pub async fn answers(&self) -> bool {
         let asking = async {
             let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await.ok()?;
@@ -112,9 +122,43 @@ impl LoopbackRegistry {
                 .await
                 .ok()?;
             let challenge = answer.headers().get(header::WWW_AUTHENTICATE)?.to_str().ok()?;
-            Some(challenge.contains(CHALLENGE_MARK))
+            let cluster = answer.headers().get(CLUSTER_HEADER)?.to_str().ok()?;
+            if !challenge.contains(CHALLENGE_MARK) || cluster != self.cluster {
+                return None;
+            }
+            let (port, user) = (self.port, rustix::process::geteuid().as_raw());
+            let check = move || is_held_by(&listener_lines(), port, user);
+            tokio::task::spawn_blocking(check).await.ok()
         };
         let is_ours = tokio::time::timeout(PROBE_TIME, Box::pin(asking)).await;
         matches!(is_ours, Ok(Some(true)))
     }
+}
+
+/// Returns the lines of the listening sockets in the kernel's tables, which have those first. It blocks.
+fn listener_lines() -> Vec<String> {
+    let mut listeners = Vec::new();
+    for table in SOCKET_TABLES {
+        let Ok(file) = File::open(table) else { continue };
+        let lines = BufReader::new(file).lines().map_while(Result::ok).skip(1);
+        listeners.extend(lines.take_while(|line| parse_listener(line).is_some()));
+    }
+    listeners
+}
+
+/// Returns true if `localhost` has listeners at a port, and all belong to `user` or to root. Engines try `::1` too.
+pub(super) fn is_held_by(listeners: &[String], port: u16, user: u32) -> bool {
+    let localhost = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+    let mut is_held = false;
+    for line in listeners {
+        let Some(socket) = parse_listener(line) else { continue };
+        if socket.port() == port && (socket.ip().is_unspecified() || localhost.contains(&socket.ip())) {
+            let owner = line.split_whitespace().nth(7).and_then(|word| word.parse::<u32>().ok());
+            if owner != Some(user) && owner != Some(0) {
+                return false;
+            }
+            is_held = true;
+        }
+    }
+    is_held
 }

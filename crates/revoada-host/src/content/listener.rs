@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use futures::future::BoxFuture;
-use revoada_core::limits;
+use revoada_core::{Digest, limits};
 use revoada_net::listener::Connections;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -22,6 +23,8 @@ use crate::listen::{ListenerOrigins, http_server, take_over};
 
 /// Interval at which a node looks whether its cluster can have a registry.
 pub(super) const LEVEL_LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The header by which agents tell their cluster's registry from that of another one on the machine.
+const CLUSTER_HEADER: HeaderName = HeaderName::from_static("x-revoada-cluster");
 
 /// Answers the request of the client at an address.
 pub(super) type RegistryHandler = Arc<dyn Fn(Arc<str>, Request) -> BoxFuture<'static, Response> + Send + Sync>;
@@ -29,6 +32,7 @@ pub(super) type RegistryHandler = Arc<dyn Fn(Arc<str>, Request) -> BoxFuture<'st
 /// Serves the registry as soon as its address is free, until `stop`.
 pub(super) async fn serve(
     address: SocketAddr,
+    cluster: Digest,
     origins: &ListenerOrigins,
     answer: RegistryHandler,
     stop: CancellationToken,
@@ -39,6 +43,7 @@ pub(super) async fn serve(
     let Some(listener) = stop.run_until_cancelled(take_over(address, waits)).await else {
         return;
     };
+    let answer = naming_cluster(answer, cluster);
     let second = SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port());
     let on_ipv6 = async {
         if let Some(listener) = stop.run_until_cancelled(bind_ipv6(second)).await.flatten() {
@@ -46,6 +51,21 @@ pub(super) async fn serve(
         }
     };
     futures::join!(on_ipv6, accept(listener, origins.on(address, None), &answer, &stop));
+}
+
+/// Returns a handler whose answers name the cluster.
+fn naming_cluster(answer: RegistryHandler, cluster: Digest) -> RegistryHandler {
+    let name = HeaderValue::try_from(cluster.to_string()).ok();
+    Arc::new(move |client, request| {
+        let (answer, name) = (answer(client, request), name.clone());
+        Box::pin(async move {
+            let mut response = answer.await;
+            if let Some(name) = name {
+                response.headers_mut().insert(CLUSTER_HEADER, name);
+            }
+            response
+        })
+    })
 }
 
 /// Listens on the address of IPv6 as soon as it is free. Returns none on a machine without IPv6.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use futures::future::BoxFuture;
 use revoada_content::{ContentService, ContentSettings};
+use revoada_core::Digest;
 use revoada_mesh::transport::{ConnectionHandler, NodeConnection};
 use revoada_registry::{ImageRegistry, RegistrySettings};
 use tokio_util::sync::CancellationToken;
@@ -25,6 +26,7 @@ pub(crate) struct NodeContent {
     registry: ImageRegistry,
     /// The address of the registry, unless that is off.
     address: Option<SocketAddr>,
+    cluster: Digest,
     origins: ListenerOrigins,
     runtime: Option<KubeletRuntime>,
 }
@@ -63,6 +65,7 @@ impl NodeContent {
             service,
             registry,
             address: config.registry.clone().unwrap_or_default().address(),
+            cluster: node.genesis.digest(),
             origins: ListenerOrigins::of(node.options),
             runtime,
         }))
@@ -132,6 +135,9 @@ impl NodeContent {
                 runtime.configure(address.port()).await;
             }
         };
-        futures::join!(listener::serve(address, &self.origins, answer, stop), configure);
+        futures::join!(
+            listener::serve(address, self.cluster, &self.origins, answer, stop),
+            configure
+        );
     }
 }

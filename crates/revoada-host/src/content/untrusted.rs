@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
 use revoada_content::ContentService;
+use revoada_core::Digest;
 use revoada_core::declaration::UpstreamRegistry;
 use revoada_jobs::{AskingNode, JobsService};
 use revoada_registry::{ImageRegistry, RegistryCode, RegistryError};
@@ -43,6 +44,7 @@ fn unavailable(why: impl std::fmt::Display) -> Response {
 /// Returns the task that serves the registry of an untrusted node until `stop`.
 pub(crate) fn forward_registry(
     options: &NodeOptions,
+    cluster: Digest,
     jobs: &JobsService,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
@@ -54,7 +56,7 @@ pub(crate) fn forward_registry(
             // Open connections end with this task, also when the node goes on as a trusted one.
             let stop = stop.child_token();
             let _ends_connections = stop.clone().drop_guard();
-            listener::serve(address, &origins, answer, stop).await;
+            listener::serve(address, cluster, &origins, answer, stop).await;
         }
     })
 }

@@ -24,6 +24,7 @@ impl NoJobs {
 
     pub async fn start_untrusted(
         _: &NodeConfig,
+        _: revoada_core::Digest,
         _: &str,
         _: &OwnAddress,
         _: MirroredRegistries,

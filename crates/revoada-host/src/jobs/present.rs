@@ -9,6 +9,7 @@ use axum::Router;
 use axum::extract::Request;
 use futures::future::BoxFuture;
 use revoada_attest::NodeId;
+use revoada_core::Digest;
 use revoada_core::declaration::FaceSpec;
 use revoada_core::error::ErrorKind;
 use revoada_jobs::{
@@ -35,6 +36,8 @@ pub(crate) struct NodeJobs {
 /// A node, as its agent needs it.
 pub(crate) struct AgentPlace<'a> {
     pub config: &'a NodeConfig,
+    /// The digest of its cluster.
+    pub cluster: Digest,
     pub region: &'a str,
     /// The address under which other nodes reach it.
     pub address: IpAddr,
@@ -54,6 +57,7 @@ impl NodeJobs {
         let content = declaration.strategy().content.clone();
         let place = AgentPlace {
             config: &node.options.config,
+            cluster: node.genesis.digest(),
             region,
             address: node.member.address().get().ip(),
             transport: node.member.transport().clone(),
@@ -171,6 +175,7 @@ fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Re
         .filter(|_| cfg!(feature = "content"))
         .map(|address| LoopbackRegistry {
             port: address.port(),
+            cluster: place.cluster.to_string(),
             upstreams: place.upstreams.clone(),
         });
     Ok(AgentSettings {

@@ -177,6 +177,7 @@ impl NodeJobs {
     /// Starts the agent of an untrusted node, which never leads and serves no API.
     pub async fn start_untrusted(
         config: &NodeConfig,
+        cluster: revoada_core::Digest,
         region: &str,
         address: &OwnAddress,
         upstreams: super::MirroredRegistries,
@@ -184,6 +185,7 @@ impl NodeJobs {
     ) -> Result<Self, BootError> {
         let place = AgentPlace {
             config,
+            cluster,
             region,
             address: address.get().ip(),
             transport,

@@ -101,10 +101,11 @@ pub(super) async fn run(
     let (mut tasks, mut handlers, mut jobs) = (JoinSet::new(), BTreeMap::new(), None);
     if let Some(region) = region {
         let (upstreams, links) = (upstreams(options, &genesis), (node.clone(), transport.clone()));
-        let started = NodeJobs::start_untrusted(config, &region, &address, upstreams, links).await?;
+        let started = NodeJobs::start_untrusted(config, genesis.digest(), &region, &address, upstreams, links).await?;
         #[cfg(all(feature = "content", feature = "jobs"))]
         tasks.spawn(crate::content::forward_registry(
             options,
+            genesis.digest(),
             started.service(),
             stop.clone(),
         ));

@@ -6,15 +6,17 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::LoopbackRegistry;
+use crate::containers::sources::is_held_by;
 
 /// Returns a machine whose cluster mirrors `docker.io`, the port of its registry, and the task that answers there.
 async fn with_registry() -> (TestMachine, u16, JoinHandle<()>) {
-    with_server("Bearer realm=\"x\",service=\"revoada\"").await
+    with_server("ours").await
 }
 
-/// Returns the same with a server that sends this challenge.
-async fn with_server(challenge: &str) -> (TestMachine, u16, JoinHandle<()>) {
-    let answer = format!("HTTP/1.1 401 Unauthorized\r\nWWW-Authenticate: {challenge}\r\nContent-Length: 0\r\n\r\n");
+/// Returns the same with the registry of this cluster at the port. That of the machine is `ours`.
+async fn with_server(cluster: &str) -> (TestMachine, u16, JoinHandle<()>) {
+    let headers = format!("WWW-Authenticate: Bearer realm=\"x\",service=\"revoada\"\r\nX-Revoada-Cluster: {cluster}");
+    let answer = format!("HTTP/1.1 401 Unauthorized\r\n{headers}\r\nContent-Length: 0\r\n\r\n");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let server = tokio::spawn(async move {
@@ -26,7 +28,11 @@ async fn with_server(challenge: &str) -> (TestMachine, u16, JoinHandle<()>) {
     let upstreams = Arc::new(|| vec![UpstreamRegistry::parse("docker.io").unwrap()]);
     let mut machine = TestMachine::scripted();
     let settings = AgentSettings {
-        registry: Some(LoopbackRegistry { port, upstreams }),
+        registry: Some(LoopbackRegistry {
+            port,
+            cluster: "ours".to_owned(),
+            upstreams,
+        }),
         ..AgentSettings::clone(&machine.drivers.settings)
     };
     let (assignment, env) = (machine.assignment.subscribe(), machine.drivers.env.clone());
@@ -90,12 +96,39 @@ async fn an_image_of_a_declared_upstream_comes_through_the_mirror_or_else_direct
 
 #[tokio::test]
 async fn another_server_at_the_port_of_the_registry_gets_no_pull() {
-    let (machine, _, _server) = with_server("Basic realm=\"other\"").await;
+    let (machine, _, _server) = with_server("another").await;
     let config = json!({"force_pull": true, "auth": [{"username": "me", "password": "hidden"}]});
     start(&machine, config).await.unwrap();
+    let own = json!({"image": "localhost:5555/shop:1", "force_pull": true});
+    let error = start(&machine, own).await.unwrap_err();
+    assert!(
+        error.is_recoverable && error.message.contains("does not answer"),
+        "{error}"
+    );
     let pulls = machine.calls("pull");
     assert_eq!(pulls.len(), 1);
     assert!(pulls[0].ends_with("docker://docker.io/library/nginx:1"), "{pulls:?}");
+}
+
+#[test]
+fn the_port_of_the_registry_counts_only_if_no_other_user_listens_there_on_either_address() {
+    let line = |socket: &str, user: u32| format!("0: {socket} 00000000:0000 0A 0:0 00:0 0 {user} 0 957240 1");
+    let ours = line("0100007F:15B3", 1000);
+    for (other, is_ours) in [
+        (line("00000000000000000000000001000000:15B3", 1000), true),
+        (line("00000000000000000000000001000000:15B3", 0), true),
+        (line("00000000000000000000000001000000:15B3", 1001), false),
+        (line("00000000000000000000000000000000:15B3", 1001), false),
+        (line("0100007F:15B4", 1001), true),
+        (line("010200C0:15B3", 1001), true),
+    ] {
+        assert_eq!(
+            is_held_by(&[ours.clone(), other.clone()], 5555, 1000),
+            is_ours,
+            "{other}"
+        );
+    }
+    assert!(!is_held_by(&[ours], 5555, 1001) && !is_held_by(&[], 5555, 1000));
 }
 
 #[tokio::test]
