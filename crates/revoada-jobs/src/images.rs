@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 use std::io;
 
 use revoada_attest::NodeId;
-use revoada_core::jobs::{Allocation, JobDocument, JobVersion, TaskGroup, TaskSpec, WorkId, WorkNode, WorkState};
+use revoada_core::jobs::{
+    Allocation, DesiredStatus, JobDocument, JobVersion, TaskGroup, TaskSpec, WorkId, WorkNode, WorkState,
+};
 use revoada_core::keyspace::KeyspaceView;
 use revoada_store::StoreError;
 
@@ -85,26 +87,47 @@ fn lets_node_choose(before: &str, variable: &str, value: &str) -> bool {
     is_reported && (!is_word || before.is_empty() || before.ends_with('/'))
 }
 
-fn add_group(job: &JobDocument, group: &TaskGroup, node: Option<&WorkNode>, images: &mut BTreeSet<String>) {
+fn add_group(
+    job: &JobDocument,
+    group: &TaskGroup,
+    node: Option<&WorkNode>,
+    counts: &dyn Fn(&TaskSpec) -> bool,
+    images: &mut BTreeSet<String>,
+) {
     let placed = |task| PlacedTask { job, group, task, node };
-    images.extend(group.tasks.iter().filter_map(|task| placed(task).image()));
+    let tasks = group.tasks.iter().filter(|task| counts(task));
+    images.extend(tasks.filter_map(|task| placed(task).image()));
 }
 
-fn add_allocation(state: &WorkState, allocation: &Allocation, images: &mut BTreeSet<String>) {
+/// Returns true if a task of an allocation may still be started. After a stop, only one with the hook `poststop` is.
+fn may_start(allocation: &Allocation, task: &TaskSpec) -> bool {
+    let is_poststop = task
+        .lifecycle
+        .as_ref()
+        .is_some_and(|lifecycle| lifecycle.hook == "poststop");
+    allocation.desired == DesiredStatus::Run || is_poststop
+}
+
+fn add_allocation(
+    state: &WorkState,
+    allocation: &Allocation,
+    counts: &dyn Fn(&TaskSpec) -> bool,
+    images: &mut BTreeSet<String>,
+) {
     if !allocation.state.status.is_terminal()
         && let Some(version) = state.version_of(allocation)
         && let Some(group) = version.job.group(&allocation.group)
     {
         let node = state.get::<WorkNode>(&allocation.node).map(|node| &**node);
-        add_group(&version.job, group, node, images);
+        add_group(&version.job, group, node, counts, images);
     }
 }
 
-/// Returns the images of the allocations of a node that have not ended.
+/// Returns the images of the tasks that a node may still start. It cannot keep others by withholding the report of their end.
 pub(crate) fn images_of_node(state: &WorkState, node: WorkId) -> BTreeSet<String> {
     let mut images = BTreeSet::new();
     for allocation in state.allocations_of_node(node) {
-        add_allocation(state, allocation, &mut images);
+        add_allocation(state, allocation, &|task| may_start(allocation, task), &mut images);
     }
     images
 }
@@ -117,11 +140,11 @@ pub fn images_of_jobs(view: &KeyspaceView) -> Result<BTreeSet<String>, StoreErro
     let (state, mut images) = (WorkStorage::load(view, [0; 32])?, BTreeSet::new());
     for version in state.all::<JobVersion>() {
         for group in &version.job.task_groups {
-            add_group(&version.job, group, None, &mut images);
+            add_group(&version.job, group, None, &|_| true, &mut images);
         }
     }
     for allocation in state.all::<Allocation>() {
-        add_allocation(&state, allocation, &mut images);
+        add_allocation(&state, allocation, &|_| true, &mut images);
     }
     Ok(images)
 }
@@ -153,8 +176,37 @@ mod tests {
         let images = ["${NOMAD_TASK_NAME}:${TAG}", "plain", "${meta.rack}", "${A}", "${"];
         let job = json!({"Meta": {"v": "2"}, "TaskGroups": [{"Name": "g", "Tasks": images.map(task)}]});
         let (job, mut images) = (JobDocument::parse(job).unwrap(), BTreeSet::new());
-        add_group(&job, &job.task_groups[0], None, &mut images);
+        add_group(&job, &job.task_groups[0], None, &|_| true, &mut images);
         assert_eq!(Vec::from_iter(images), ["plain", "web:v2"]);
+    }
+
+    #[test]
+    fn a_stopped_allocation_needs_only_the_images_of_its_poststop_tasks() {
+        let task = |name: &str, lifecycle| json!({"Name": name, "Config": {"image": name}, "Lifecycle": lifecycle});
+        let tasks = [
+            task("after", json!({"Hook": "poststop"})),
+            task("before", json!({"Hook": "prestart"})),
+            task("main", json!(null)),
+        ];
+        let job = JobDocument::parse(json!({"TaskGroups": [{"Name": "g", "Tasks": tasks}]})).unwrap();
+        for (desired, expected) in [
+            (DesiredStatus::Run, "after before main"),
+            (DesiredStatus::Stop, "after"),
+        ] {
+            let allocation = Allocation {
+                desired,
+                ..Allocation::default()
+            };
+            let mut images = BTreeSet::new();
+            add_group(
+                &job,
+                &job.task_groups[0],
+                None,
+                &|task| may_start(&allocation, task),
+                &mut images,
+            );
+            assert_eq!(Vec::from_iter(images).join(" "), expected);
+        }
     }
 
     #[test]
