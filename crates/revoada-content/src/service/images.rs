@@ -75,7 +75,7 @@ impl ContentService {
     ///
     /// # Errors
     /// `NotFound` if it is not mirrored and the repository lacks one of its blobs or manifests; `Unavailable` if two nodes
-    /// cannot keep one of those blobs.
+    /// cannot keep one of those, or one of their parts.
     pub async fn put_manifest(
         &self,
         repository: &str,
@@ -85,9 +85,7 @@ impl ContentService {
         let tags: BTreeSet<&str> = tags.iter().map(String::as_str).collect();
         validate_manifest(repository, &tags, manifest)?;
         if !manifest.is_mirrored {
-            let link = |digest: &ImageDigest| keys::link(repository, *digest);
-            let links: Vec<Bytes> = manifest.blobs.iter().map(link).collect();
-            Box::pin(require_copies(self, links)).await?;
+            Box::pin(require_copies(self, repository, manifest)).await?;
         }
         for _ in 0..CHANGE_ATTEMPTS_MAX {
             let reader = self.reader().await?;

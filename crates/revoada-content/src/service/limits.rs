@@ -42,6 +42,8 @@ pub const RECORDS_PAGE: usize = 512;
 pub const MANIFESTS_PAGE: usize = 32;
 /// The most layers and manifests that a manifest names. With its tags they fit into one transaction.
 pub const MANIFEST_PARTS_MAX: usize = 10_000;
+/// The most layers and manifests that a pushed index leads to.
+pub const INDEX_PARTS_MAX: usize = 20_000;
 /// The most tags that are set at once.
 pub const MANIFEST_TAGS_MAX: usize = 1_000;
 /// The most referrers of a manifest that are listed.

@@ -11,16 +11,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use revoada_attest::NodeId;
+use revoada_core::error::ErrorKind;
 use revoada_net::backoff::Backoff;
 use tokio::time::Instant;
 
+use super::images::parts_of;
 use super::limits::{
-    CHANGE_ATTEMPTS_MAX, FAILED_REPAIRS_MAX, LOST_AFTER_CADENCES, REPAIR_PAGE, REPAIR_PAUSE_MAX, REPAIRS_MAX,
+    CHANGE_ATTEMPTS_MAX, FAILED_REPAIRS_MAX, INDEX_PARTS_MAX, LOST_AFTER_CADENCES, MANIFESTS_PAGE, REPAIR_PAGE,
+    REPAIR_PAUSE_MAX, REPAIRS_MAX,
 };
 use super::reader::{page_of, read_view};
 use super::record::{BlobRecord, ContentChange, RecordBody, RecordSlot};
 use super::{ContentService, contended, keys};
-use crate::{ContentAddress, ContentError};
+use crate::{ContentAddress, ContentError, ManifestRecord};
 
 pub(super) async fn run(service: &ContentService) {
     let mut repair = CopyRepair::default();
@@ -205,13 +208,34 @@ async fn repair(service: &ContentService, missing: MissingCopy) -> (ContentAddre
     (record.blob.address, repaired.await)
 }
 
-/// Returns when two nodes have confirmed each blob of these links. A push skips the layers that the cluster lists, and their
-/// holders may be down or have lost them.
-pub(super) async fn require_copies(service: &ContentService, links: Vec<Bytes>) -> Result<(), ContentError> {
+/// Returns when two nodes have confirmed each part of a manifest, and the parts of those. A push skips the layers and manifests
+/// that the cluster lists, and their holders may be down or have lost them.
+pub(super) async fn require_copies(
+    service: &ContentService,
+    repository: &str,
+    manifest: &ManifestRecord,
+) -> Result<(), ContentError> {
     let reader = service.reader().await?;
+    let mut pending = parts_of(repository, manifest);
+    let mut seen: BTreeSet<Bytes> = pending.iter().cloned().collect();
     let mut blobs = BTreeSet::new();
-    for slot in reader.slots(links).await? {
-        blobs.extend(slot.link().map(|blob| keys::blob(blob.address)));
+    while !pending.is_empty() {
+        let page = pending.split_off(pending.len().saturating_sub(MANIFESTS_PAGE));
+        for slot in reader.slots(page).await? {
+            blobs.extend(slot.link().map(|blob| keys::blob(blob.address)));
+            if let Some(child) = slot.manifest() {
+                blobs.insert(keys::blob(child.blob.address));
+                pending.extend(
+                    parts_of(repository, child)
+                        .into_iter()
+                        .filter(|part| seen.insert(part.clone())),
+                );
+            }
+        }
+        if seen.len() > INDEX_PARTS_MAX {
+            let message = format!("an index can lead to at most {INDEX_PARTS_MAX} layers and manifests");
+            return Err(ContentError::new(ErrorKind::Invalid, message));
+        }
     }
     let blobs: Vec<Bytes> = blobs.into_iter().collect();
     let slots = reader.slots(blobs).await?;

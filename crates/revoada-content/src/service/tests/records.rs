@@ -203,3 +203,25 @@ async fn a_push_fails_while_a_layer_that_it_has_skipped_lacks_copies() {
     assert!(service.has_copy(&layer).await.unwrap());
     node.put(&["1"], &manifest).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_push_of_an_index_fails_while_a_manifest_or_a_layer_below_it_lacks_copies() {
+    for lost in ["image", "layer"] {
+        let node = NodeUnderTest::start(HOUR).await;
+        let mut top = node.manifest("image", &["layer"]).await;
+        for content in ["inner index", "outer index"] {
+            node.put(&[], &top).await;
+            let manifests = vec![top.blob.digest];
+            top = ManifestRecord {
+                manifests,
+                ..node.manifest(content, &[]).await
+            };
+        }
+        let (address, later) = (node.commit(lost).await.address, std::time::SystemTime::now() + HOUR);
+        assert!(node.service.0.store.delete(address, later).await.unwrap());
+        let refused = node.service.put_manifest("shop", &[], &top).await.unwrap_err();
+        assert_eq!(refused.kind, ErrorKind::Unavailable, "{lost}");
+        node.commit(lost).await;
+        node.put(&["1"], &top).await;
+    }
+}
