@@ -17,6 +17,7 @@ mod reader;
 mod record;
 mod repair;
 mod routes;
+mod scrubber;
 mod sweeper;
 #[cfg(test)]
 mod tests;
@@ -107,12 +108,13 @@ impl ContentService {
         })))
     }
 
-    /// Repairs and deletes blobs, until it is dropped. That ends all transfers too.
+    /// Verifies, repairs and deletes blobs, until it is dropped. That ends all transfers too.
     pub async fn run(&self) {
         let _end = TransfersEnd(&self.0.exchange);
         futures::join!(
             Box::pin(repair::run(self)),
             Box::pin(collector::run(self)),
+            Box::pin(scrubber::run(self)),
             Box::pin(sweeper::run(self))
         );
     }

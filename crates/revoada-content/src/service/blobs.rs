@@ -76,7 +76,7 @@ impl ContentService {
     }
 
     /// Returns the holders of a blob. They are only a hint for a reader, so a recent state is enough.
-    async fn holders(&self, address: ContentAddress) -> Result<Vec<NodeId>, ContentError> {
+    pub(super) async fn holders(&self, address: ContentAddress) -> Result<Vec<NodeId>, ContentError> {
         let query = RangeQuery::of(KeyRange::One(keys::blob(address)));
         let mut entries = Vec::new();
         if !self.0.was_left_out.load(Ordering::Relaxed) {

@@ -16,6 +16,14 @@ pub const REPAIRS_MAX: usize = 4;
 pub const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// The most failed repairs that a leader remembers.
 pub const FAILED_REPAIRS_MAX: usize = 100_000;
+/// Time from the start of a node to the first verification of its copies.
+pub const SCRUB_FIRST_AFTER: Duration = Duration::from_secs(3_600);
+/// Time between two verifications.
+pub const SCRUB_REST: Duration = Duration::from_secs(7 * 86_400);
+/// The bytes that a verification reads at a time.
+pub const SCRUB_STEP_BYTES: usize = 1 << 20;
+/// The pause before each of those reads.
+pub const SCRUB_STEP_PAUSE: Duration = Duration::from_secs(1);
 
 /// Time for which the parts of a push wait for their manifest, whatever the retention is, in milliseconds.
 pub const PUSH_GRACE_MS: u64 = 3_600_000;

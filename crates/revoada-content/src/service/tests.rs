@@ -127,7 +127,7 @@ struct NodeUnderTest {
     service: ContentService,
     cluster: Arc<FakeCluster>,
     collector: GarbageCollector,
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
 }
 
 impl NodeUnderTest {
@@ -156,7 +156,7 @@ impl NodeUnderTest {
             service: ContentService::start(settings).await.unwrap(),
             cluster,
             collector: GarbageCollector::default(),
-            _folder: folder,
+            folder,
         }
     }
 

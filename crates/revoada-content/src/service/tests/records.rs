@@ -4,6 +4,7 @@ use super::*;
 use crate::service::files::{SharedName, validate_file_name};
 use crate::service::placement::next_holder;
 use crate::service::reader::{LeaderRecords, page_of};
+use crate::service::scrubber::scrub;
 
 const ADDRESS: &str = "17762fddd969a453925d65717ac3eea21320b66b54342fde15128d6caf21215f";
 const DIGEST: &str = "sha256:ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb";
@@ -224,4 +225,18 @@ async fn the_push_of_an_index_fails_while_a_manifest_or_a_layer_below_it_lacks_c
         node.commit(lost).await;
         node.put(&["1"], &top).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_scrubber_finds_damage_that_nobody_reads_and_writes_no_record() {
+    let node = NodeUnderTest::start(HOUR).await;
+    let (good, bad) = (node.commit("good").await, node.commit("layer").await);
+    let file = node.folder.path().join(format!("content/{}-5.blob", bad.address));
+    std::fs::remove_file(&file).unwrap();
+    std::fs::write(&file, "lazer").unwrap();
+    let (store, entries) = (&node.service.0.store, node.log_entries());
+    assert!(store.has(&bad.address));
+    scrub(&node.service, Duration::ZERO).await;
+    assert!(store.has(&good.address) && !store.has(&bad.address));
+    assert_eq!(node.log_entries(), entries);
 }
