@@ -4,7 +4,7 @@
 //! name server can answer differently a moment later.
 
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::{Request, Response};
 use revoada_core::error::ErrorChain;
 use revoada_net::http_client;
+use revoada_net::outbound_url::{leads_to_loopback, may_serve_metadata};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -25,16 +26,6 @@ use crate::duplex::ByteStream;
 pub(crate) const HEADERS_MAX: usize = 100;
 /// The longest time for a connection to one address.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// The address of Amazon's metadata service in IPv6, which is not in the link-local range.
-const EC2_METADATA: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254);
-
-/// Returns true for the addresses at which clouds hand out a machine's credentials.
-fn is_link_local(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        IpAddr::V4(address) => address.is_link_local(),
-        IpAddr::V6(address) => address.is_unicast_link_local() || address == EC2_METADATA,
-    }
-}
 
 /// Returns the addresses of a host. It fails with [`io::ErrorKind::PermissionDenied`] if one is link-local, or is a loopback
 /// address without `allows_loopback`: the services there trust their callers, and no container reaches them.
@@ -42,16 +33,18 @@ pub(crate) async fn resolve(host: &str, port: u16, allows_loopback: bool) -> io:
     let found: Vec<SocketAddr> = tokio::net::lookup_host((host.trim_matches(['[', ']']), port))
         .await?
         .collect();
-    let mut addresses = found.iter().map(|address| address.ip().to_canonical());
-    if !allows_loopback && addresses.any(|address| address.is_loopback() || address.is_unspecified()) {
+    if !allows_loopback && found.iter().any(|address| leads_to_loopback(address.ip())) {
         let reason = format!(
             "{host} leads to the node's loopback address; name 127.0.0.1 in the source, which needs the permission for host access"
         );
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
     }
-    match found.iter().find(|address| is_link_local(address.ip())) {
+    match found.iter().find(|address| may_serve_metadata(address.ip())) {
         Some(address) => {
-            let reason = format!("{} is a link-local address, which jobs may not use", address.ip());
+            let reason = format!(
+                "{} is a link-local address or a metadata service, which jobs may not use",
+                address.ip()
+            );
             Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
         }
         None => Ok(found),
@@ -112,22 +105,6 @@ mod tests {
     use rustls::StreamOwned;
 
     use super::*;
-
-    #[test]
-    fn link_local_addresses_are_recognized_in_each_notation() {
-        for address in [
-            "169.254.0.1",
-            "::ffff:169.254.7.7",
-            "fe80::1",
-            "febf::1",
-            "fd00:ec2::254",
-        ] {
-            assert!(is_link_local(address.parse().unwrap()), "{address}");
-        }
-        for address in ["127.0.0.1", "10.0.0.1", "169.253.0.1", "::1", "fd00::1"] {
-            assert!(!is_link_local(address.parse().unwrap()), "{address}");
-        }
-    }
 
     #[tokio::test]
     async fn a_long_answer_arrives_over_tls_only_from_a_trusted_server() {

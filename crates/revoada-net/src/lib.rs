@@ -8,6 +8,7 @@ pub mod durable_file;
 pub mod handshake;
 pub mod http_client;
 pub mod listener;
+pub mod outbound_url;
 pub mod ssh;
 pub mod tls;
 pub mod unix_socket;

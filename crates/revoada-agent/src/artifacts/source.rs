@@ -8,6 +8,7 @@ use hyper::Uri;
 use md5::Digest as _;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use revoada_core::jobs::StringMap;
+use revoada_net::outbound_url::absolute_url;
 use ring::digest;
 
 use super::ArtifactError;
@@ -119,21 +120,7 @@ impl WebAddress {
 
     /// Returns the address that a redirect names.
     pub fn join(&self, location: &str) -> Result<Self, ArtifactError> {
-        let (origin, path) = (self.origin(), self.path());
-        let has_scheme = location
-            .split(['/', '?'])
-            .next()
-            .is_some_and(|first| first.ends_with(':'));
-        Self::parse(&match location {
-            _ if has_scheme => location.to_owned(),
-            _ if location.starts_with("//") => format!("{}:{location}", if self.is_secure { "https" } else { "http" }),
-            _ if location.starts_with('/') => format!("{origin}{location}"),
-            _ if location.starts_with('?') => format!("{origin}{path}{location}"),
-            _ => format!(
-                "{origin}{}/{location}",
-                path.rsplit_once('/').map_or("", |(folder, _)| folder)
-            ),
-        })
+        Self::parse(&absolute_url(self.is_secure, &self.authority(), &self.target, location))
     }
 }
 

@@ -4,7 +4,7 @@
 //! Rejected: kept connections. Pulls are minutes apart, and one that a router has forgotten looks like an upstream that hangs.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use hyper::header::{CONTENT_LENGTH, HOST, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
 use revoada_core::error::ErrorChain;
 use revoada_net::http_client;
+use revoada_net::outbound_url::{absolute_url, leads_to_loopback, may_serve_metadata};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -28,12 +29,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::failure::UpstreamError;
 use super::limits::{ADDRESS_HEAD_START, ADDRESSES_MAX, CONNECT_TIME_MAX, LONG_WAIT};
-
-/// The addresses of clouds' metadata services outside of the link-local ranges: Amazon's in IPv6, and Alibaba's.
-const METADATA: [IpAddr; 2] = [
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
-    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
-];
 
 /// A URL of upstream, of its token server or of its CDN.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,20 +44,8 @@ impl UpstreamUrl {
     /// Returns the URL that a redirect or a challenge names. It never leads from TLS to plain HTTP.
     pub fn join(&self, location: &str) -> Result<Self, UpstreamError> {
         let invalid = || UpstreamError::Unusable(format!("{} points to a URL that is not valid", self.authority));
-        let (scheme, authority) = (if self.has_tls { "https" } else { "http" }, &self.authority);
-        let path = self.target.split('?').next().unwrap_or_default();
-        let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        let has_scheme = location
-            .split(['/', '?'])
-            .next()
-            .is_some_and(|first| first.ends_with(':'));
-        let url = match location {
-            _ if has_scheme => location.to_owned(),
-            _ if location.starts_with("//") => format!("{scheme}:{location}"),
-            _ if location.starts_with('/') => format!("{scheme}://{authority}{location}"),
-            _ if location.starts_with('?') => format!("{scheme}://{authority}{path}{location}"),
-            _ => format!("{scheme}://{authority}{folder}/{location}"),
-        };
+        let authority = &self.authority;
+        let url = absolute_url(self.has_tls, authority, &self.target, location);
         let uri: Uri = url.parse().map_err(|_| invalid())?;
         let host = uri.host().filter(|host| !host.is_empty()).ok_or_else(invalid)?;
         let has_tls = match uri.scheme_str() {
@@ -99,17 +82,7 @@ impl UpstreamUrl {
 
 /// Returns true if the mirror may connect to an address. Services on loopback and link-local addresses trust their callers.
 fn is_allowed(address: IpAddr, allows_loopback: bool) -> bool {
-    let address = address.to_canonical();
-    let is_link_local = match address {
-        IpAddr::V4(address) => address.is_link_local(),
-        IpAddr::V6(address) => address.is_unicast_link_local(),
-    };
-    !is_link_local && !METADATA.contains(&address) && (allows_loopback || !is_loopback(address))
-}
-
-fn is_loopback(address: IpAddr) -> bool {
-    let address = address.to_canonical();
-    address.is_loopback() || address.is_unspecified()
+    !may_serve_metadata(address) && (allows_loopback || !leads_to_loopback(address))
 }
 
 /// An answer whose body is not read yet. Dropping it closes its connection.
@@ -232,7 +205,7 @@ async fn open(
         return Err(UpstreamError::Unusable(reason));
     }
     let socket = connect(found).await.map_err(unreachable)?;
-    let is_local = is_loopback(socket.peer_addr().map_err(unreachable)?.ip());
+    let is_local = leads_to_loopback(socket.peer_addr().map_err(unreachable)?.ip());
     let stream = match tls {
         Some(tls) => {
             let name = ServerName::try_from(host.to_owned());
