@@ -102,7 +102,9 @@ impl UpstreamClient {
             self.tokens.remove(token_key(&request));
         }
         let (mut answer, mut is_authorized) = self.send(&Method::HEAD, request).await?;
-        if answer.status == StatusCode::METHOD_NOT_ALLOWED {
+        // Amazon's public registry refuses HEAD for the blobs that it serves (distribution/distribution#4383).
+        let is_blob = matches!(request.resource, UpstreamResource::Blob(_));
+        if answer.status == StatusCode::METHOD_NOT_ALLOWED || (is_blob && matches!(answer.status.as_u16(), 401 | 403)) {
             (answer, is_authorized) = self.send(&Method::GET, request).await?;
         }
         let answer = successful(answer)?;
@@ -188,19 +190,22 @@ impl UpstreamClient {
         let (mut url, mut allows_loopback) = (chain.first.clone(), chain.allows_loopback);
         // A host that the request was sent on to cannot lead it back with the credentials.
         let mut is_at_origin = true;
+        let mut method = chain.method.clone();
         for _ in 0..=REDIRECTS_MAX {
             let mut headers = chain.headers.clone();
             is_at_origin &= url.has_origin_of(chain.first);
             if let Some(authorization) = chain.authorization.as_ref().filter(|_| is_at_origin) {
                 headers.insert(AUTHORIZATION, authorization.clone());
             }
-            let sent = self
-                .connector
-                .send(chain.method, &url, headers, allows_loopback, chain.wait);
+            let sent = self.connector.send(&method, &url, headers, allows_loopback, chain.wait);
             let answer = Box::pin(sent).await?;
             allows_loopback = answer.is_local;
             match answer.header(LOCATION.as_str()) {
                 Some(location) if answer.status.is_redirection() => url = url.join(location)?,
+                // A signature in the URL may be valid only for GET, as those of S3 are.
+                _ if !is_at_origin && method == Method::HEAD && answer.status == StatusCode::FORBIDDEN => {
+                    method = Method::GET
+                }
                 // Its refusal says nothing about the caller, and its challenge must not get the credentials.
                 _ if !is_at_origin && matches!(answer.status.as_u16(), 401 | 403) => {
                     let reason = format!("it redirects to {}, which answers {}", url.authority, answer.status);

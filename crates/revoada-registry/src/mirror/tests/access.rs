@@ -34,7 +34,7 @@ async fn a_private_image_is_served_only_for_credentials_that_upstream_has_accept
 
         upstream.state().status = None;
         assert!(other.serves(&image, BOB).await);
-        assert_eq!(upstream.count("GET /v2/team/app/blobs"), 1);
+        assert_eq!(upstream.state().blobs_sent, 1);
         let record = mirror.record("access").await.unwrap();
         assert!(!String::from_utf8_lossy(&record).contains("secret"));
     }

@@ -145,3 +145,19 @@ async fn a_pull_passes_through_when_the_cluster_cannot_store_it() {
     assert!(mirror.other_node().serves(&image, ANA).await);
     assert!(!mirror.other_node().serves(&image, NOBODY).await);
 }
+
+#[tokio::test]
+async fn a_blob_arrives_from_a_registry_or_a_cdn_that_allows_only_get() {
+    for status in [401, 403, 405] {
+        let (upstream, image, mirror) = start(MockLogin::Token, 100).await;
+        upstream.state().blob_head_status = Some(status);
+        mirror.pull(&image, NOBODY).await;
+    }
+    let (upstream, image, mirror) = start(MockLogin::Token, 100).await;
+    let cdn = MockUpstream::start(MockLogin::Basic, None).await;
+    cdn.push("1", 1, 100);
+    cdn.state().blob_head_status = Some(403);
+    upstream.state().cdn = Some(format!("http://{}", cdn.address));
+    mirror.pull(&image, NOBODY).await;
+    assert_eq!(cdn.count("Bearer"), 0);
+}

@@ -77,12 +77,16 @@ pub struct MockState {
     pub hangs: bool,
     pub omits_digests: bool,
     pub ignores_ranges: bool,
+    /// The status of each `HEAD` for a blob.
+    pub blob_head_status: Option<u16>,
     /// The origin to which requests for blobs are redirected.
     pub cdn: Option<String>,
     /// The faults of the next requests with `GET` for a file.
     pub faults: VecDeque<MockFault>,
     /// Each request: its method, its path, and its headers `Range` and `Authorization`.
     pub requests: Vec<String>,
+    /// The answers with the bytes of a blob.
+    pub blobs_sent: usize,
     origin: String,
 }
 
@@ -226,6 +230,12 @@ impl MockState {
 
     fn file(&mut self, request: &Request<Incoming>, path: &str) -> Response<Body> {
         let is_blob = path.contains("/blobs/");
+        if let Some(status) = self
+            .blob_head_status
+            .filter(|_| is_blob && request.method() == Method::HEAD)
+        {
+            return empty(status, &[]);
+        }
         let is_accepted = is_blob || MEDIA_TYPES.iter().all(|kind| header(request, "accept").contains(kind));
         let file = path.strip_prefix("/v2/team/app/").and_then(|name| self.files.get(name));
         let Some(mut bytes) = file.filter(|_| is_accepted).cloned() else {
@@ -250,6 +260,7 @@ impl MockState {
         if request.method() == Method::HEAD {
             return answer.body(Body::empty()).unwrap();
         }
+        self.blobs_sent += usize::from(is_blob);
         let (first, rest, gate) = match self.faults.pop_front() {
             None => (bytes, Bytes::new(), None),
             Some(MockFault::Status(status)) => return empty(status, &[]),
