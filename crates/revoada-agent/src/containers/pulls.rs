@@ -16,7 +16,7 @@ use super::credentials::{self, PullCredentials, RegistryLogin};
 use super::engine::{CHANGE_TIME, CallOutput, EngineCallError, EngineClient};
 use super::images::{ImageName, PresentImage, inspect};
 use super::options::ContainerOptions;
-use super::private_images::{ImageClaim, UnmarkedPulls};
+use super::private_images::{ImageClaim, PullIntent, UnmarkedPulls};
 use super::sources::ImageSource;
 use super::{blocking, invalid, recoverable};
 use crate::driver::{TaskProgress, TaskSetupError};
@@ -28,6 +28,10 @@ const PULL_TIME: Duration = Duration::from_secs(300);
 const PULL_TIME_MAX: Duration = Duration::from_secs(86_400);
 /// Time between two events about a pull.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(60);
+/// The most looks for the cluster's registry before a start fails. It may be starting, or moving to another node of the machine.
+const REGISTRY_LOOKS_MAX: usize = 4;
+/// Time between two of them.
+const REGISTRY_LOOK_EVERY: Duration = Duration::from_millis(700);
 
 /// The last pull of an image that succeeded, with the time of its start. A task holds the lock while it pulls.
 type PullTurn = tokio::sync::Mutex<Option<(Instant, PresentImage)>>;
@@ -39,7 +43,6 @@ type PullKey = (String, Option<String>);
 #[derive(Default)]
 pub(super) struct ImagePulls {
     turns: Mutex<BTreeMap<PullKey, Weak<PullTurn>>>,
-    unmarked: UnmarkedPulls,
 }
 
 /// The pull of one task.
@@ -49,7 +52,6 @@ struct TaskPull<'a> {
     source: ImageSource,
     /// The user and the password of the task's `auth` block.
     credentials: Option<String>,
-    unmarked: &'a UnmarkedPulls,
     output: CallOutput,
 }
 
@@ -72,7 +74,6 @@ impl ImagePulls {
             task,
             source: blocking(move || Ok(ImageSource::of(image, registry.as_ref()))).await?,
             credentials: credentials::of_task(options).map_err(invalid)?,
-            unmarked: &self.unmarked,
             output: CallOutput::default(),
         };
         let (source, archive) = (&pull.source, options.text("load").map_err(invalid)?);
@@ -118,12 +119,19 @@ impl ImagePulls {
             Ok(present)
         };
         let turn = self.turn(pull);
-        let is_served = match (&source.in_cluster, &pull.task.of.settings.registry) {
-            (Some(_), Some(registry)) => registry.answers().await,
-            _ => false,
-        };
-        if let Some(present) = present.clone().filter(|_| source.is_own() && !is_served) {
-            return keep(present, &format!("{} does not answer", name.registry));
+        let needs_registry = source.is_own() && present.is_none();
+        let is_served = pull
+            .is_served(if needs_registry { REGISTRY_LOOKS_MAX } else { 1 })
+            .await;
+        if source.is_own() && !is_served {
+            let why = format!("the cluster's registry does not answer at {}", name.registry);
+            return match present {
+                Some(present) => keep(present, &why),
+                None => Err(recoverable(format!(
+                    "Failed to pull `{}`: {why}; see `revoada status`, and stop any other program that has its port",
+                    name.given
+                ))),
+            };
         }
         let mut last = turn.lock().await;
         if let Some((_, image)) = last.as_ref().filter(|(began, _)| *began > asked) {
@@ -167,12 +175,27 @@ impl TaskPull<'_> {
         }
     }
 
+    /// Returns true if the cluster's registry has or mirrors the image, and answers within so many looks.
+    async fn is_served(&self, looks: usize) -> bool {
+        let (Some(_), Some(registry)) = (&self.source.in_cluster, &self.task.of.settings.registry) else {
+            return false;
+        };
+        for _ in 1..looks {
+            if registry.answers().await {
+                return true;
+            }
+            tokio::time::sleep(REGISTRY_LOOK_EVERY).await;
+        }
+        registry.answers().await
+    }
+
     /// Returns the image if the engine has it, and the task may use it.
     ///
     /// The engine never gets a short name. podman would answer with an image of that name from any registry, and Docker with one
     /// whose id begins like it; any other job can have pulled those.
     async fn find(&self) -> Result<Option<PresentImage>, TaskSetupError> {
-        let (engine, name, mut unmarked) = (self.engine, &self.source.name, self.unmarked.repositories());
+        let (engine, name, folder) = (self.engine, &self.source.name, &self.task.of.settings.folder);
+        let unmarked = UnmarkedPulls::default().read(folder).await?;
         let mut present = inspect(engine, &if name.is_id() { name.given.clone() } else { name.full() }).await?;
         // A digest cannot be given another name, so it has that of the mirror.
         if let (None, Some(mirrored), false) =
@@ -186,13 +209,9 @@ impl TaskPull<'_> {
             present = inspect(engine, &format!("localhost/{}", name.given)).await?;
             present.iter_mut().for_each(|image| image.is_built_here = true);
         }
-        unmarked.extend(self.unmarked.repositories());
-        let claim = self.claim();
-        let may_lack_mark = |image: &PresentImage| match name.is_tag() {
-            true => unmarked.contains(&name.repository()) && !image.is_built_here,
-            false => image.repositories().any(|own| unmarked.contains(&own)),
-        };
-        Ok(present.filter(|image| claim.allows(image) && (claim.is_marked(image) || !may_lack_mark(image))))
+        let (unmarked, claim) = (unmarked.read(folder).await?, self.claim());
+        let may_lack_mark = |image: &PresentImage| !claim.is_marked(image) && unmarked.may_have_brought(name, image);
+        Ok(present.filter(|image| claim.allows(image) && !may_lack_mark(image)))
     }
 
     /// Loads the image from an archive in the task's `local` folder.
@@ -208,9 +227,37 @@ impl TaskPull<'_> {
         self.find().await?.ok_or_else(missing)
     }
 
-    /// Pulls with the credentials that apply, and without any after that if the task allows it.
+    /// Pulls. With a task's credentials, an intent hides the image from other tasks until it has its mark.
     async fn run(&self, is_served: bool) -> Result<Result<PresentImage, EngineCallError>, TaskSetupError> {
-        let _unmarked = (self.credentials.as_ref()).map(|_| self.unmarked.begin(self.source.name.repository()));
+        let Some(credentials) = &self.credentials else {
+            return Box::pin(self.pull_and_mark(is_served)).await;
+        };
+        let before = self.present_ids().await;
+        let intent = PullIntent::record(&self.task.of.settings.folder, &self.source.name, credentials).await?;
+        let pulled = Box::pin(self.pull_and_mark(is_served)).await?;
+        // A command that fails, or is killed, may have stored the image before.
+        if pulled.is_ok() || (before.is_some() && before == self.present_ids().await) {
+            intent.withdraw().await;
+        }
+        Ok(pulled)
+    }
+
+    /// Returns the ids of the images with the names that the task may pull; none if the engine does not answer.
+    async fn present_ids(&self) -> Option<Vec<Option<String>>> {
+        let mut ids = Vec::new();
+        let names = [
+            Some(self.source.name.full()),
+            self.source.in_cluster.as_ref().map(ImageName::full),
+        ];
+        for name in names.into_iter().flatten() {
+            let image = inspect(self.engine, &name).await.ok()?;
+            ids.push(image.map(|image| image.id));
+        }
+        Some(ids)
+    }
+
+    /// Pulls with the credentials that apply, and without any after that if the task allows it.
+    async fn pull_and_mark(&self, is_served: bool) -> Result<Result<PresentImage, EngineCallError>, TaskSetupError> {
         let (engine, name) = (Arc::clone(self.engine), self.source.name.clone());
         let login = match &self.credentials {
             Some(credentials) => RegistryLogin::Password(credentials.clone()),
@@ -233,7 +280,8 @@ impl TaskPull<'_> {
         };
         let deleted = || recoverable(format!("The image `{}` was deleted right after its pull", name.given));
         let image = inspect(self.engine, &pulled.full()).await?.ok_or_else(deleted)?;
-        claim.mark(self.engine, &image).await?;
+        let unmarked = UnmarkedPulls::default().read(&self.task.of.settings.folder).await?;
+        claim.mark(self.engine, &image, &unmarked).await?;
         if pulled != name && name.is_tag() {
             let command = self.engine.command(&["tag", &image.id, &name.full()]);
             let named = self.engine.call(&command, CHANGE_TIME).await;

@@ -16,6 +16,14 @@ pub const REPAIRS_MAX: usize = 4;
 pub const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// The most failed repairs that a leader remembers.
 pub const FAILED_REPAIRS_MAX: usize = 100_000;
+/// Time from the start of a node to the first verification of its copies.
+pub const SCRUB_FIRST_AFTER: Duration = Duration::from_secs(3_600);
+/// Time between two verifications.
+pub const SCRUB_REST: Duration = Duration::from_secs(7 * 86_400);
+/// The bytes that a verification reads at a time.
+pub const SCRUB_STEP_BYTES: usize = 1 << 20;
+/// The pause before each of those reads.
+pub const SCRUB_STEP_PAUSE: Duration = Duration::from_secs(1);
 
 /// Time for which the parts of a push wait for their manifest, whatever the retention is, in milliseconds.
 pub const PUSH_GRACE_MS: u64 = 3_600_000;
@@ -42,6 +50,8 @@ pub const RECORDS_PAGE: usize = 512;
 pub const MANIFESTS_PAGE: usize = 32;
 /// The most layers and manifests that a manifest names. With its tags they fit into one transaction.
 pub const MANIFEST_PARTS_MAX: usize = 10_000;
+/// The most layers and manifests that a pushed index leads to.
+pub const INDEX_PARTS_MAX: usize = 20_000;
 /// The most tags that are set at once.
 pub const MANIFEST_TAGS_MAX: usize = 1_000;
 /// The most referrers of a manifest that are listed.
