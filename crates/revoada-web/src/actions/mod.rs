@@ -128,14 +128,19 @@ impl PageAction {
         )
     }
 
-    pub fn command(&self) -> String {
+    /// Returns the equivalent command.
+    pub fn chip(&self) -> CommandChip {
+        CommandChip::new(&self.command())
+    }
+
+    fn command(&self) -> String {
         match self {
             Self::Node(request, node) => command(&format!("revoada {}", request.name()), &[node], &[]),
             Self::StopJob(job) => job.command("revoada job stop"),
             Self::RestartJob(job) => job.command("revoada job restart"),
             Self::RestartAllocation(job, id) => {
-                let program = command("nomad alloc restart", &[], &[("-namespace", job.namespace_option())]);
-                command(&program, &[id], &[])
+                let options = [("-n", job.namespace_option()), ("--alloc", id.get(..8).unwrap_or(id))];
+                command("revoada job restart", &[&job.name], &options)
             }
             Self::Undo(of, revision) => resource_command("revoada undo", of, revision),
             Self::Delete(of, revision) => resource_command("revoada delete", of, revision),
@@ -194,7 +199,7 @@ impl ActionList {
             label: action.words().0,
             effect: action.words().1,
             href: action.link(),
-            command: CommandChip::new(&action.command()),
+            command: action.chip(),
             destroys: action.destroys(),
             obstacle: action.obstacle(visit).map(|failure| failure.message),
         });
@@ -237,7 +242,7 @@ pub async fn ask(visit: &PageVisit) -> Result<PageView, Failure> {
         effect,
         cluster: &visit.status.cluster.name,
         differences,
-        command: CommandChip::new(&action.command()),
+        command: action.chip(),
         destroys: action.destroys(),
         target: action.link(),
         back: action.subject_link(),

@@ -152,6 +152,16 @@ async fn reads_a_log(rig: &WebRig) {
     browser.click("#allocations [data-asks]").await;
     browser.click("dialog .primary").await;
     browser.shows("#allocations", "1 restart").await;
+    let shown = "return document.querySelector('.task + small').textContent === '1 restart'
+        && document.querySelector('.restart code').textContent";
+    let command = until("the task runs again", PATIENCE, async || {
+        let command = browser.try_script(shown).await?;
+        command.as_str().map(str::to_owned).ok_or_else(String::new)
+    })
+    .await;
+    assert!(command.starts_with("revoada job restart clock --alloc "), "{command}");
+    rig.run(command.trim_start_matches("revoada "));
+    browser.shows("#allocations", "2 restarts").await;
     let node = browser
         .script("return document.querySelector('#allocations td a').textContent")
         .await;

@@ -88,6 +88,9 @@ pub enum JobSubcommand {
         /// Only those of this group
         #[arg(long, value_name = "NAME")]
         group: Option<String>,
+        /// Only those of this allocation, by the first digits of its id
+        #[arg(long, value_name = "ID")]
+        alloc: Option<String>,
     },
     /// Gives up a job's data on a node, so that it can start elsewhere
     ReleaseData(ReleaseArguments),
@@ -148,7 +151,9 @@ pub async fn run(context: &CommandContext, mut arguments: JobArguments) -> Comma
         JobSubcommand::Status(job) => status::run(context, &job).await,
         JobSubcommand::Stop { job, purge, yes } => stop(context, &job, purge, yes).await,
         JobSubcommand::Scale { job, words } => scale(context, &job, &words).await,
-        JobSubcommand::Restart { job, group } => restart(context, &job, group.as_deref()).await,
+        JobSubcommand::Restart { job, group, alloc } => {
+            restart(context, &job, group.as_deref(), alloc.as_deref()).await
+        }
         JobSubcommand::ReleaseData(arguments) => release_data(context, &arguments).await,
         JobSubcommand::Env => environment::run(context),
     }
@@ -243,12 +248,19 @@ async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> Co
     tell(context, job, fields, &format!("the group {group} is scaled to {count}"))
 }
 
-async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>) -> CommandOutcome {
+async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, alloc: Option<&str>) -> CommandOutcome {
     let whole = job.read(context).await?;
     let group = group.map(|given| group_of(&whole, Some(given))).transpose()?;
     let all = job.part(context, "allocations").await?;
     let mut running = api::current(&all);
     running.retain(|one| one["ClientStatus"] == "running" && group.is_none_or(|group| one["TaskGroup"] == group));
+    if let Some(prefix) = alloc {
+        running.retain(|one| text(&one["ID"]).starts_with(prefix));
+        if running.len() > 1 {
+            let message = format!("the ids of {} allocations begin with {prefix:?}", running.len());
+            return Err(CliError::invalid(message).hint("pass more digits"));
+        }
+    }
     if running.is_empty() {
         return Err(CliError::new(
             ErrorKind::NotFound,
