@@ -104,7 +104,8 @@ pub struct SharedAnswer<T>(Mutex<Option<SharedCall<T>>>);
 struct SharedCall<T> {
     nodes_digest: u64,
     began: Instant,
-    answer: Arc<OnceCell<Arc<T>>>,
+    /// A failure is shared too, or else each waiting visitor would try in turn.
+    answer: Arc<OnceCell<Result<Arc<T>, Failure>>>,
 }
 
 impl<T> SharedAnswer<T> {
@@ -129,7 +130,7 @@ impl<T> SharedAnswer<T> {
             });
             shared.answer.clone()
         };
-        let called = answer.get_or_try_init(|| async { call.await.map(Arc::new) }).await;
-        called.cloned()
+        let called = answer.get_or_init(|| async { call.await.map(Arc::new) }).await;
+        called.clone()
     }
 }

@@ -67,6 +67,15 @@ pub fn listed(names: &[String]) -> String {
     }
 }
 
+/// Returns a phrase of the command line as a sentence, with a capital and a full stop.
+pub fn sentence(phrase: &str) -> String {
+    let mut text = format!("{}.", phrase.trim_end_matches('.'));
+    if let Some(first) = text.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    text
+}
+
 /// Returns a duration in its largest unit.
 pub fn span(ms: u64) -> String {
     match ms / 1_000 {

@@ -5,7 +5,7 @@
 //! | `GET /v1/versions/{kind}/{name}` | its last versions, with their differences | `get` |
 //! | `POST /v1/versions/{kind}/{name}/undo` | return it to the version before | `get`, and that of an apply |
 //!
-//! Both take `group` and `namespace`; an undo also takes `if_revision` and `dry_run`.
+//! Both take `group` and `namespace`; a list also takes `stale`, and an undo `if_revision` and `dry_run`.
 
 use axum::extract::State;
 use axum::routing::{get, post};
@@ -29,6 +29,8 @@ struct VersionsParameters {
     group: Option<String>,
     #[serde(default)]
     namespace: String,
+    #[serde(default)]
+    stale: QueryFlag,
 }
 
 async fn list(
@@ -43,7 +45,9 @@ async fn list(
         namespace: parameters.namespace,
         name,
     };
-    Ok(Json(face.resources(&caller).versions(target).await?))
+    Ok(Json(
+        face.resources(&caller).versions(target, parameters.stale.0).await?,
+    ))
 }
 
 #[derive(Deserialize)]

@@ -10,7 +10,7 @@ use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_core::roles::Roles;
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use revoada_store::admin::{
-    AdminError, ChainHead, ClusterAdmin, ClusterStatus, GrantedRoleRequest, HealthReport, RoleRequest,
+    AdminError, ChainHead, ClusterAdmin, ClusterStatus, GrantedRoleRequest, HealthReport, QuorumState, RoleRequest,
     TransitionHistory, UpgradeFinished,
 };
 use serde_json::{Value, json};
@@ -77,7 +77,12 @@ impl ClusterAdmin for StagedCluster {
         Ok(self.status.lock().clone())
     }
 
+    /// Waits for a quorum.
     async fn health(&self) -> Result<HealthReport, AdminError> {
+        let state = self.status.lock().cluster.state;
+        if state == QuorumState::NoQuorum {
+            std::future::pending::<()>().await;
+        }
         Ok(HealthReport {
             healthy: true,
             checks: Vec::new(),

@@ -177,15 +177,25 @@ async fn without_a_quorum_views_are_marked_and_none_hangs() {
         status.nodes[2].membership = MemberLiveness::Dead;
     }
     let session = rig.as_root().await;
+    let overview = session.page("/ui/").await;
     assert_has(
-        &session.page("/ui/").await,
-        &["The cluster has no quorum", "Start node-1 and node-3."],
+        &overview,
+        &[
+            "The cluster has no quorum",
+            "Start node-1 and node-3.",
+            "1 of 3</strong> a quorum needs 2",
+        ],
+    );
+    assert!(
+        !overview.contains("part leader") && !overview.contains("in time"),
+        "{overview}"
     );
     let resource = session.page("/ui/resource?kind=ConfigMap&name=web").await;
     assert_has(
         &resource,
         &["may be stale", "name: web", "disabled>Delete", "Changes need a quorum."],
     );
+    assert_has(between(&resource, "id=\"history\"", "</section>"), &["id=\"revision-"]);
     let unanswered = session.read(StatusCode::SERVICE_UNAVAILABLE, "/ui/chain").await;
     assert_has(&unanswered, &["does not answer in time"]);
 }

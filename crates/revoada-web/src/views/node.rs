@@ -37,7 +37,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let (node, facts, state) = match (trusted, untrusted) {
         (Some(node), _) => {
             let roles = (visit.request.page.surroundings.roles)();
-            (NodeRow::of(node, &roles), facts(node), node.state)
+            (NodeRow::of(visit, node, &roles), facts(node), node.state)
         }
         (None, Some(node)) => {
             let facts = vec![

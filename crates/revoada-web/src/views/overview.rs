@@ -35,12 +35,12 @@ pub struct NodeRow<'a> {
 }
 
 impl<'a> NodeRow<'a> {
-    pub fn of(node: &'a NodeStatus, roles: &Roles) -> Self {
+    pub fn of(visit: &PageVisit, node: &'a NodeStatus, roles: &Roles) -> Self {
         let record = roles.get(&node.id).filter(|record| record.role == node.role);
         Self {
             name: &node.name,
             role: node.role.name(),
-            part: match (node.leader, node.voter, node.learner) {
+            part: match (node.leader && visit.has_quorum(), node.voter, node.learner) {
                 (true, ..) => "leader",
                 (_, true, _) => "voter",
                 (.., true) => "standby",
@@ -136,7 +136,8 @@ impl OverviewPage<'_> {
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let dying: BTreeSet<&str> = visit.request.query.all("dies").into_iter().collect();
     let (health, events, outage) = tokio::join!(health(visit), events::read(visit), outage::forecast(visit, &dying));
-    let problems = problems::of_cluster(visit, health.as_deref());
+    let health = health.as_ref().map(|checked| checked.as_deref());
+    let problems = problems::of_cluster(visit, health);
     let (tone, headline) = match (visit.status.cluster.state, problems.count) {
         (QuorumState::NoQuorum, _) => (PageTone::Bad, "The cluster has no quorum".to_owned()),
         (QuorumState::Forming, _) => (PageTone::Warn, "The cluster is forming".to_owned()),
@@ -153,7 +154,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
         visit,
         tone,
         headline,
-        tiles: tiles(visit, health.as_deref().ok()),
+        tiles: tiles(visit, health.and_then(Result::ok)),
         problems,
         filter: visit.get("filter"),
         dying_elsewhere: dying.iter().copied().filter(is_elsewhere).collect(),
@@ -167,7 +168,11 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     PageView::of("Overview", "revoada status", ViewUpdates::Nodes, &page)
 }
 
-async fn health(visit: &PageVisit) -> Result<std::sync::Arc<HealthReport>, Failure> {
+/// Runs the health checks; none without a quorum, for which one of them would wait.
+async fn health(visit: &PageVisit) -> Option<Result<std::sync::Arc<HealthReport>, Failure>> {
+    if !visit.has_quorum() {
+        return None;
+    }
     let (page, calls) = (&visit.request.page, &visit.request.calls);
     // An unhealthy cluster answers with an error's status, and the same body.
     let call = async {
@@ -179,13 +184,13 @@ async fn health(visit: &PageVisit) -> Result<std::sync::Arc<HealthReport>, Failu
         )
         .await
     };
-    page.health.get((page.surroundings.nodes_digest)(), call).await
+    Some(page.health.get((page.surroundings.nodes_digest)(), call).await)
 }
 
 /// Returns the nodes that match the filter. While they fit on one page, a change of role moves none of them.
 fn rows(visit: &PageVisit) -> Vec<NodeRow<'_>> {
     let (roles, status) = ((visit.request.page.surroundings.roles)(), &visit.status);
-    let trusted = status.nodes.iter().map(|node| NodeRow::of(node, &roles));
+    let trusted = status.nodes.iter().map(|node| NodeRow::of(visit, node, &roles));
     let mut rows: Vec<_> = trusted
         .chain(status.untrusted.iter().map(NodeRow::of_untrusted))
         .collect();
@@ -206,6 +211,23 @@ fn tiles(visit: &PageVisit, health: Option<&HealthReport>) -> Vec<OverviewTile> 
     let liveness = status.nodes.iter().map(|node| node.membership);
     let liveness = liveness.chain(status.untrusted.iter().map(|node| node.membership));
     let alive = liveness.filter(|seen| *seen == MemberLiveness::Alive).count();
+    let (voters, tolerance) = if visit.has_quorum() {
+        let tolerance = match redundancy.survives {
+            0 => "tolerates no failure".to_owned(),
+            failures => format!("tolerates {}", counted(failures, "failure")),
+        };
+        (
+            format!("{} of {}", redundancy.voters_caught_up, redundancy.voters_declared),
+            tolerance,
+        )
+    } else {
+        let is_up = |node: &&NodeStatus| node.voter && node.membership == MemberLiveness::Alive;
+        let up = status.nodes.iter().filter(is_up).count();
+        (
+            format!("{up} of {}", redundancy.voters),
+            format!("a quorum needs {}", redundancy.voters / 2 + 1),
+        )
+    };
     let tile = |label, value, detail| OverviewTile { label, value, detail };
     vec![
         tile(
@@ -213,14 +235,7 @@ fn tiles(visit: &PageVisit, health: Option<&HealthReport>) -> Vec<OverviewTile> 
             cluster.leader.clone().unwrap_or_else(|| "none".to_owned()),
             format!("term {}", cluster.term),
         ),
-        tile(
-            "Voters",
-            format!("{} of {}", redundancy.voters_caught_up, redundancy.voters_declared),
-            match redundancy.survives {
-                0 => "tolerates no failure".to_owned(),
-                failures => format!("tolerates {}", counted(failures, "failure")),
-            },
-        ),
+        tile("Voters", voters, tolerance),
         tile(
             "Nodes",
             format!("{alive} of {}", status.nodes.len() + status.untrusted.len()),

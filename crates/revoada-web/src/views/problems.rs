@@ -11,7 +11,7 @@ use revoada_store::admin::{HealthReport, NodeStatus, QuorumState};
 
 use crate::limits::SUMMARY_ITEMS_MAX;
 use crate::parts::{PageProse, PageTime};
-use crate::text::listed;
+use crate::text::{listed, sentence};
 use crate::visit::PageVisit;
 
 pub struct PageProblem {
@@ -58,33 +58,44 @@ pub fn of_node(visit: &PageVisit, node: &NodeStatus) -> Vec<PageProblem> {
         since: visit.time(since),
         ..PageProblem::new(&format!("{} is {state}", node.name), remedy)
     };
-    let down = node.down.iter().map(|down| problem("down", &down.since, &down.remedy));
+    let down = node
+        .down
+        .iter()
+        .map(|down| problem("down", &down.since, &sentence(&down.remedy)));
     let held = node.quarantine.iter();
     let held = held.map(|held| problem("quarantined", &held.since, &format!("{}: {}", held.reason, held.remedy)));
     down.chain(held).collect()
 }
 
-pub fn of_cluster(visit: &PageVisit, health: Result<&HealthReport, &Failure>) -> ProblemList {
+/// Lists the problems by the health checks or, without those, by the warnings of the status.
+pub fn of_cluster(visit: &PageVisit, health: Option<Result<&HealthReport, &Failure>>) -> ProblemList {
     let status = &visit.status;
     let mut problems: Vec<PageProblem> = quorum(visit).into_iter().collect();
-    match health {
-        Ok(health) => {
-            let failed = health.checks.iter().filter(|check| !check.ok);
-            problems.extend(failed.filter_map(|check| of_check(visit, check)));
-        }
-        Err(failure) => problems.push(PageProblem::new("The health checks did not run", &failure.message)),
+    if let Some(Err(failure)) = health {
+        problems.push(PageProblem::new(
+            "The health checks did not run",
+            &sentence(&failure.message),
+        ));
     }
+    let checks = health
+        .and_then(Result::ok)
+        .map_or(&status.warnings, |health| &health.checks);
+    let failed = checks.iter().filter(|check| !check.ok);
+    problems.extend(failed.filter_map(|check| of_check(visit, check)));
     problems.extend(status.nodes.iter().flat_map(|node| of_node(visit, node)));
     let silent = status
         .untrusted
         .iter()
         .filter(|node| node.membership == MemberLiveness::Dead);
     problems.extend(silent.map(|node| {
-        let remedy = format!("start it, or run `revoada remove {}` if it is gone for good", node.name);
+        let remedy = format!(
+            "Start it, or run `revoada remove {}` if it is gone for good.",
+            node.name
+        );
         PageProblem::new(&format!("{} is down", node.name), &remedy)
     }));
     if status.cluster.upgrade.is_some() {
-        let remedy = "`revoada upgrade status` shows what it waits for, and `revoada upgrade finish` ends it";
+        let remedy = "`revoada upgrade status` shows what it waits for, and `revoada upgrade finish` ends it.";
         problems.push(PageProblem::new("An upgrade is not finished", remedy));
     }
     ProblemList::of(problems)

@@ -141,11 +141,10 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
 }
 
 async fn versions(visit: &PageVisit, reference: &ResourceRef) -> Result<Vec<ListedVersion>, Failure> {
-    if !visit.has_quorum() {
-        return Err(Failure::new(ErrorKind::Unavailable, "The history needs a quorum."));
-    }
-    let path = resource_path("/v1/versions", reference, None).build();
-    Ok(visit.request.calls.read::<ListedVersions>(&path).await?.items)
+    let answer = visit
+        .read_or_stale(resource_path("/v1/versions", reference, None))
+        .await?;
+    Ok(parse::<ListedVersions>(answer.into_body()).await?.items)
 }
 
 fn document_text(reference: &ResourceRef, content: &Value) -> String {

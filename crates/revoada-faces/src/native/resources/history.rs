@@ -27,9 +27,9 @@ pub(super) fn changed_by(by: &Authorship) -> ChangedBy {
 }
 
 impl ResourceOperations {
-    /// Reads the last versions of a resource, which may be deleted.
-    pub(in crate::native) async fn versions(&self, target: Target) -> Result<ListedVersions, Failure> {
-        let history = self.history(target).await?;
+    /// Reads the last versions of a resource, which may be deleted. A `stale` read needs no quorum.
+    pub(in crate::native) async fn versions(&self, target: Target, stale: bool) -> Result<ListedVersions, Failure> {
+        let history = self.history(target, ReadOptions { revision: None, stale }).await?;
         away_if(true, move || {
             let items = history.versions.iter().enumerate().map(|(index, version)| {
                 let (author, time) = version
@@ -56,7 +56,7 @@ impl ResourceOperations {
     /// Returns a resource to its version before.
     pub(in crate::native) async fn undo(&self, request: UndoChange) -> Result<UndoneChange, Failure> {
         let (if_revision, dry_run) = (request.if_revision, request.dry_run);
-        let history = self.history(request.target).await?;
+        let history = self.history(request.target, ReadOptions::LINEARIZABLE).await?;
         let resource = history.reference.clone();
         let plan = away_if(true, move || Ok(history.plan_undo(if_revision)?)).await?;
         let apply = ApplyRequest {
@@ -76,12 +76,14 @@ impl ResourceOperations {
         })
     }
 
-    async fn history(&self, target: Target) -> Result<ResourceHistory, Failure> {
+    async fn history(&self, target: Target, read: ReadOptions) -> Result<ResourceHistory, Failure> {
         let versions = self.resources.versions();
-        versions.confirm().await?;
+        if !read.stale {
+            versions.confirm().await?;
+        }
         let (reference, present) = match target.group {
-            Some(_) => self.present(exact(target)).await?,
-            None => Box::pin(self.present_in_any_group(target)).await?,
+            Some(_) => self.present(exact(target), read).await?,
+            None => Box::pin(self.present_in_any_group(target, read)).await?,
         };
         if AccessKind::of(&reference).is_some() {
             return Err(Failure::invalid(format!(
@@ -101,8 +103,12 @@ impl ResourceOperations {
     }
 
     /// Returns the address as the backend completes it, and the resource if it exists. The caller may get it.
-    async fn present(&self, reference: ResourceRef) -> Result<(ResourceRef, Option<StoredResource>), Failure> {
-        match self.backend().get(&reference, ReadOptions::LINEARIZABLE).await {
+    async fn present(
+        &self,
+        reference: ResourceRef,
+        read: ReadOptions,
+    ) -> Result<(ResourceRef, Option<StoredResource>), Failure> {
+        match self.backend().get(&reference, read).await {
             Ok(there) => Ok((there.resource.reference.clone(), Some(there))),
             Err(StoreError::NotFound(_)) => Ok((reference, None)),
             Err(error) => Err(error.into()),
@@ -111,22 +117,26 @@ impl ResourceOperations {
 
     /// As [`Self::present`], for an address without a group: that of the core group if it has versions, else the one that
     /// `get` finds, else the only deleted one. Resources that the caller may not get do not count.
-    async fn present_in_any_group(&self, target: Target) -> Result<(ResourceRef, Option<StoredResource>), Failure> {
+    async fn present_in_any_group(
+        &self,
+        target: Target,
+        read: ReadOptions,
+    ) -> Result<(ResourceRef, Option<StoredResource>), Failure> {
         let mut recorded = self.resources.versions().in_any_group(&exact(target.clone()));
         let standing = |standing: &CallerStanding| Ok(standing.clone());
         let standing = self.resources.caller().check(standing).await?;
         recorded.retain(|one| standing.require_on(AccessVerb::Get, one).is_ok());
         if let Some(core) = recorded.iter().find(|one| one.group.is_empty()) {
-            return self.present(core.clone()).await;
+            return self.present(core.clone(), read).await;
         }
-        let absent = match self.find(target, ReadOptions::LINEARIZABLE).await {
+        let absent = match self.find(target, read).await {
             Ok(there) => return Ok((there.resource.reference.clone(), Some(there))),
             Err(absent) if matches!(absent.kind, ErrorKind::NotFound | ErrorKind::Invalid) => absent,
             Err(error) => return Err(error),
         };
         match recorded.as_slice() {
             [] => Err(absent),
-            [one] => match self.present(one.clone()).await? {
+            [one] => match self.present(one.clone(), read).await? {
                 // It is one of several that exist.
                 (_, Some(_)) if absent.kind == ErrorKind::Invalid => Err(absent),
                 found => Ok(found),

@@ -315,6 +315,7 @@ async fn outlives_the_quorum(rig: &mut WebRig) {
     rig.open("/ui/resource?kind=ConfigMap&namespace=shop&name=web").await;
     rig.browser.shows("#stale", "may be stale").await;
     rig.browser.shows("#document", "greeting: hello").await;
+    rig.browser.shows("#history", "<b>oops</b>").await;
     rig.jobs.cluster.nodes[rig.node].kill();
     rig.browser.shows("#offline", "revoada ui").await;
     rig.inspect("offline").await;
