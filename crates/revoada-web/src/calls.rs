@@ -20,12 +20,14 @@ use tokio::time::Instant;
 use tower::ServiceExt as _;
 
 use crate::limits::{ACTION_WITHIN, ANSWER_BYTES_MAX, INLINE_BYTES_MAX, READ_WITHIN, SHARED_FOR};
+use crate::refusals::RefusedReads;
 
 /// The API, for one caller.
 #[derive(Clone)]
 pub struct PageCalls {
     pub api: Router,
     pub caller: AuthenticatedCaller,
+    pub refused: Arc<RefusedReads>,
 }
 
 impl PageCalls {
@@ -54,11 +56,19 @@ impl PageCalls {
 
     /// Returns the answer to a request that succeeds.
     pub async fn send(&self, method: Method, path: &str, limit: Duration) -> Result<Response<Bytes>, Failure> {
-        let answer = self.exchange(method, path, limit).await?;
-        match answer.status() {
-            status if status.is_success() => Ok(answer),
-            status => Err(revoada_client::nomad::refusal(status, answer.headers(), answer.body()).to_failure()),
+        let is_read = method == Method::GET;
+        if is_read && let Some(refusal) = self.refused.find(path) {
+            return Err(refusal);
         }
+        let answer = self.exchange(method, path, limit).await?;
+        if answer.status().is_success() {
+            return Ok(answer);
+        }
+        let failure = revoada_client::nomad::refusal(answer.status(), answer.headers(), answer.body()).to_failure();
+        if is_read {
+            self.refused.note(path, &failure);
+        }
+        Err(failure)
     }
 
     pub async fn bytes(&self, path: &str) -> Result<Bytes, Failure> {

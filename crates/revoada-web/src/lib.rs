@@ -16,6 +16,7 @@ mod login;
 mod page;
 mod parts;
 mod query;
+mod refusals;
 mod sessions;
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,8 @@ pub const LOGINS_OF_USER_MAX: usize = 16;
 pub const STREAMS_MAX: usize = 128;
 /// The most streams of one session.
 pub const STREAMS_OF_SESSION_MAX: usize = 16;
+/// The most refusals that a session keeps. Further ones are asked for again.
+pub const REFUSED_READS_MAX: usize = 16;
 /// The most simulations at a time.
 pub const SIMULATIONS_MAX: usize = 2;
 

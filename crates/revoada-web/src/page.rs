@@ -186,11 +186,16 @@ async fn route(page: Arc<WebPageState>, api: Router, request: Request) -> Respon
         let why = "this form is not from your session: go back, and load the page again";
         return (StatusCode::FORBIDDEN, why).into_response();
     }
-    let caller = login.caller.clone();
+    // A stream opens after each page, and reads nothing.
+    if path == "/ui/live" && form.is_none() {
+        return live::open(&page, &login, secret);
+    }
+    let (caller, is_refresh) = (login.caller.clone(), headers.contains_key("revoada-refresh"));
+    let refused = login.refused_reads(standing.as_ref().ok(), is_refresh);
     let request = SessionRequest {
         page,
         login,
-        calls: PageCalls { api, caller },
+        calls: PageCalls { api, caller, refused },
         query: PageQuery::parse(head.uri.query().unwrap_or_default()),
         standing,
     };
@@ -198,10 +203,9 @@ async fn route(page: Arc<WebPageState>, api: Router, request: Request) -> Respon
         ("/ui/logout", true) => login::log_out(&request.page, headers),
         (actions::ACTION_PATH, true) => actions::perform(request).await,
         (_, true) => StatusCode::NOT_FOUND.into_response(),
-        ("/ui/live", false) => live::open(&request.page, &request.login, secret),
         ("/ui/chain/export", false) => download(&request.calls, "/v1/chain").await,
         ("/ui/chain/trust", false) => download(&request.calls, "/v1/chain/trust").await,
-        (_, false) => visit::show(request, path, headers.contains_key("revoada-refresh")).await,
+        (_, false) => visit::show(request, path, is_refresh).await,
     }
 }
 

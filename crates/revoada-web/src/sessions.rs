@@ -10,12 +10,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use revoada_client::Failure;
 use revoada_core::error::ErrorKind;
-use revoada_store::access::AuthenticatedCaller;
+use revoada_store::access::{AuthenticatedCaller, CallerStanding};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::limits::{LOGINS_MAX, LOGINS_OF_USER_MAX, STREAMS_OF_SESSION_MAX};
 use crate::parts::PageNotice;
+use crate::refusals::RefusedReads;
 
 /// One login: a ticket, or the session that it was exchanged for.
 pub struct PageLogin {
@@ -25,10 +26,23 @@ pub struct PageLogin {
     /// The result of the last action, until a page has shown it.
     pub notice: Mutex<Option<PageNotice>>,
     pub streams: Arc<Semaphore>,
+    refused: Mutex<Arc<RefusedReads>>,
     expires: Instant,
 }
 
 impl PageLogin {
+    /// Returns the refusals that hold for a request: none unless the script has sent it, under the same permissions.
+    pub fn refused_reads(&self, standing: Option<&CallerStanding>, is_refresh: bool) -> Arc<RefusedReads> {
+        let revision = standing
+            .and_then(CallerStanding::restricted)
+            .map(|state| state.revision());
+        let mut refused = self.refused.lock();
+        if !is_refresh || refused.revision != revision {
+            *refused = Arc::new(RefusedReads::under(revision));
+        }
+        Arc::clone(&refused)
+    }
+
     /// Compares a form's token in constant time.
     pub fn has_token(&self, token: &str) -> bool {
         blake3::hash(token.as_bytes()) == blake3::hash(self.form_token.as_bytes())
@@ -71,6 +85,7 @@ impl LoginTable {
             form_token: derive("form"),
             notice: Mutex::default(),
             streams: Arc::new(Semaphore::new(STREAMS_OF_SESSION_MAX)),
+            refused: Mutex::default(),
             expires: now + self.lifetime,
         };
         let secret = derive("secret");

@@ -126,6 +126,27 @@ async fn a_viewer_is_told_why_and_is_refused_and_loses_the_page_with_the_credent
 }
 
 #[tokio::test(start_paused = true)]
+async fn live_updates_do_not_repeat_a_refused_read_until_the_permissions_change() {
+    let rig = PageRig::of(5);
+    let session = rig
+        .log_in(add_user(&rig.access, "ada", "view", "shop").await.unwrap())
+        .await;
+    let refusals = || rig.refusals.load(Ordering::Relaxed);
+    session.page("/ui/").await;
+    assert_eq!(refusals(), 0);
+    for visits in 1..=2 {
+        session.read(StatusCode::FORBIDDEN, "/ui/events").await;
+        session.get("/ui/live").await;
+        assert_eq!(session.refresh("/ui/events").await, StatusCode::FORBIDDEN);
+        assert_eq!(refusals(), visits);
+    }
+    add_user(&rig.access, "bob", "view", "").await.unwrap();
+    advance(Duration::from_secs(1)).await;
+    session.refresh("/ui/events").await;
+    assert_eq!(refusals(), 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stream_announces_a_change_at_once_and_ends_with_its_node() {
     let rig = PageRig::of(5);
     let session = rig.as_root().await;

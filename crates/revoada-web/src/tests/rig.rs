@@ -26,6 +26,8 @@ pub struct PageRig {
     pub access: AccessControl,
     pub nodes_digest: Arc<AtomicU64>,
     pub stopping: watch::Sender<bool>,
+    /// The number of requests that the API has refused, each of which is a line of an audit log.
+    pub refusals: Arc<AtomicU64>,
     store: Arc<MemoryBackend>,
     api: Router,
     page: Router,
@@ -50,12 +52,19 @@ impl PageRig {
         let backends = testing::backends(store.clone());
         let access = backends.access.clone();
         let api = NativeFace::new(backends, cluster.clone(), "unused").router_with(page.api_routes());
+        let refusals = Arc::new(AtomicU64::new(0));
+        let counter = refusals.clone();
+        let counted = api.clone().map_response(move |response: Response| {
+            counter.fetch_add(u64::from(response.status() == StatusCode::FORBIDDEN), Ordering::Relaxed);
+            response
+        });
         Self {
-            page: page.router(api.clone()),
+            page: page.router(Router::new().fallback_service(counted)),
             cluster,
             access,
             nodes_digest,
             stopping,
+            refusals,
             store,
             api,
         }
@@ -71,8 +80,8 @@ impl PageRig {
     }
 
     pub fn calls(&self, caller: AuthenticatedCaller) -> PageCalls {
-        let api = self.api.clone();
-        PageCalls { api, caller }
+        let (api, refused) = (self.api.clone(), Arc::default());
+        PageCalls { api, caller, refused }
     }
 
     /// Returns the form that redeems a new ticket.
@@ -116,6 +125,12 @@ impl RigSession<'_> {
         self.rig
             .send(Request::get(path).header("cookie", &self.cookie), "")
             .await
+    }
+
+    /// Fetches a view again as the script does, and returns its status.
+    pub async fn refresh(&self, path: &str) -> StatusCode {
+        let request = Request::get(path).header("cookie", &self.cookie);
+        self.rig.send(request.header("revoada-refresh", "1"), "").await.status()
     }
 
     /// Returns a page that has this status.

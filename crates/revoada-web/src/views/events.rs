@@ -4,6 +4,7 @@
 
 use askama::Template;
 use revoada_client::Failure;
+use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_store::admin::{ClusterEvent, ClusterEventKind, ClusterEvents};
 
 use crate::parts::{ListPager, PageProse, PageTime, PageTone, StateBadge};
@@ -28,10 +29,19 @@ struct EventsPage<'a> {
 }
 
 /// Reads the events, the newest first.
-pub async fn read(visit: &PageVisit) -> Result<Vec<ClusterEvent>, Failure> {
+async fn read(visit: &PageVisit) -> Result<Vec<ClusterEvent>, Failure> {
     let ClusterEvents { mut items } = visit.request.calls.read("/v1/events").await?;
     items.reverse();
     Ok(items)
+}
+
+/// Reads the events for the side of another view. Somebody who may not read them sees none, and is not recorded as refused.
+pub async fn read_if_allowed(visit: &PageVisit) -> Vec<ClusterEvent> {
+    let permission = AccessRequest::of_cluster(AccessVerb::Get, cluster_resource::NODES);
+    match &visit.request.standing {
+        Ok(standing) if !standing.allows(&permission) => Vec::new(),
+        _ => read(visit).await.unwrap_or_default(),
+    }
 }
 
 pub fn rows<'a>(visit: &PageVisit, events: impl Iterator<Item = &'a ClusterEvent>) -> Vec<EventRow> {

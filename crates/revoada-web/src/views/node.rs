@@ -60,7 +60,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let actions: Vec<_> = requests
         .map(|request| PageAction::Node(request, name.to_owned()))
         .collect();
-    let all = events::read(visit).await.unwrap_or_default();
+    let all = events::read_if_allowed(visit).await;
     let own = all.iter().filter(|event| event.node == name);
     let page = NodePage {
         visit,

@@ -135,7 +135,11 @@ impl OverviewPage<'_> {
 
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let dying: BTreeSet<&str> = visit.request.query.all("dies").into_iter().collect();
-    let (health, events, outage) = tokio::join!(health(visit), events::read(visit), outage::forecast(visit, &dying));
+    let (health, events, outage) = tokio::join!(
+        health(visit),
+        events::read_if_allowed(visit),
+        outage::forecast(visit, &dying)
+    );
     let health = health.as_ref().map(|checked| checked.as_deref());
     let problems = problems::of_cluster(visit, health);
     let (tone, headline) = match (visit.status.cluster.state, problems.count) {
@@ -162,8 +166,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
         pager,
         dying,
         outage,
-        // Somebody who may not read them sees none.
-        events: events::rows(visit, events.iter().flatten().take(RECENT_EVENTS)),
+        events: events::rows(visit, events.iter().take(RECENT_EVENTS)),
     };
     PageView::of("Overview", "revoada status", ViewUpdates::Nodes, &page)
 }
