@@ -54,12 +54,14 @@ impl PageRig {
         let api = NativeFace::new(backends, cluster.clone(), "unused").router_with(page.api_routes());
         let refusals = Arc::new(AtomicU64::new(0));
         let counter = refusals.clone();
-        let counted = api.clone().map_response(move |response: Response| {
-            counter.fetch_add(u64::from(response.status() == StatusCode::FORBIDDEN), Ordering::Relaxed);
-            response
-        });
+        let counted = api
+            .clone()
+            .layer(axum::middleware::map_response(move |response: Response| {
+                counter.fetch_add(u64::from(response.status() == StatusCode::FORBIDDEN), Ordering::Relaxed);
+                std::future::ready(response)
+            }));
         Self {
-            page: page.router(Router::new().fallback_service(counted)),
+            page: page.router(counted),
             cluster,
             access,
             nodes_digest,

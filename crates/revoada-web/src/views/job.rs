@@ -48,8 +48,9 @@ struct JobPage {
 
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let address = JobAddress::of(&visit.request.query);
-    let (job, summary, deployment, evaluations, all) = tokio::try_join!(
-        read_nomad(visit, address.path(&[])),
+    // On its own, so that a refusal is one line of the audit log.
+    let job = read_nomad(visit, address.path(&[])).await?;
+    let (summary, deployment, evaluations, all) = tokio::try_join!(
         read_nomad(visit, address.path(&["summary"])),
         read_nomad(visit, address.path(&["deployment"])),
         read_nomad(visit, address.path(&["evaluations"])),

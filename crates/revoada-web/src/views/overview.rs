@@ -140,7 +140,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
         events::read_if_allowed(visit),
         outage::forecast(visit, &dying)
     );
-    let health = health.as_ref().map(|checked| checked.as_deref());
+    let health = health.as_ref().map(Result::as_deref);
     let problems = problems::of_cluster(visit, health);
     let (tone, headline) = match (visit.status.cluster.state, problems.count) {
         (QuorumState::NoQuorum, _) => (PageTone::Bad, "The cluster has no quorum".to_owned()),
