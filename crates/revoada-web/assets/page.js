@@ -250,6 +250,7 @@ export function deriveKey(context, bytes) {
 const KINDS = ['admit', 'promote', 'demote', 'reassign', 'quarantine', 'restore', 'evict'];
 const ROLES = ['control-plane', 'worker', 'observer', 'bootstrap'];
 const PART_CONTEXT = 'revoada 2026-11 attest export part v1';
+const FILE_CONTEXT = 'revoada 2026-11 attest export file v1';
 const BLOCK_CONTEXT = 'revoada 2026-11 attest block digest v1';
 /** Number of members from which on a block needs a witness, and of the newest blocks that may still wait for theirs. */
 const [WITNESSED_FROM_MEMBERS, UNWITNESSED_TAIL_MAX] = [3, 8];
@@ -274,12 +275,13 @@ class Reader {
     if (hex(this.take(word.length)) !== hex(utf8(word))) throw new Error('its framing is damaged');
   }
 
-  /** Reads one item of the CBOR that blocks use (RFC 8949). Byte strings become hex. */
+  /** Reads one item of the CBOR that blocks use, in its shortest form (RFC 8949 §4.2.1). Byte strings become hex. */
   item() {
     const first = this.number(1);
     const [major, info] = [first >> 5, first & 31];
     if (first === 0xf6) return null;
     const argument = info < 24 ? info : info < 28 ? this.number(1 << (info - 24)) : NaN;
+    if (info >= 24 && argument < [24, 2 ** 8, 2 ** 16, 2 ** 32][info - 24]) throw new Error('it is not canonical');
     if (major === 0 && argument >= 0) return argument;
     if (major === 2 && argument === 32) return hex(this.take(32));
     if (major === 3 && argument >= 0) return new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(this.take(argument));
@@ -297,9 +299,12 @@ function readRecord(file) {
     const signature = payload.take(64);
     const witnesses = Array.from({ length: payload.number(2) }, () => ({ key: hex(payload.take(32)), signature: payload.take(64) }));
     const digest = deriveKey(BLOCK_CONTEXT, payload.bytes.subarray(payload.at));
-    const [version, cluster, index, parent, term, time, proposer, [node, name, kind, from, to, reason]] = payload.item();
-    if (version !== 1 || payload.at !== payload.bytes.length) return {};
+    const body = payload.item();
+    const [version, cluster, index, parent, term, time, proposer, transition] = body;
+    const [node, name, kind, from, to, reason] = transition;
     const roles = [from, to].filter((role) => role !== null).map((role) => ROLES[role]);
+    const isKnown = version === 1 && body.length === 8 && transition.length === 6 && KINDS[kind] && roles.every(Boolean);
+    if (!isKnown || payload.at !== payload.bytes.length) return {};
     return { isIntact, signature, witnesses, digest, cluster, index, parent, term, time, proposer, node, name, kind: KINDS[kind], roles, reason };
   } catch {
     return {};
@@ -327,21 +332,43 @@ async function problemOf(block, position, before, { keys, evicted, cluster }) {
   if (block.cluster !== cluster) return 'it is of another cluster';
   const follows = before.problem || (block.parent === before.digest && block.term >= before.term);
   if (block.index !== position || !follows) return 'it does not follow the block before';
-  for (const { key, signature } of block.witnesses) {
+  for (const [at, { key, signature }] of block.witnesses.entries()) {
+    if (at && block.witnesses[at - 1].key >= key) return 'a witness is listed twice or out of order';
     if (!keys.has(key) || key === block.proposer) return 'a witness is not trusted';
     if (!(await isSigned(key, 'witness', block.digest, signature))) return 'a witness did not sign it';
   }
 }
 
-/** Verifies an export against the text of `revoada chain trust`. Each block that fails gets a `problem`. */
+/** Reads the text of `revoada chain trust`. A mistake is an error: a skipped line could be the one that pins the cluster. */
+function readTrust(text) {
+  const [keys, pins] = [new Map(), []];
+  text.split('\n').forEach((line, at) => {
+    const entry = line.split('#')[0].trim();
+    const pin = entry.match(/^cluster\s+([0-9a-fA-F]{64})$/)?.[1];
+    const [, key, name] = entry.match(/^([0-9a-fA-F]{64})\s+(.+)$/) ?? [];
+    if (pin && !pins.length) pins.push(pin.toLowerCase());
+    else if (key && !keys.has(key.toLowerCase())) keys.set(key.toLowerCase(), name);
+    else if (entry) throw new Error(`line ${at + 1} of the trusted keys is malformed or repeated`);
+  });
+  return { keys, pinned: pins[0] };
+}
+
+/** Checks what follows the last block of a file. */
+function checkTrailer(file, head) {
+  file.tag('TAIL');
+  if (hex(file.take(32)) !== head) throw new Error('its last blocks are missing');
+  if (deriveKey(FILE_CONTEXT, file.bytes.subarray(0, file.at)) !== hex(file.take(32))) throw new Error('its end was changed');
+  if (file.at !== file.bytes.length) throw new Error('bytes follow its end');
+}
+
+/** Verifies an export against trusted keys. Each block that fails gets a `problem`; other damage throws. */
 export async function verifyChain(bytes, trust) {
-  const entries = trust.split('\n').map((line) => line.split('#')[0].trim().split(/\s+/));
-  const keys = new Map(entries.filter(([key]) => /^[0-9a-f]{64}$/.test(key)).map(([key, name]) => [key, name ?? key]));
+  const { keys, pinned } = readTrust(trust);
   const file = new Reader(bytes);
   file.tag('REVCHAIN\0\0\0\x01');
   const [named, count] = [hex(file.take(32)), file.number(8)];
   if (deriveKey(PART_CONTEXT, bytes.subarray(0, file.at)) !== hex(file.take(32))) throw new Error('its header was changed');
-  const cluster = entries.find(([word]) => word === 'cluster')?.[1] ?? named;
+  const cluster = pinned ?? named;
   const [blocks, members, evicted, unwitnessed] = [[], new Set(), new Set(), []];
   const blame = (those) => those.forEach((block) => (block.problem = 'no other node has witnessed it'));
   let before = { digest: cluster, term: 0 };
@@ -357,9 +384,12 @@ export async function verifyChain(bytes, trust) {
     leaves?.delete(block.node);
   }
   blame(unwitnessed.slice(0, -UNWITNESSED_TAIL_MAX));
-  file.tag('TAIL');
-  if (hex(file.take(32)) !== before.digest && !before.problem) throw new Error('its last blocks are missing');
-  return { blocks, keys };
+  // A block that fails says more than the digest of the whole file.
+  if (!blocks.some((block) => block.problem)) {
+    if (named !== cluster) throw new Error('its header names another cluster');
+    checkTrailer(file, before.digest);
+  }
+  return { blocks, keys, awaiting: unwitnessed.length };
 }
 
 const chain = { version: null, trust: null, bytes: null, verified: null, supplied: '' };
@@ -425,7 +455,7 @@ async function markBlocks(view) {
   };
   const rows = $$('.timeline > li', view);
   try {
-    const { blocks, keys } = await verified(proof.dataset.version);
+    const { blocks, keys, awaiting } = await verified(proof.dataset.version);
     const marks = rows.map((row) => {
       const index = Number(row.id.slice('block-'.length));
       return [index, markBlock(row, blocks[index], keys)];
@@ -434,7 +464,8 @@ async function markBlocks(view) {
     if (problem) return tell('bad', 'The chain is not valid', `Block ${index} is the first that fails: ${problem}.`);
     if (!blocks.length) throw new Error('it has no blocks');
     const head = blocks.at(-1).digest;
-    tell('good', 'Verified by this browser', `Signatures, digests and parents of all ${blocks.length} blocks hold. The head is ${head}.`);
+    const young = awaiting ? ` No witness has signed the newest ${awaiting} yet.` : '';
+    tell('good', 'Verified by this browser', `Signatures, digests and parents of all ${blocks.length} blocks hold.${young} The head is ${head}.`);
   } catch (error) {
     const why = error.name === 'NotSupportedError' ? 'this browser has no Ed25519' : error.message;
     tell('warn', 'Not verified', `The chain cannot be verified: ${why}. Use revoada chain export, and revoada chain verify.`);

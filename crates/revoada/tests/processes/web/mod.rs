@@ -234,7 +234,7 @@ async fn watches_a_takeover(rig: &mut WebRig) -> Duration {
     (UNIX_EPOCH + shown).duration_since(committed).unwrap_or_default()
 }
 
-/// Verifies the real export, and copies of it in which the last block is damaged in four ways.
+/// Verifies the real export, and copies of it in which the last block is damaged in four ways, and the end in two.
 const TAMPERING: &str = "
     const { verifyChain, deriveKey } = await import(document.querySelector('script').src);
     const real = new Uint8Array(await (await fetch('/ui/chain/export')).arrayBuffer());
@@ -254,7 +254,9 @@ const TAMPERING: &str = "
     const files = [real, changed(end - 1, false), changed(end - 1, true), changed(start + 8 + 66 + 40, true), swapped];
     const problems = await Promise.all(files.map(async file => (await verifyChain(file, trust)).blocks.at(-1).problem ?? ''));
     const digests = [0, 64, 1024, 1025, 5000].map(size => deriveKey('test', new Uint8Array(size).map((_, at) => at % 251)));
-    return { problems, digests };";
+    const others = [[changed(real.length - 1, false), trust], [Uint8Array.of(...real, 0), trust], [real, `cluster\\n${trust}`]];
+    const errors = await Promise.all(others.map(other => verifyChain(...other).then(() => '', error => error.message)));
+    return { problems, errors, digests };";
 
 async fn verifies_the_chain(rig: &WebRig) {
     let browser = &rig.browser;
@@ -277,6 +279,12 @@ async fn verifies_the_chain(rig: &WebRig) {
         "it does not follow the block before",
     ];
     assert_eq!(found["problems"], json!(problems));
+    let errors = [
+        "its end was changed",
+        "bytes follow its end",
+        "line 1 of the trusted keys is malformed or repeated",
+    ];
+    assert_eq!(found["errors"], json!(errors));
     let digests = [0, 64, 1_024, 1_025, 5_000].map(|size: usize| {
         let bytes: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
         blake3::Hash::from(blake3::derive_key("test", &bytes)).to_string()
