@@ -86,7 +86,7 @@ async function refresh() {
     if (!view || turn < live.shown || search !== location.search) return;
     live.shown = turn;
     const focused = document.activeElement;
-    addCopyButtons(view);
+    dressCommands(view);
     morph($('#view'), view);
     if (focused !== document.activeElement) focused?.focus({ preventScroll: true });
   } catch {
@@ -124,7 +124,12 @@ function keepUpdated() {
 
 // ---- Buttons, switches and the login
 
-function addCopyButtons(root) {
+/** Adds the buttons that copy commands, and keeps lines from breaking at the hyphens within a command's words. */
+function dressCommands(root) {
+  for (const code of $$('code:not(:has(span))', root).filter((one) => one.textContent.includes(' '))) {
+    const parts = code.textContent.split(/(\S+)/);
+    code.replaceChildren(...parts.map((part, at) => (at % 2 ? element('span', { textContent: part }) : part)).filter(Boolean));
+  }
   for (const command of $$('.command:not(:has(button))', root)) {
     command.append(element('button', { type: 'button', textContent: 'Copy', ariaLabel: `Copy ${command.textContent}` }));
   }
@@ -151,7 +156,7 @@ async function ask(link) {
     const answers = question.appendChild(element('div', { className: 'answers' }));
     answers.append(element('button', { className: 'button', textContent: 'Close', onclick: () => $('dialog').close() }));
   }
-  addCopyButtons(question);
+  dressCommands(question);
   $('#dialog-title').textContent = $('h1', page).textContent;
   $('dialog > div').replaceChildren(question);
   $('dialog').showModal();
@@ -475,7 +480,7 @@ async function markBlocks(view) {
 
 // ---- Start
 
-addCopyButtons(document);
+dressCommands(document);
 document.addEventListener('click', onClick);
 document.addEventListener('change', onSwitch);
 document.addEventListener('submit', onSubmit);

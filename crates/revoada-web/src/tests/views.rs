@@ -118,6 +118,18 @@ async fn the_switches_are_answered_by_the_policy() {
 }
 
 #[tokio::test]
+async fn a_dead_node_has_no_button_that_promotes_it() {
+    let rig = PageRig::of(5);
+    rig.cluster.status.lock().nodes[4].membership = MemberLiveness::Dead;
+    let session = rig.as_root().await;
+    assert_has(
+        &session.page("/ui/node?name=node-4").await,
+        &["action-Promote", "<dt>Since</dt>"],
+    );
+    assert!(!session.page("/ui/node?name=node-5").await.contains("action-Promote"));
+}
+
+#[tokio::test]
 async fn text_of_users_stays_text_and_secrets_stay_masked() {
     let rig = PageRig::of(5);
     let markup = "<i>\"it's\"&";

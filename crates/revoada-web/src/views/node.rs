@@ -5,7 +5,7 @@
 use askama::Template;
 use revoada_client::Failure;
 use revoada_core::error::ErrorKind;
-use revoada_core::roles::NodeState;
+use revoada_core::roles::{MemberLiveness, NodeState};
 use revoada_store::admin::{NodeStatus, RoleRequest};
 
 use super::events::{self, EventRow};
@@ -50,9 +50,11 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
         }
         (None, None) => return Err(Failure::new(ErrorKind::NotFound, format!("no node is called {name}"))),
     };
+    let is_dead = trusted.is_some_and(|node| node.membership == MemberLiveness::Dead);
     let requests = match (state, trusted.map(|node| node.voter)) {
         (NodeState::Draining | NodeState::Quarantined, _) => vec![RoleRequest::Restore],
         (_, Some(true)) => vec![RoleRequest::Demote, RoleRequest::Drain, RoleRequest::Quarantine],
+        (_, Some(false)) if is_dead => vec![RoleRequest::Drain, RoleRequest::Quarantine],
         (_, Some(false)) => vec![RoleRequest::Promote, RoleRequest::Drain, RoleRequest::Quarantine],
         (_, None) => vec![RoleRequest::Drain],
     };
