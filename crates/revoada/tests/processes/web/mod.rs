@@ -3,6 +3,7 @@
 //! One test goes through all scenes, because starting the cluster and the browser takes longer than most of them.
 
 mod browser;
+mod first_view;
 mod rig;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
