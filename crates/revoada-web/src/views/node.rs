@@ -5,7 +5,7 @@
 use askama::Template;
 use revoada_client::Failure;
 use revoada_core::error::ErrorKind;
-use revoada_core::roles::NodeState;
+use revoada_core::roles::{MemberLiveness, NodeState};
 use revoada_store::admin::{NodeStatus, RoleRequest};
 
 use super::events::{self, EventRow};
@@ -37,7 +37,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let (node, facts, state) = match (trusted, untrusted) {
         (Some(node), _) => {
             let roles = (visit.request.page.surroundings.roles)();
-            (NodeRow::of(node, &roles), facts(node), node.state)
+            (NodeRow::of(visit, node, &roles), facts(node), node.state)
         }
         (None, Some(node)) => {
             let facts = vec![
@@ -50,9 +50,11 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
         }
         (None, None) => return Err(Failure::new(ErrorKind::NotFound, format!("no node is called {name}"))),
     };
+    let is_dead = trusted.is_some_and(|node| node.membership == MemberLiveness::Dead);
     let requests = match (state, trusted.map(|node| node.voter)) {
         (NodeState::Draining | NodeState::Quarantined, _) => vec![RoleRequest::Restore],
         (_, Some(true)) => vec![RoleRequest::Demote, RoleRequest::Drain, RoleRequest::Quarantine],
+        (_, Some(false)) if is_dead => vec![RoleRequest::Drain, RoleRequest::Quarantine],
         (_, Some(false)) => vec![RoleRequest::Promote, RoleRequest::Drain, RoleRequest::Quarantine],
         (_, None) => vec![RoleRequest::Drain],
     };
@@ -60,7 +62,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let actions: Vec<_> = requests
         .map(|request| PageAction::Node(request, name.to_owned()))
         .collect();
-    let all = events::read(visit).await.unwrap_or_default();
+    let all = events::read_if_allowed(visit).await;
     let own = all.iter().filter(|event| event.node == name);
     let page = NodePage {
         visit,
