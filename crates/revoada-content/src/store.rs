@@ -10,6 +10,7 @@ mod chunks;
 mod files;
 mod limits;
 mod outboard;
+mod proof;
 #[cfg(test)]
 mod tests;
 mod writer;

@@ -8,14 +8,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use bao_tree::io::EncodeError;
 use bao_tree::io::outboard::PostOrderOutboard;
-use bao_tree::io::sync::{decode_ranges, encode_ranges_validated};
-use bao_tree::io::{DecodeError, EncodeError};
+use bao_tree::io::sync::{OutboardMut as _, WriteAt as _, encode_ranges_validated};
 use bytes::Bytes;
 use revoada_core::error::{ErrorChain, ErrorKind};
 
 use super::chunk_set::ChunkSet;
 use super::files::{BlobFile, BlobFolder, BlobLayout, BlobPart};
+use super::proof::{self, ProvenChunk};
 use super::{BlobHold, BlobStore, CopyProgress, DiskJob, LocalCopy, limits};
 use crate::{ContentAddress, ContentError};
 
@@ -294,19 +295,30 @@ impl OpenBlob {
             .get_or_insert_with(|| LocalCopy::partial(self.layout, now, 0));
         copy.used = now;
         drop(state);
-        let files = self.files(true).map_err(|error| self.folder().failure(&error))?;
-        let mut rest = &encoded[..];
-        match decode_ranges(&mut rest, &self.layout.ranges_of(chunk), files.data, files.outboard) {
-            Ok(()) if rest.is_empty() => {}
-            Err(DecodeError::Io(error)) => return Err(self.folder().failure(&error)),
-            _ => return Ok(None),
-        }
+        let mut files = self.files(true).map_err(|error| self.folder().failure(&error))?;
+        let Some(proven) = proof::verify(&self.layout, chunk, &encoded) else {
+            return Ok(None);
+        };
+        self.store(chunk, &proven, &mut files)
+            .map_err(|error| self.folder().failure(&error))?;
         self.with_progress(|progress| {
             progress.expected.insert(chunk);
             progress.verified.insert(chunk);
             progress.changes += 1;
         });
         Ok(Some(self.verified(chunk, encoded)))
+    }
+
+    /// Writes a chunk and the nodes above it, except those that it shares with a verified chunk before it.
+    fn store(&self, chunk: u32, proven: &ProvenChunk<'_>, files: &mut BlobFiles) -> io::Result<()> {
+        let offset = self.layout.offset_of(chunk);
+        let follows_verified = chunk > 0 && self.is_verified(chunk - 1);
+        for (node, pair) in &proven.parents {
+            if !follows_verified || node.chunk_range().start.to_bytes() == offset {
+                files.outboard.save(*node, pair)?;
+            }
+        }
+        files.data.write_all_at(offset, proven.data)
     }
 
     /// Syncs both files. The last sync also cuts off anything behind their ends.
