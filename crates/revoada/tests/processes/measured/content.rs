@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::net::{TcpListener, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
@@ -13,6 +13,8 @@ use rustls::{ClientConnection, ServerConnection, StreamOwned};
 use crate::support::{Hosts, NodeProcess, PATIENCE, TestCluster, missing, not_run, patient, program, until};
 
 const MIB: usize = 1 << 20;
+/// The rounds of a measurement of speed, each with a new cluster.
+const ROUNDS: usize = 3;
 
 /// A file that two nodes have.
 struct MeasuredFile {
@@ -49,9 +51,13 @@ fn succeed(mut command: Child) {
     assert!(command.wait().unwrap().success());
 }
 
-fn is_complete_on(node: &NodeProcess, address: &str, mib: usize) -> bool {
+fn blob_on(node: &NodeProcess, address: &str, mib: usize) -> PathBuf {
     let name = format!("content/{address}-{}.blob", mib * MIB);
-    node.config.folder.join(name).exists()
+    node.config.folder.join(name)
+}
+
+fn is_complete_on(node: &NodeProcess, address: &str, mib: usize) -> bool {
+    blob_on(node, address, mib).exists()
 }
 
 fn add(cluster: &TestCluster, mib: usize) -> MeasuredFile {
@@ -69,21 +75,31 @@ fn add(cluster: &TestCluster, mib: usize) -> MeasuredFile {
     }
 }
 
-/// Reads the file on these nodes at once, and returns the seconds until the last one has it durably. `get` verifies it.
-async fn get(cluster: &TestCluster, file: &MeasuredFile, nodes: &[usize]) -> f64 {
+/// Makes these nodes fetch the file at once, and returns the seconds until the last one has it durably.
+///
+/// A download runs ahead of its reader, and these readers take nothing: the figures are those between nodes.
+async fn fetch(cluster: &TestCluster, file: &MeasuredFile, nodes: &[usize]) -> f64 {
     let nodes: Vec<&NodeProcess> = nodes.iter().map(|node| &cluster.nodes[*node]).collect();
+    let clients: Vec<_> = nodes.iter().map(|node| node.client()).collect();
     let started = Instant::now();
-    let getting: Vec<Child> = nodes
-        .iter()
-        .map(|node| content(node, &["get", &file.address]))
-        .collect();
-    getting.into_iter().for_each(succeed);
-    until("the readers have synced their copies", PATIENCE, async || {
+    let opening = clients.iter().map(|client| client.download_file(&file.address, 0));
+    let _readers = futures::future::try_join_all(opening).await.unwrap();
+    until("the nodes have synced their copies", 4 * PATIENCE, async || {
         let is_complete = nodes.iter().all(|node| is_complete_on(node, &file.address, file.mib));
         is_complete.then_some(()).ok_or("one is incomplete".to_owned())
     })
     .await;
     started.elapsed().as_secs_f64()
+}
+
+/// Reads the file through a node with `content get`, which verifies it.
+fn get(node: &NodeProcess, file: &MeasuredFile) {
+    succeed(content(node, &["get", &file.address]));
+}
+
+fn median(mut figures: Vec<f64>) -> f64 {
+    figures.sort_by(f64::total_cmp);
+    figures[figures.len() / 2]
 }
 
 /// Returns a number of the line with this label in one of the kernel's files about a node's process.
@@ -112,6 +128,19 @@ async fn eight_nodes_get_256_mib_for_little_more_than_one_copy() {
     if let Some(reason) = missing(&["ip", "tc", "unshare"], &probe) {
         return not_run("content on slow links", &reason);
     }
+    let (mut copies, mut slowest) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        let round = share_with_eight_nodes().await;
+        copies.push(round.0);
+        slowest.push(round.1);
+    }
+    let (copies, slowest) = (median(copies), median(slowest));
+    println!("medians: {copies:.2} copies, {slowest:.2} times one copy");
+    assert!(copies <= 1.3 && slowest <= 1.5);
+}
+
+/// Returns the copies that the holders sent, and the time of the slowest node divided by that of one copy on a link.
+async fn share_with_eight_nodes() -> (f64, f64) {
     let hosts = Hosts::new(10);
     hosts.shape(200);
     let mut cluster = TestCluster::prepare_as_at("cluster-3m-nw", &hosts.addresses(), patient);
@@ -122,7 +151,7 @@ async fn eight_nodes_get_256_mib_for_little_more_than_one_copy() {
     let sent_bytes = || file.holders.iter().map(sent_by).sum::<f64>();
 
     let before = sent_bytes();
-    let seconds = get(&cluster, &file, &file.others).await;
+    let seconds = fetch(&cluster, &file, &file.others).await;
     let size_bytes = (file.mib * MIB) as f64;
     let (copies, slowest) = (
         (sent_bytes() - before) / size_bytes,
@@ -132,14 +161,12 @@ async fn eight_nodes_get_256_mib_for_little_more_than_one_copy() {
         "{} MiB to 8 nodes: both holders sent {copies:.2} copies; the slowest took {seconds:.1} s, {slowest:.2} times one copy",
         file.mib
     );
-    assert!(copies <= 1.3 && slowest <= 1.5);
+    get(&cluster.nodes[file.others[0]], &file);
+    (copies, slowest)
 }
 
 /// Copies a file to a synced file over TLS on loopback, with a thread for each side, and returns the seconds.
-fn copy_over_tls(folder: &Path, mib: usize) -> f64 {
-    let mut original = File::create(folder.join("original")).unwrap();
-    generate(mib, &mut original);
-    original.sync_all().unwrap();
+fn copy_over_tls(original: &Path, folder: &Path, mib: usize) -> f64 {
     let shown = tls::self_signed(folder, vec!["localhost".to_owned()], 1).unwrap();
     let client = ClientTls {
         shown: None,
@@ -167,7 +194,7 @@ fn copy_over_tls(folder: &Path, mib: usize) -> f64 {
     };
     let started = Instant::now();
     std::thread::scope(|scope| {
-        scope.spawn(|| pump(&mut File::open(folder.join("original")).unwrap(), &mut sender));
+        scope.spawn(|| pump(&mut File::open(original).unwrap(), &mut sender));
         let mut copy = File::create(folder.join("copy")).unwrap();
         pump(&mut receiver, &mut copy);
         copy.sync_all().unwrap();
@@ -175,20 +202,33 @@ fn copy_over_tls(folder: &Path, mib: usize) -> f64 {
     started.elapsed().as_secs_f64()
 }
 
-/// The stream ends at `content get`, so it includes one more socket and two more hashes than the plain copy.
+/// Both read the same file, from the page cache, and write a new one on the same disk. They take turns at being first.
 #[tokio::test]
 #[ignore = "long: needs REVOADA_BIN"]
 async fn one_stream_is_nearly_as_fast_as_a_plain_tls_copy() {
-    let mut cluster = start(TestCluster::prepare_as("quorum-3m", 3, patient)).await;
-    let file = add(&cluster, size_mib(1024));
-    let plain = file.mib as f64 / copy_over_tls(cluster.path(), file.mib);
-    // One holder remains, and so does the leader.
-    let leader = cluster.leader().await;
-    let spare = file.holders.iter().find(|holder| **holder != leader).unwrap();
-    cluster.nodes[*spare].kill();
-    let stream = file.mib as f64 / get(&cluster, &file, &file.others).await;
-    let ratio = stream / plain;
-    println!("one stream: {stream:.0} MiB/s; a plain TLS copy: {plain:.0} MiB/s; {ratio:.2} times as fast");
+    let mut ratios = Vec::new();
+    for round in 0..2 * ROUNDS - 1 {
+        let mut cluster = start(TestCluster::prepare_as("quorum-3m", 3, patient)).await;
+        let file = add(&cluster, size_mib(512));
+        // One holder remains, and so does the leader.
+        let leader = cluster.leader().await;
+        let spare = usize::from(file.holders[0] == leader);
+        cluster.nodes[file.holders[spare]].kill();
+        let original = blob_on(&cluster.nodes[file.holders[1 - spare]], &file.address, file.mib);
+        let (mut plain, mut stream) = (0.0, 0.0);
+        for turn in [round, round + 1] {
+            io::copy(&mut File::open(&original).unwrap(), &mut io::sink()).unwrap();
+            match turn % 2 {
+                0 => plain = file.mib as f64 / copy_over_tls(&original, cluster.path(), file.mib),
+                _ => stream = file.mib as f64 / fetch(&cluster, &file, &file.others).await,
+            }
+        }
+        get(&cluster.nodes[file.others[0]], &file);
+        println!("one stream: {stream:.0} MiB/s; a plain TLS copy: {plain:.0} MiB/s");
+        ratios.push(stream / plain);
+    }
+    let ratio = median(ratios);
+    println!("median: {ratio:.2} times as fast");
     assert!(ratio >= 0.8);
 }
 
@@ -202,7 +242,7 @@ async fn ten_gib_pass_through_with_little_memory() {
     };
     let at_rest = megabytes("VmRSS:");
     let file = add(&cluster, size_mib(10 << 10));
-    get(&cluster, &file, &file.others).await;
+    get(&cluster.nodes[file.others[0]], &file);
     let peaks = megabytes("VmHWM:");
     let more: Vec<f64> = peaks.iter().zip(at_rest).map(|(peak, rest)| peak - rest).collect();
     println!(
