@@ -52,8 +52,8 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|command| command == "task") {
         return revoada_agent::helper_main(&std::env::args_os().skip(2).collect::<Vec<_>>());
     }
-    // The allocator asks for huge pages, and a node that idles would take half as much memory again for them. A kernel
-    // that does not know the call has none.
+    // With huge pages an idle node would take half as much memory again. The allocator is built not to ask for them, but a
+    // kernel may give them to everybody. One that does not know the call has none.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     if let Some(arguments) = as_etcd() {
         return commands::etcd::main(&arguments);

@@ -6,9 +6,34 @@
 //! Rejected: `MADV_PAGEOUT`, after which the thread that runs Raft would wait for the disk.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
 
-/// Unmaps the unchanged pages of the program's file. Call it when the node has started.
-pub fn release() {
+use revoada::node::RunningNode;
+use revoada_net::backoff::Backoff;
+use revoada_store::admin::QuorumState;
+
+/// The pauses between the looks at the cluster.
+const QUORUM_LOOKS: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(5));
+
+/// Releases the pages once the cluster has a quorum: founding or joining a cluster is a part of its start.
+pub fn release_when_ready(node: &RunningNode) {
+    // The task must not keep the services of a stopped node alive.
+    let (admin, mut pauses) = (Arc::downgrade(&node.admin), QUORUM_LOOKS);
+    tokio::spawn(async move {
+        while let Some(admin) = admin.upgrade() {
+            let status = admin.status().await;
+            drop(admin);
+            if status.is_ok_and(|status| status.cluster.state == QuorumState::Formed) {
+                return release();
+            }
+            pauses.wait().await;
+        }
+    });
+}
+
+/// Unmaps the unchanged pages of the program's file.
+fn release() {
     let (Ok(program), Ok(mappings)) = (std::env::current_exe(), std::fs::read_to_string("/proc/self/smaps")) else {
         return;
     };

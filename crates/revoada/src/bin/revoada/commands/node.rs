@@ -148,8 +148,8 @@ async fn serve(mut config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcom
         |what: &str, why: &dyn std::fmt::Display| CliError::new(ErrorKind::Unavailable, format!("{what}: {why}"));
     let not_started = |error: &node::BootError| ended("this node could not start", &ErrorChain(error));
     let node = node::ClusterNode::prepare(options).map_err(|error| not_started(&error))?;
-    let outcome = node.run(stop, |_| {
-        crate::startup_pages::release();
+    let outcome = node.run(stop, |running| {
+        crate::startup_pages::release_when_ready(&running);
         tracing::info!("this node has started");
     });
     match outcome.await {

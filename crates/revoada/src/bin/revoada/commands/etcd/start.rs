@@ -144,7 +144,11 @@ pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Res
     };
     let (stopped, ()) = tokio::join!(
         async {
-            let stopped = node.run(ends.clone(), |_| crate::startup_pages::release()).await;
+            let stopped = node
+                .run(ends.clone(), |running| {
+                    crate::startup_pages::release_when_ready(&running)
+                })
+                .await;
             removed.cancel();
             stopped
         },
