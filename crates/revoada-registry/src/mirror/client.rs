@@ -101,12 +101,18 @@ impl UpstreamClient {
             // A pull begins here. A token of an earlier one would outlast a change of the permissions.
             self.tokens.remove(token_key(&request));
         }
-        let (mut answer, mut is_authorized) = self.send(&Method::HEAD, request).await?;
+        let mut sent = self.send(&Method::HEAD, request).await;
         // Amazon's public registry refuses HEAD for the blobs that it serves (distribution/distribution#4383).
         let is_blob = matches!(request.resource, UpstreamResource::Blob(_));
-        if answer.status == StatusCode::METHOD_NOT_ALLOWED || (is_blob && matches!(answer.status.as_u16(), 401 | 403)) {
-            (answer, is_authorized) = self.send(&Method::GET, request).await?;
+        let needs_get = match sent.as_ref().map(|(answer, _)| answer.status) {
+            Ok(StatusCode::METHOD_NOT_ALLOWED) => true,
+            Ok(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) | Err(UpstreamError::Refused) => is_blob,
+            _ => false,
+        };
+        if needs_get {
+            sent = self.send(&Method::GET, request).await;
         }
+        let (answer, is_authorized) = sent?;
         let answer = successful(answer)?;
         Ok(UpstreamHead {
             digest: digest_of(&answer),
