@@ -86,7 +86,8 @@ impl TestOutcomes {
         able
     }
 
-    /// Collects the lines below `---- NAME stdout ----`, from the first panic on if there is one.
+    /// Collects the lines below `---- NAME stdout ----`, from the first panic on if there is one. A backtrace is left out:
+    /// it would push the message out of the end of the log, which is all that CI keeps.
     fn read_failure(&mut self, line: &str) {
         const PANIC: &str = " panicked at ";
         let name = line
@@ -95,10 +96,9 @@ impl TestOutcomes {
         if let Some(name) = name {
             self.failures.push(format!("test {name}\n"));
             self.is_in_failure = true;
-        } else if line == "failures:" || line.starts_with("test result: ") {
+        } else if line == "failures:" || line == "stack backtrace:" || line.starts_with("test result: ") {
             self.is_in_failure = false;
         } else if self.is_in_failure
-            && !is_foreign_frame(line)
             && let Some(failure) = self.failures.last_mut()
         {
             if line.contains(PANIC) && !failure.contains(PANIC) {
@@ -131,14 +131,6 @@ impl TestOutcomes {
             self.ignored.insert(name.to_owned(), reason.to_owned());
         }
     }
-}
-
-/// Returns true for a line of a backtrace that is not about a test. Thirty of them would push the message out of CI's log.
-fn is_foreign_frame(line: &str) -> bool {
-    const FOREIGN: [&str; 5] = ["__rustc::", "core::", "<core::", "std::", "tokio::"];
-    line.trim_start().split_once(": ").is_some_and(|(number, function)| {
-        number.parse::<u32>().is_ok() && FOREIGN.iter().any(|name| function.starts_with(name))
-    })
 }
 
 /// Runs `command`, passing on what it says on both streams in the order it says it; whether it succeeded.
@@ -254,13 +246,13 @@ test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
     #[test]
     fn the_output_of_a_failed_test_is_kept_from_its_panic_on() {
         let printed = "failures:\n\n---- a stdout ----\nprogress\nthread 'a' panicked at a.rs:1:\nwrong\n\
-            1: core::panicking::panic_fmt\n2: a\n\n---- b stdout ----\nError: no\n\nfailures:\n    a\n    b\n";
+            stack backtrace:\n0: a\n\n---- b stdout ----\nError: no\n\nfailures:\n    a\n    b\n";
         let mut outcomes = TestOutcomes::default();
         printed.lines().for_each(|line| outcomes.read(line));
         assert_eq!(
             outcomes.failures,
             [
-                "test a\n    thread 'a' panicked at a.rs:1:\n    wrong\n    2: a\n",
+                "test a\n    thread 'a' panicked at a.rs:1:\n    wrong\n",
                 "test b\n    Error: no\n"
             ]
         );
