@@ -24,6 +24,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use revoada_core::error::ErrorKind;
+use tokio::sync::Semaphore;
 
 use crate::{ContentAddress, ContentError};
 
@@ -40,6 +41,8 @@ pub struct BlobStore {
     folder: Arc<BlobFolder>,
     /// The blobs that are stored or held.
     slots: Arc<Mutex<HashMap<ContentAddress, Arc<BlobSlot>>>>,
+    /// The places of the jobs that read or write a chunk.
+    chunk_jobs: Arc<Semaphore>,
 }
 
 /// A blob on this node's disk.
@@ -144,6 +147,7 @@ impl BlobStore {
         let store = Self {
             folder: Arc::new(BlobFolder::new(folder, tuning)),
             slots: Arc::default(),
+            chunk_jobs: Arc::new(Semaphore::new(limits::CHUNK_JOBS_MAX)),
         };
         let opened = store.clone();
         store.start(move || opened.load().map(|()| opened)).await
@@ -201,16 +205,32 @@ impl BlobStore {
         self.start(move || hold.delete(unused_since)).await
     }
 
+    /// Starts the read or write of a chunk as soon as there is a place. Its task waits, so a stalled reader holds no place.
+    fn queue<T: Send + 'static>(&self, work: impl FnOnce() -> Result<T, ContentError> + Send + 'static) -> DiskJob<T> {
+        if self.folder.tuning().is_simulated {
+            return self.start(work);
+        }
+        let store = self.clone();
+        let job = tokio::spawn(async move {
+            let _place = store.chunk_jobs.acquire().await;
+            store.start(work).await
+        });
+        job.map(|ended| ended.map_err(aborted)?).boxed()
+    }
+
     /// Starts work on a blocking thread.
     fn start<T: Send + 'static>(&self, work: impl FnOnce() -> Result<T, ContentError> + Send + 'static) -> DiskJob<T> {
         if self.folder.tuning().is_simulated {
             return std::future::ready(work()).boxed();
         }
         let work: Box<dyn FnOnce() -> Result<T, ContentError> + Send> = Box::new(work);
-        let aborted = |error| ContentError::new(ErrorKind::Unavailable, format!("work on a blob was aborted: {error}"));
         let job = tokio::task::spawn_blocking(work);
-        job.map(move |ended| ended.map_err(aborted)?).boxed()
+        job.map(|ended| ended.map_err(aborted)?).boxed()
     }
+}
+
+fn aborted(error: tokio::task::JoinError) -> ContentError {
+    ContentError::new(ErrorKind::Unavailable, format!("work on a blob was aborted: {error}"))
 }
 
 impl BlobSlot {

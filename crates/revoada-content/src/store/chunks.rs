@@ -121,13 +121,13 @@ impl OpenBlob {
     /// Reads and verifies a chunk.
     pub fn read(&self, chunk: u32) -> DiskJob<ChunkLookup> {
         let blob = self.clone();
-        self.hold.store.start(move || blob.read_now(chunk))
+        self.hold.store.queue(move || blob.read_now(chunk))
     }
 
     /// Verifies the encoding of a chunk, and writes it. Returns none, and writes no wrong byte, if it does not match.
     pub fn write(&self, chunk: u32, encoded: Bytes) -> DiskJob<Option<VerifiedChunk>> {
         let blob = self.clone();
-        self.hold.store.start(move || blob.write_now(chunk, encoded))
+        self.hold.store.queue(move || blob.write_now(chunk, encoded))
     }
 
     /// Reads some of the chunks that a restart or damage has left unverified. Those that do not match become missing.

@@ -14,6 +14,10 @@ pub const WRITE_BATCH_BYTES: usize = 1 << 20;
 /// The pieces that a writer gathers for one job. Each may keep a larger buffer alive.
 pub const WRITE_BATCH_PIECES_MAX: usize = 256;
 
+/// The chunks that a node reads or writes at once. Each takes a thread, for which the allocator keeps megabytes of its own, and
+/// the writes to one file wait for each other anyway.
+pub const CHUNK_JOBS_MAX: usize = 4;
+
 /// The bytes of a blob after which a sync begins. A sync of the Raft log may have to wait for twice as many.
 pub const WRITE_BACK_BYTES: u64 = 16 << 20;
 
