@@ -240,11 +240,13 @@ async fn ten_gib_pass_through_with_little_memory() {
         let of_node = |node| kernel_number(node, "status", label, 0) * 1024.0 / 1e6;
         cluster.nodes.iter().map(of_node).collect()
     };
-    let at_rest = megabytes("VmRSS:");
+    // The program's own pages do not count. A node releases those of its start at about this time, which would hide growth.
+    let at_rest = megabytes("RssAnon:");
     let file = add(&cluster, size_mib(10 << 10));
     get(&cluster.nodes[file.others[0]], &file);
-    let peaks = megabytes("VmHWM:");
-    let more: Vec<f64> = peaks.iter().zip(at_rest).map(|(peak, rest)| peak - rest).collect();
+    let (peaks, mapped) = (megabytes("VmHWM:"), megabytes("RssFile:"));
+    let growth = |node: usize| peaks[node] - mapped[node] - at_rest[node];
+    let more: Vec<f64> = (0..cluster.nodes.len()).map(growth).collect();
     println!(
         "{} MiB through add and get: the nodes took {more:.0?} MB more than at rest",
         file.mib
