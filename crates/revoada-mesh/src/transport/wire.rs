@@ -13,6 +13,7 @@ use revoada_attest::{NodeId, NodeKey};
 use revoada_core::limits;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
@@ -22,8 +23,15 @@ use super::{ChannelBinding, FramedStream, NodeProtocol, NodeWire, tls};
 /// The label of the channel binding (RFC 9266 §4).
 const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 
+/// The buffer below TLS of a node that fetches blobs, because rustls reads 4 KiB at a time. Other links have none: a leader
+/// has thousands, which carry small messages.
+const BLOB_READ_BYTES: usize = 64 << 10;
+
+/// The smallest buffer that `BufReader` allows. Every read bypasses it.
+const UNBUFFERED_BYTES: usize = 1;
+
 /// Frames over TLS.
-pub type TlsFrames = Framed<TlsStream<TcpStream>, LengthDelimitedCodec>;
+pub type TlsFrames = Framed<TlsStream<BufReader<TcpStream>>, LengthDelimitedCodec>;
 
 /// A [`NodeWire`] over TLS; see the module.
 pub struct TlsWire {
@@ -78,6 +86,11 @@ impl NodeWire for TlsWire {
         tune(&tcp)?;
         let config = self.clients[&protocol].clone();
         let name = ServerName::IpAddress(address.ip().into());
+        let buffer_bytes = match protocol {
+            NodeProtocol::Content => BLOB_READ_BYTES,
+            _ => UNBUFFERED_BYTES,
+        };
+        let tcp = BufReader::with_capacity(buffer_bytes, tcp);
         let stream = TlsStream::Client(TlsConnector::from(config).connect(name, tcp).await?);
         let peer = peer_of(&stream, protocol)?.1;
         Ok((peer, Framed::new(stream, codec(limits::HELLO_BYTES_MAX))))
@@ -85,6 +98,7 @@ impl NodeWire for TlsWire {
 
     async fn accept(&self, tcp: TcpStream) -> io::Result<(NodeProtocol, NodeId, TlsFrames)> {
         tune(&tcp)?;
+        let tcp = BufReader::with_capacity(UNBUFFERED_BYTES, tcp);
         let stream = TlsStream::Server(TlsAcceptor::from(self.server.clone()).accept(tcp).await?);
         let (protocol, peer) = peer_of(&stream, NodeProtocol::Raft)?;
         Ok((protocol, peer, Framed::new(stream, codec(limits::HELLO_BYTES_MAX))))
@@ -113,7 +127,7 @@ fn codec(frame_bytes_max: usize) -> LengthDelimitedCodec {
         .new_codec()
 }
 
-fn peer_of(stream: &TlsStream<TcpStream>, called: NodeProtocol) -> io::Result<(NodeProtocol, NodeId)> {
+fn peer_of(stream: &TlsStream<BufReader<TcpStream>>, called: NodeProtocol) -> io::Result<(NodeProtocol, NodeId)> {
     let refused = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
     let (_, session) = stream.get_ref();
     let key = session
