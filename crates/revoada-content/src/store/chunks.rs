@@ -8,9 +8,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use bao_tree::io::EncodeError;
 use bao_tree::io::outboard::PostOrderOutboard;
-use bao_tree::io::sync::{OutboardMut as _, WriteAt as _, encode_ranges_validated};
+use bao_tree::io::sync::{OutboardMut as _, WriteAt as _};
 use bytes::Bytes;
 use revoada_core::error::{ErrorChain, ErrorKind};
 
@@ -120,8 +119,9 @@ impl OpenBlob {
 
     /// Reads and verifies a chunk.
     pub fn read(&self, chunk: u32) -> DiskJob<ChunkLookup> {
-        let blob = self.clone();
-        self.hold.store.queue(move || blob.read_now(chunk))
+        // The allocator keeps megabytes for each thread that has asked for such a buffer, so the blocking ones do not.
+        let (blob, buffer) = (self.clone(), self.buffer_for(chunk));
+        self.hold.store.queue(move || blob.read_now(chunk, buffer))
     }
 
     /// Verifies the encoding of a chunk, and writes it. Returns none, and writes no wrong byte, if it does not match.
@@ -136,7 +136,7 @@ impl OpenBlob {
         self.hold.store.start(move || {
             let chunks = std::iter::from_fn(|| blob.first_unverified());
             let mut chunks = chunks.take(limits::VERIFY_BATCH_CHUNKS);
-            chunks.try_for_each(|chunk| blob.read_now(chunk).map(drop))
+            chunks.try_for_each(|chunk| blob.read_now(chunk, blob.buffer_for(chunk)).map(drop))
         })
     }
 
@@ -202,12 +202,16 @@ impl OpenBlob {
         }
     }
 
-    fn read_now(&self, chunk: u32) -> Result<ChunkLookup, ContentError> {
+    fn buffer_for(&self, chunk: u32) -> Vec<u8> {
+        Vec::with_capacity(PROOF_BYTES_MAX + self.layout.bytes_of(chunk))
+    }
+
+    fn read_now(&self, chunk: u32, buffer: Vec<u8>) -> Result<ChunkLookup, ContentError> {
         if !self.expects(chunk) {
             return Ok(ChunkLookup::Missing);
         }
         let was_verified = self.is_verified(chunk);
-        match self.encode(chunk) {
+        match self.encode(chunk, buffer) {
             Ok(encoded) => {
                 self.with_progress(|progress| {
                     if progress.expected.contains(chunk) {
@@ -216,7 +220,7 @@ impl OpenBlob {
                 });
                 Ok(ChunkLookup::Found(self.verified(chunk, encoded)))
             }
-            Err(EncodeError::Io(error)) if !is_damage(&error) => {
+            Err(error) if !is_damage(&error) => {
                 let action = format!("read the blob {}", self.layout.address);
                 Err(ContentError::of_disk(&action, &error))
             }
@@ -233,15 +237,9 @@ impl OpenBlob {
         }
     }
 
-    fn encode(&self, chunk: u32) -> Result<Bytes, EncodeError> {
-        let files = self.files(false).map_err(EncodeError::Io)?;
-        let mut encoded = Vec::with_capacity(PROOF_BYTES_MAX + self.layout.bytes_of(chunk));
-        encode_ranges_validated(
-            &files.data,
-            &files.outboard,
-            &self.layout.ranges_of(chunk),
-            &mut encoded,
-        )?;
+    fn encode(&self, chunk: u32, mut encoded: Vec<u8>) -> io::Result<Bytes> {
+        let files = self.files(false)?;
+        proof::encode(&self.layout, chunk, &files.data, &files.outboard, &mut encoded)?;
         self.record_use(&files.data);
         Ok(encoded.into())
     }
@@ -262,7 +260,7 @@ impl OpenBlob {
         }
     }
 
-    fn record_damage(&self, chunk: u32, error: &EncodeError) -> ChunkLookup {
+    fn record_damage(&self, chunk: u32, error: &io::Error) -> ChunkLookup {
         let _names = self.hold.slot.names.write();
         if !self.expects(chunk) {
             return ChunkLookup::Missing;
@@ -364,6 +362,7 @@ impl OpenBlob {
 
 /// Returns true if an error means that the bytes are lost. One of the process, such as too many open files, does not.
 fn is_damage(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    matches!(error.kind(), NotFound | UnexpectedEof | InvalidData)
         || rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO)
 }

@@ -1,10 +1,13 @@
-//! Verifies the bao encoding of one chunk where it lies.
+//! Makes and verifies the bao encoding of one chunk where it lies.
 //!
 //! The encoding has a pair of hashes for each node from the root down, and then the chunk's bytes. Each has to hash to its half
-//! of the pair before it. Rejected: `bao_tree`'s decoder, which first copies the bytes into a zeroed buffer, at more than half
-//! the cost of hashing them.
+//! of the pair before it. Rejected: `bao_tree`'s encoder and decoder. They pass each chunk through a zeroed buffer of their own,
+//! which costs as much as hashing it, and megabytes for each thread.
+
+use std::io;
 
 use bao_tree::TreeNode;
+use bao_tree::io::sync::{Outboard, ReadAt};
 use bao_tree::iter::BaoChunk;
 use blake3::Hash;
 use blake3::hazmat::{HasherExt as _, Mode, merge_subtrees_non_root, merge_subtrees_root};
@@ -16,6 +19,32 @@ pub(super) struct ProvenChunk<'a> {
     /// The nodes above the chunk, with the hashes of their children.
     pub parents: Vec<(TreeNode, (Hash, Hash))>,
     pub data: &'a [u8],
+}
+
+/// Reads the encoding of a chunk into an empty buffer, and verifies it.
+///
+/// # Errors
+/// `InvalidData` if it does not match the blob's address, or the error of a read.
+pub(super) fn encode(
+    layout: &BlobLayout,
+    chunk: u32,
+    data: &impl ReadAt,
+    outboard: &impl Outboard,
+    encoded: &mut Vec<u8>,
+) -> io::Result<()> {
+    let mismatch = || io::Error::new(io::ErrorKind::InvalidData, "a chunk does not match its hashes");
+    let ranges = layout.ranges_of(chunk);
+    for step in layout.tree().ranges_pre_order_chunks_iter_ref(&ranges, 0) {
+        if let BaoChunk::Parent { node, .. } = step {
+            let (first, second) = outboard.load(node)?.ok_or_else(mismatch)?;
+            encoded.extend_from_slice(first.as_bytes());
+            encoded.extend_from_slice(second.as_bytes());
+        }
+    }
+    let proof_bytes = encoded.len();
+    encoded.resize(proof_bytes + layout.bytes_of(chunk), 0);
+    data.read_exact_at(layout.offset_of(chunk), &mut encoded[proof_bytes..])?;
+    verify(layout, chunk, encoded).map(drop).ok_or_else(mismatch)
 }
 
 /// Returns none unless `encoded` is exactly the encoding of this chunk.
@@ -65,7 +94,7 @@ mod tests {
     use crate::store::files::BlobFolder;
 
     #[test]
-    fn the_encodings_of_bao_tree_pass_and_no_other_bytes_do() {
+    fn encodings_equal_those_of_bao_tree_and_no_other_bytes_pass() {
         let chunk = BlockSize::from_chunk_log(1);
         let tuning = StoreTuning {
             chunk,
@@ -81,6 +110,9 @@ mod tests {
                 encode_ranges_validated(&data[..], &outboard, &layout.ranges_of(index), &mut encoded).unwrap();
                 let own = data.chunks(2048).nth(index as usize).unwrap_or_default();
                 assert_eq!(verify(&layout, index, &encoded).unwrap().data, own);
+                let mut made = Vec::new();
+                encode(&layout, index, &data, &outboard, &mut made).unwrap();
+                assert_eq!(made, encoded, "{size} {index}");
 
                 for other in (0..=layout.chunks()).filter(|other| *other != index) {
                     assert!(verify(&layout, other, &encoded).is_none(), "{size} {index} {other}");
