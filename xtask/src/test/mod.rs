@@ -175,8 +175,11 @@ fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     })
 }
 
-/// Builds the release binary, which the steps of a long run start.
+/// Builds the release binary, which the steps of a long run start, unless the user has named one.
 fn release_build(report: &mut TestRunReport, target: &Path) -> Result<Option<PathBuf>> {
+    if let Some(given) = std::env::var_os(BINARY) {
+        return Ok(Some(given.into()));
+    }
     let mut release = None;
     step(report, report::RELEASE_BUILD, || {
         release = cargo::release_binary(target)?;
