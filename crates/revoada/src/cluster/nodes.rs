@@ -1,7 +1,7 @@
 //! The threads of an embedded cluster's nodes.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -19,6 +19,7 @@ use revoada_mesh::log::RaftLogOptions;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::StoreBackend;
 use revoada_store::admin::{NodeStatus, QuorumState};
+use tokio::net::TcpSocket;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -51,6 +52,7 @@ pub(super) struct EmbeddedNodes {
     /// A node that stores the state, and the time at which the status showed that.
     holder: parking_lot::Mutex<Option<(Instant, String)>>,
     _temporary: Option<tempfile::TempDir>,
+    _reserved_ports: Vec<TcpSocket>,
 }
 
 impl EmbeddedNodes {
@@ -94,7 +96,10 @@ impl EmbeddedNodes {
             }
             Err(_) => found(declaration, &folder, nodes)?,
         };
-        let addresses = free_addresses(genesis.founders().len()).map_err(unusable(&folder))?;
+        let reserved: std::io::Result<Vec<_>> = genesis.founders().values().map(|_| reserve_port()).collect();
+        let reserved = reserved.map_err(unusable(&folder))?;
+        let addresses: std::io::Result<Vec<_>> = reserved.iter().map(TcpSocket::local_addr).collect();
+        let addresses = addresses.map_err(unusable(&folder))?;
         let seeds: SeedNodes = addresses.iter().copied().collect();
         let stop = CancellationToken::new();
         let started = Self {
@@ -102,6 +107,7 @@ impl EmbeddedNodes {
             stop: stop.clone(),
             holder: parking_lot::Mutex::default(),
             _temporary: temporary,
+            _reserved_ports: reserved,
         };
         let bridges = Arc::new(Bridges::default());
         for (founder, listen) in genesis.founders().values().zip(addresses) {
@@ -343,10 +349,11 @@ fn found(declaration: &ClusterDeclaration, folder: &Path, nodes: usize) -> Resul
     Ok(genesis)
 }
 
-fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
-    // All are held until all are known, so that none is given twice.
-    let held: Vec<_> = (0..count)
-        .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
-        .collect::<Result<_, _>>()?;
-    held.iter().map(TcpListener::local_addr).collect()
+/// Reserves a free port of loopback for as long as the socket lives. Linux assigns the port to no other socket, and a node can
+/// still listen on it, because both sockets have `SO_REUSEADDR` and this one does not listen (socket(7)).
+fn reserve_port() -> std::io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
+    Ok(socket)
 }
