@@ -13,17 +13,22 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+#[path = "processes/support/up_folder.rs"]
+mod up_folder;
+
+use up_folder::UpTempDir;
+
 /// Time limit for any step of a cluster of debug builds on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// A cluster that `up --detach` made in a folder of its own; dropping it takes everything away.
-struct Cluster(tempfile::TempDir);
+struct Cluster(UpTempDir);
 
 impl Cluster {
     fn up(arguments: &[&str]) -> Self {
-        let cluster = Self(tempfile::Builder::new().prefix("rvc").tempdir().unwrap());
+        let cluster = Self(UpTempDir::create());
         let ran = cluster.run(&[&["up", "--detach"], arguments].concat());
         assert_eq!(ran.code, 0, "{}", ran.stderr);
         cluster

@@ -324,14 +324,14 @@ mod tests {
 
     #[tokio::test]
     async fn an_etcd_that_comes_later_is_refused_all_the_same_if_it_is_too_old() {
-        // The port is known, and nothing listens on it.
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        drop(listener);
+        // The port is taken, and nothing listens on it.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = socket.local_addr().unwrap();
         let backend = EtcdBackend::open(EtcdConfig::at([format!("http://{address}")]))
             .await
             .unwrap();
-        tokio::spawn(member(TcpListener::bind(address).await.unwrap(), "3.5.1"));
+        tokio::spawn(member(socket.listen(128).unwrap(), "3.5.1"));
         let is_refused = async {
             loop {
                 let health = backend.health().await;

@@ -2,7 +2,6 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -45,6 +44,17 @@ pub fn peer(name: &str, test: &str) -> Option<PathBuf> {
     program
 }
 
+/// Returns a port of 127.0.0.1 that is reserved until the tests end: Linux assigns the port of a bound socket to no other one,
+/// and with `SO_REUSEADDR` a server can still listen on it.
+fn reserved_port() -> u16 {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let port = socket.local_addr().unwrap().port();
+    std::mem::forget(socket);
+    port
+}
+
 /// A cluster of members.
 pub struct Etcd {
     program: PathBuf,
@@ -75,23 +85,16 @@ impl Etcd {
         scheme: &'static str,
         flags: impl FnOnce(&Path) -> Vec<String>,
     ) -> Self {
-        // All ports are held until the last is known, so that none is used twice.
-        let held: Vec<_> = (0..3 * count)
-            .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-            .collect();
-        let ports: Vec<u16> = held.iter().map(|held| held.local_addr().unwrap().port()).collect();
-        drop(held);
         let folder = tempfile::Builder::new().prefix("rv-etcd").tempdir().unwrap();
         let mut etcd = Self {
             program: program.to_owned(),
             flags: flags(folder.path()),
             folder,
-            members: ports
-                .chunks(3)
-                .map(|ports| Member {
-                    client: ports[0],
-                    peer: ports[1],
-                    other: ports[2],
+            members: (0..count)
+                .map(|_| Member {
+                    client: reserved_port(),
+                    peer: reserved_port(),
+                    other: reserved_port(),
                     process: None,
                 })
                 .collect(),

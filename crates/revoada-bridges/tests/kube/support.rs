@@ -2,7 +2,6 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -37,6 +36,17 @@ fn peer(name: &str) -> Option<PathBuf> {
         .filter(|program| program.is_file())
 }
 
+/// Returns a port of 127.0.0.1 that is reserved until the tests end: Linux assigns the port of a bound socket to no other one,
+/// and with `SO_REUSEADDR` a server can still listen on it.
+fn reserved_port() -> u16 {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let port = socket.local_addr().unwrap().port();
+    std::mem::forget(socket);
+    port
+}
+
 /// An API server and its etcd, in a folder of their own. Dropping it kills them.
 pub struct Kubernetes {
     pub folder: TempDir,
@@ -65,15 +75,12 @@ impl Kubernetes {
             return None;
         };
         let alone = ONE_AT_A_TIME.lock().await;
-        let held: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let ports: Vec<u16> = held.iter().map(|held| held.local_addr().unwrap().port()).collect();
-        drop(held);
         let folder = tempfile::Builder::new().prefix("rv-kube").tempdir().unwrap();
         let mut started = Self {
             server,
             store: (etcd, Vec::new()),
-            etcd_port: ports[0],
-            port: ports[1],
+            etcd_port: reserved_port(),
+            port: reserved_port(),
             etcd: None,
             process: None,
             folder,
@@ -85,7 +92,7 @@ impl Kubernetes {
             ("viewers-token", "viewer", "people"),
         ]);
         let client = format!("http://127.0.0.1:{}", started.etcd_port);
-        let peers = format!("http://127.0.0.1:{}", ports[2]);
+        let peers = format!("http://127.0.0.1:{}", reserved_port());
         let words = [
             format!("--data-dir={}", started.path("etcd")),
             format!("--listen-client-urls={client}"),

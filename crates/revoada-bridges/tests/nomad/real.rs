@@ -2,7 +2,6 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -16,6 +15,7 @@ use revoada_store::{ReadOptions, StoreBackend};
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::agent::reserved_port;
 use crate::operators::revisions;
 use crate::support::{DIALECT, PATIENCE, WEB, apply, has, job, parsed, until};
 
@@ -72,8 +72,7 @@ impl Nomad {
     fn start(test: &str, arguments: &'static [&'static str], config: &str) -> Option<Self> {
         let program = program(test)?;
         let folder = tempfile::tempdir().unwrap();
-        let held = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [http, rpc, serf] = held.map(|held| held.local_addr().unwrap().port());
+        let [http, rpc, serf] = [(); 3].map(|()| reserved_port());
         let common = format!(
             "disable_update_check = true\nports {{\n  http = {http}\n  rpc = {rpc}\n  serf = {serf}\n}}\n\
              telemetry {{\n  publish_allocation_metrics = false\n  publish_node_metrics = false\n}}\n"

@@ -33,6 +33,17 @@ use std::time::Duration;
 /// Far longer than any step of these tests takes.
 const SOON: Duration = Duration::from_secs(10);
 
+/// Returns an address that is reserved until the tests end: Linux assigns the port of a bound socket to no other one, and with
+/// `SO_REUSEADDR` a node can still listen on it.
+fn reserved_address() -> SocketAddr {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    std::mem::forget(socket);
+    address
+}
+
 /// Answers every request with a line of text.
 struct Lines;
 
@@ -427,9 +438,7 @@ impl ConnectionGate for Guest {
 async fn an_evicted_node_loses_the_connections_that_it_has() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path());
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    options.config.listen = free.local_addr().unwrap();
-    drop(free);
+    options.config.listen = reserved_address();
     fs::create_dir_all(&options.config.folder).unwrap();
     let slot: ServiceSlot = Arc::new(RwLock::new(Router::new()));
     let services = NodeServices::boot(&options, &slot, &NodeStartReason::Started)
@@ -478,10 +487,7 @@ fn three(folder: &Path) -> Vec<NodeOptions> {
     let draft = prescribed_for("quorum-3m", 3).unwrap();
     let founders = (1..=3).map(|n| (key(n).id(), InitialMember::named(format!("node-{n}"))));
     let genesis = Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), founders, None).unwrap();
-    let addresses: Vec<_> = {
-        let free = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        free.iter().map(|free| free.local_addr().unwrap()).collect()
-    };
+    let addresses = [(); 3].map(|()| reserved_address());
     let of_node = |n: u8| {
         let mut options = options(folder);
         options.config.name = format!("node-{n}");

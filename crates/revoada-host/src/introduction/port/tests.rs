@@ -46,9 +46,11 @@ struct StartingMember {
 
 impl StartingMember {
     async fn new(n: u8, tls: PeerTls) -> Self {
-        let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = free.local_addr().unwrap();
-        drop(free);
+        // It keeps parallel tests from the port until the member listens there.
+        let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+        reserved.set_reuseaddr(true).unwrap();
+        reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = reserved.local_addr().unwrap();
         let secure = tls.server.is_some();
         let introductions = IntroductionServer::new(tls);
         let port = PeerPort::open(&[(address, secure)], &introductions).await.unwrap();

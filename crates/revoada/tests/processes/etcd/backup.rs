@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use revoada::node::config::BackupConfig;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::{PATIENCE, TestCluster, missing, not_run, peer, program, until};
+use crate::support::{PATIENCE, TestCluster, missing, not_run, peer, program, reserved_port, until};
 
 #[path = "../../../../revoada-bridges/tests/etcd/certificates.rs"]
 mod certificates;
@@ -106,17 +105,14 @@ impl RealEtcd {
 
     /// One that has not started, and has no data yet.
     pub fn prepared() -> Result<Self, String> {
-        let held = [0, 1].map(|_| TcpListener::bind(("127.0.0.1", 0)).unwrap());
-        let etcd = Self {
+        Ok(Self {
             process: None,
             program: peer("etcd", "etcd")?,
             folder: tempfile::Builder::new().prefix("rve").tempdir().unwrap(),
-            ports: [0, 1].map(|port: usize| held[port].local_addr().unwrap().port()),
+            ports: [reserved_port(), reserved_port()],
             asks: false,
             auto_tls: false,
-        };
-        drop(held);
-        Ok(etcd)
+        })
     }
 
     /// Restores a snapshot with etcd's own tool, and starts with it.

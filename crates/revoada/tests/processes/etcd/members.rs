@@ -2,7 +2,7 @@
 //! members that come and go, restarts, and how it ends.
 
 use std::io::Write as _;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use serde_json::Value;
 use tonic::Code;
 
 use super::gateway::asked;
-use crate::support::{Channel, Door, PATIENCE, not_run, peer, program, until};
+use crate::support::{Channel, Door, PATIENCE, not_run, peer, program, reserved_port, until};
 
 const READY: &str = "ready to serve client requests";
 
@@ -33,15 +33,10 @@ pub struct Members {
 impl Members {
     pub fn new(count: usize, flags: &[&str], peer_scheme: &'static str) -> Result<Self, String> {
         let ctl = peer("etcdctl", "etcd")?;
-        // All are held until all are known, so that none is given twice.
-        let held: Vec<TcpListener> = (0..2 * count)
-            .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-            .collect();
-        let ports: Vec<u16> = held.iter().map(|held| held.local_addr().unwrap().port()).collect();
         Ok(Self {
             dir: tempfile::Builder::new().prefix("rv").tempdir().unwrap(),
             ctl,
-            ports: ports.chunks(2).map(|pair| (pair[0], pair[1])).collect(),
+            ports: (0..count).map(|_| (reserved_port(), reserved_port())).collect(),
             processes: (0..count).map(|_| None).collect(),
             flags: flags.iter().map(ToString::to_string).collect(),
             peer_scheme,

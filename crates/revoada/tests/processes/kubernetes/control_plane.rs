@@ -1,7 +1,6 @@
 //! The processes of Kubernetes, in a folder of their own.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -10,7 +9,7 @@ use tempfile::TempDir;
 
 use super::PATIENCE;
 use super::api::Api;
-use crate::support::{TestCluster, peer, until};
+use crate::support::{TestCluster, peer, reserved_port, until};
 
 const TOKEN: &str = "secret-token";
 /// Number of log lines of each process that a failed test shows.
@@ -30,10 +29,9 @@ impl ControlPlane {
         let server = peer("kube-apiserver", "kubernetes")?;
         let controllers = peer("kube-controller-manager", "kubernetes")?;
         let folder = tempfile::Builder::new().prefix("rvk").tempdir().unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let started = Self {
             processes: Mutex::default(),
-            port,
+            port: reserved_port(),
             certificate: folder.path().join("server.crt"),
             folder,
         };

@@ -8,11 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use serde_json::Value;
-use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::support::{Door, PATIENCE, free_address, until};
+use crate::support::{Door, PATIENCE, UpTempDir, free_address, until};
 
 /// Number of lines of each node's log that a failed test shows.
 const LOG_TAIL_LINES: usize = 15;
@@ -21,7 +20,7 @@ const LOG_TAIL_LINES: usize = 15;
 pub struct LocalCluster {
     /// The program that commands run, `start` and `up` among them: it is also the one that they start nodes with.
     pub program: PathBuf,
-    temporary: TempDir,
+    temporary: UpTempDir,
 }
 
 /// The end of a command.
@@ -36,7 +35,7 @@ impl LocalCluster {
     pub fn new(program: impl Into<PathBuf>) -> Self {
         Self {
             program: program.into(),
-            temporary: tempfile::Builder::new().prefix("rv").tempdir().unwrap(),
+            temporary: UpTempDir::create(),
         }
     }
 

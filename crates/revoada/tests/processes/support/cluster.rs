@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use revoada::attest::{Digest, Role, TrustedKeys};
@@ -23,7 +21,7 @@ use revoada_mesh::identity;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::{PATIENCE, until};
+use super::{PATIENCE, free_address, own_loopback, until};
 
 /// Number of lines of a node's log that a failed test shows.
 const TAIL_LINES: usize = 25;
@@ -662,25 +660,6 @@ fn shown(status: &ClusterStatus) -> String {
         )
     });
     format!("{:?} {:?}", status.cluster, nodes.collect::<Vec<_>>())
-}
-
-/// An address of loopback that no other cluster of this machine's tests has, so that a node finds its port free again
-/// after it was down: an outgoing connection has 127.0.0.1, whatever it calls on loopback.
-pub fn own_loopback() -> IpAddr {
-    static NEXT: AtomicU8 = AtomicU8::new(1);
-    let [high, low] = (std::process::id() as u16).to_be_bytes();
-    Ipv4Addr::new(127, 128 | high, low, NEXT.fetch_add(1, Ordering::SeqCst)).into()
-}
-
-/// A free port of a host which no other listener of these tests was given, running or not; none where the host is elsewhere.
-pub fn free_address(host: IpAddr) -> Option<SocketAddr> {
-    static GIVEN: Mutex<BTreeSet<SocketAddr>> = Mutex::new(BTreeSet::new());
-    loop {
-        let address = TcpListener::bind((host, 0)).ok()?.local_addr().unwrap();
-        if GIVEN.lock().unwrap().insert(address) {
-            return Some(address);
-        }
-    }
 }
 
 /// Two free ports per host: for other nodes, and for programs.

@@ -3,6 +3,7 @@
 //! A test holds the processes by their pids and speaks to them over their control sockets, as an operator would; it
 //! never looks into them. Rejected: nodes on threads of the test, which cannot be killed, paused or cut off.
 
+mod addresses;
 mod caller;
 mod cluster;
 mod disk;
@@ -15,6 +16,7 @@ mod recorder;
 mod site;
 mod strace;
 mod tools;
+mod up_folder;
 pub mod wire;
 
 use std::time::Duration;
@@ -22,10 +24,9 @@ use std::time::Duration;
 use revoada_mesh::failpoints::Point;
 use tokio::time::Instant;
 
+pub use addresses::{free_address, own_loopback, reserved_port};
 pub use caller::counted;
-pub use cluster::{
-    NodeProcess, TestCluster, config_map, free_address, own_loopback, patient, program, program_with_failpoints,
-};
+pub use cluster::{NodeProcess, TestCluster, config_map, patient, program, program_with_failpoints};
 pub use disk::{OwnDisk, SLOW_WRITES_PER_SECOND};
 pub use etcd::ETCD_QUOTA_BYTES;
 pub use grpc::{Channel, Door};
@@ -36,6 +37,7 @@ pub use recorder::{Chance, Recorder};
 pub use site::{Machine, Site};
 pub use strace::{Strace, Sync};
 pub use tools::{judged_by_porcupine, left_out, library_for_clocks, missing, not_run, peer};
+pub use up_folder::UpTempDir;
 
 /// Failpoints that every node reaches, whoever leads, as soon as anything is written.
 pub const WRITES: &[Point] = &[
