@@ -11,7 +11,7 @@ use revoada::store::admin::{ClusterStatus, RoleRequest};
 use revoada::{Bridges, NativeFaces, system};
 use tokio_util::sync::CancellationToken;
 
-use crate::support::{Load, PATIENCE, TestCluster, library_for_clocks, not_run, until};
+use crate::support::{Load, PATIENCE, TestCluster, library_for_clocks, not_run, steady, until};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -75,7 +75,7 @@ impl Drop for Threads {
 
 #[tokio::test]
 async fn a_clock_set_back_on_the_leader_loses_nothing_and_the_chain_still_verifies() {
-    let mut cluster = TestCluster::prepare("cluster-3m-nw", 5);
+    let mut cluster = TestCluster::prepare_as("cluster-3m-nw", 5, steady);
     let nodes = Threads::start(&mut cluster);
     let (leader, status) = cluster.settled().await;
     let load = Load::start(&cluster.sockets(), 4, "clock");
@@ -91,7 +91,7 @@ async fn the_clock_of_one_process_is_set_back_and_nothing_is_lost() {
         Ok(library) => library,
         Err(missing) => return not_run("the clock of one process", &missing),
     };
-    let mut cluster = TestCluster::prepare("cluster-3m-nw", 5);
+    let mut cluster = TestCluster::prepare_as("cluster-3m-nw", 5, steady);
     cluster.nodes.iter_mut().for_each(|node| node.with_own_clock(&library));
     cluster.start_all();
     let (leader, status) = cluster.settled().await;

@@ -251,7 +251,7 @@ async fn each_acknowledged_write_is_synced_by_a_majority_as_seen_from_outside() 
     if let Some(reason) = Strace::missing() {
         return not_run("the count of syncs", &reason);
     }
-    let cluster = TestCluster::start("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady("quorum-3m", 3).await;
     let leader = cluster.leader().await;
     let attach = |node| Strace::attach(node, cluster.path());
     let traced: Vec<_> = cluster.nodes.iter().map(attach).collect();

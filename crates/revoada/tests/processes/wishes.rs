@@ -7,7 +7,7 @@ use crate::support::{PATIENCE, TestCluster};
 
 #[tokio::test]
 async fn a_change_that_is_waited_for_is_over_when_it_is_answered() {
-    let cluster = TestCluster::start("cluster-3m-nw", 5).await;
+    let cluster = TestCluster::start_steady("cluster-3m-nw", 5).await;
     let (followers, workers) = cluster.followers_and_workers().await;
     let leader = cluster.leader().await;
     // One asks the leader and the other a node that has to ask it; either is answered to the question after it at once.

@@ -52,7 +52,7 @@ async fn remote(node: &NodeProcess, token: &str) -> Client {
 
 #[tokio::test]
 async fn any_node_shows_who_did_what_on_all_nodes_and_the_export_verifies_offline() {
-    let mut cluster = TestCluster::start_patient("cluster-3m-nw", 4).await;
+    let mut cluster = TestCluster::start_steady("cluster-3m-nw", 4).await;
     let (leader, status) = cluster.settled().await;
     let other = |voter| {
         let found = status.nodes.iter().find(|node| node.voter == voter && !node.leader);

@@ -10,7 +10,7 @@ use revoada::client::{Client, ClientOptions, Endpoint};
 use revoada_net::ssh::{self, SshAgent, SshError, SshKeyFile, SshPublicKey};
 use serde_json::{Value, json};
 
-use crate::support::{PATIENCE, TestCluster, not_run, program, until};
+use crate::support::{PATIENCE, TestCluster, not_run, program, steady, until};
 
 /// A process that ends with the test.
 struct HelperProcess(Child);
@@ -159,7 +159,7 @@ async fn a_user_logs_in_once_and_works_until_the_user_is_removed() {
     for name in ["people", "strangers"] {
         client_certificate(ada.home.path(), name);
     }
-    let mut cluster = TestCluster::prepare("quorum-3m", 3);
+    let mut cluster = TestCluster::prepare_as("quorum-3m", 3, steady);
     let mut urls = Vec::new();
     for node in &mut cluster.nodes {
         let listen = node.config.http.as_ref().unwrap().listen;

@@ -226,7 +226,7 @@ fn files(folder: &Path) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_client_of_etcd_sees_a_revision_go_back_when_a_backup_is_restored() {
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let ctl = match Ctl::of(cluster.etcd_endpoints()) {
         Ok(ctl) => ctl,
         Err(missing) => return not_run("a backup restored under etcd's clients", &missing),
@@ -351,7 +351,7 @@ async fn a_snapshot_that_etcd_made_begins_a_new_cluster_with_the_same_revisions(
     let saved = saved.to_str().unwrap();
     source.run(&["snapshot", "save", saved]);
 
-    let mut cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let mut cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let plan = told(&cluster, &["migrate", "--from", saved, "--plan"]).await;
     assert_eq!((&plan["keys"], &plan["leases"]), (&48.into(), &1.into()), "{plan}");
     let migrated = told(&cluster, &["migrate", "--from", saved, "--yes"]).await;
@@ -411,7 +411,7 @@ async fn a_migration_whose_etcd_is_killed_in_the_middle_goes_on_where_it_was() {
     source.run(&["put", "leased", "x", "--lease", &lease]);
     source.run(&["put", "shared", "the same"]);
 
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let here = Ctl::of(cluster.etcd_endpoints()).unwrap();
     here.run(&["put", "others", "stays"]);
     here.run(&["put", "shared", "the same"]);

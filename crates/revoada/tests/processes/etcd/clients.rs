@@ -94,7 +94,7 @@ async fn recipes_of_etcds_own_packages_work() {
         Ok(program) => program,
         Err(missing) => return not_run("recipes of etcd's own client packages", &missing),
     };
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
 
     let told = run(&cluster, &program, &["mutex", "--sessions", "5", "--turns", "6"]).await;
     let turns: Vec<_> = told.iter().filter(|line| line["what"] != "counted").collect();
@@ -137,7 +137,7 @@ async fn wrappers_of_etcds_own_packages_work() {
         Ok(program) => program,
         Err(missing) => return not_run("wrappers of etcd's own client packages", &missing),
     };
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
 
     let told = run(&cluster, &program, &["namespace"]).await;
     let inside = of(&told, "inside")[0];

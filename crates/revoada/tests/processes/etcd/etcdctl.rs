@@ -5,7 +5,7 @@ use crate::support::{TestCluster, not_run, until};
 
 #[tokio::test]
 async fn etcdctl_reads_writes_and_watches() {
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let ctl = match Etcdctl::of(&cluster) {
         Ok(ctl) => ctl,
         Err(missing) => return not_run("etcdctl's keys", &missing),
@@ -59,7 +59,7 @@ async fn etcdctl_reads_writes_and_watches() {
 
 #[tokio::test]
 async fn etcdctl_holds_leases_locks_and_elections() {
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let ctl = match Etcdctl::of(&cluster) {
         Ok(ctl) => ctl,
         Err(missing) => return not_run("etcdctl's leases", &missing),
@@ -109,7 +109,7 @@ async fn etcdctl_holds_leases_locks_and_elections() {
 
 #[tokio::test]
 async fn etcdctl_asks_members_and_their_state() {
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let ctl = match Etcdctl::of(&cluster) {
         Ok(ctl) => ctl,
         Err(missing) => return not_run("etcdctl's members", &missing),
@@ -173,7 +173,7 @@ async fn etcdctl_checks_the_performance_of_a_cluster() {
 
 #[tokio::test]
 async fn etcdctl_asks_for_passwords_where_they_are_wanted() {
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let mut ctl = match Etcdctl::of(&cluster) {
         Ok(ctl) => ctl,
         Err(missing) => return not_run("etcdctl's users", &missing),

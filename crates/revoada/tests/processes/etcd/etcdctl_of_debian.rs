@@ -5,7 +5,7 @@ use crate::support::{TestCluster, not_run, until};
 
 #[tokio::test]
 async fn etcdctl_of_debian_reads_writes_watches_and_locks() {
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let ctl = match Etcdctl::of_debian(&cluster) {
         Ok(ctl) => ctl,
         Err(missing) => return not_run("the keys of Debian's etcdctl", &missing),
@@ -63,7 +63,7 @@ async fn etcdctl_of_debian_reads_writes_watches_and_locks() {
 
 #[tokio::test]
 async fn etcdctl_of_debian_asks_members_their_state_snapshots_and_passwords() {
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let mut ctl = match Etcdctl::of_debian(&cluster) {
         Ok(ctl) => ctl,
         Err(missing) => return not_run("the members of Debian's etcdctl", &missing),

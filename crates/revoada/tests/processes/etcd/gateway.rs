@@ -19,7 +19,7 @@ async fn patroni_and_etcd3gw_work_with_the_gateway() {
         Ok(python) => python,
         Err(missing) => return not_run("clients of the JSON gateway", &missing),
     };
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let address = cluster.etcd_doors()[0].address;
     let mut command = Command::new(python);
     command

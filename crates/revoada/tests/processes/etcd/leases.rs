@@ -7,7 +7,7 @@ use revoada_etcd_api::etcdserverpb::{
     RangeRequest,
 };
 
-use crate::support::{Channel, Door, PATIENCE, TestCluster, library_for_clocks, not_run, until};
+use crate::support::{Channel, Door, PATIENCE, TestCluster, library_for_clocks, not_run, steady, until};
 
 const KEY: &[u8] = b"leased";
 /// In seconds.
@@ -71,7 +71,7 @@ async fn a_lease_lives_as_long_as_it_says_by_whichever_node_and_clock() {
         Ok(library) => library,
         Err(missing) => return not_run("leases beside wrong clocks", &missing),
     };
-    let mut cluster = TestCluster::prepare_with_etcd("quorum-3m", 3);
+    let mut cluster = TestCluster::prepare_with_etcd_as("quorum-3m", 3, steady);
     cluster.nodes.iter_mut().for_each(|node| node.with_own_clock(&library));
     cluster.start_all();
     let (leader, _) = cluster.settled().await;

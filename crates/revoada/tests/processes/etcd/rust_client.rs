@@ -31,7 +31,7 @@ async fn everything_that_the_rust_crate_etcd_client_asks_is_answered() {
         Ok(program) => program,
         Err(missing) => return not_run("the Rust crate etcd-client", &missing),
     };
-    let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
 
     let compacted = "etcdserver: mvcc: required revision has been compacted";
     assert_eq!(

@@ -55,7 +55,7 @@ async fn etcdctl_saves_no_resource_and_a_restore_of_its_file_deletes_none() {
 
 #[tokio::test]
 async fn what_etcdctl_saved_is_whole_and_is_restored_into_another_cluster() {
-    let source = TestCluster::start_with_etcd("quorum-3m", 3).await;
+    let source = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let target = TestCluster::start_with_etcd("solo", 1).await;
     let (mut from, to, etcdutl) = match (Etcdctl::of(&source), Etcdctl::of(&target), peer("etcdutl", "etcd")) {
         (Ok(from), Ok(to), Ok(etcdutl)) => (from, to, etcdutl),

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::JobsRig;
-use super::rig::{printed, succeeds};
+use super::rig::{declare_steady, printed, succeeds};
 use crate::support::{Hosts, PATIENCE, missing, not_run, until};
 
 /// `db` and `web` both listen on port 80, and neither publishes it.
@@ -112,7 +112,7 @@ async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deploymen
         return not_run("jobs::containers", &why);
     }
     let hosts = Hosts::new(3);
-    let mut rig = JobsRig::prepare_on(&hosts, "quorum-3m");
+    let mut rig = JobsRig::prepare_on_as(&hosts, "quorum-3m", declare_steady);
     with_podman(&mut rig);
     rig.start().await;
     rig.file("compose.yaml", COMPOSE);

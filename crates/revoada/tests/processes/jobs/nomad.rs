@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use revoada::node::config::VolumeConfig;
 use serde_json::{Value, json};
 
-use super::rig::{is_alive, printed, succeeds};
+use super::rig::{declare_steady, is_alive, printed, succeeds};
 use super::{JobsRig, raw_job};
 use crate::support::{PATIENCE, not_run, peer, until};
 
@@ -66,7 +66,7 @@ async fn the_nomad_command_runs_a_job_through_any_node_as_far_as_its_token_allow
         Ok(program) => program,
         Err(why) => return not_run("jobs::nomad", &why),
     };
-    let mut rig = JobsRig::prepare("quorum-3m", 3);
+    let mut rig = JobsRig::prepare_as("quorum-3m", 3, declare_steady);
     rig.start().await;
     let follower = (rig.cluster.leader().await + 1) % 3;
     let as_user = |token: &str, arguments: &[&str]| nomad(&program, &rig, follower, token, arguments);

@@ -11,7 +11,7 @@ use revoada::core::declaration::{DraftDeclaration, FabricFace, FaceSpec};
 use revoada::node::config::JobsConfig;
 use serde_json::{Value, json};
 
-use crate::support::{Hosts, PATIENCE, TestCluster, free_address, own_loopback, patient, program, until};
+use crate::support::{Hosts, PATIENCE, TestCluster, free_address, own_loopback, patient, program, steady, until};
 
 /// A cluster that runs jobs. Dropping it kills its tasks too.
 pub struct JobsRig {
@@ -33,6 +33,12 @@ pub fn raw_job(id: &str, script: &str) -> Value {
 fn declare(draft: &mut DraftDeclaration) {
     let region = "global".to_owned();
     draft.face = FabricFace::new(FaceSpec::Nomad { region });
+}
+
+/// Declares the Nomad API in a cluster that is [`steady`].
+pub fn declare_steady(draft: &mut DraftDeclaration) {
+    declare(draft);
+    steady(draft);
 }
 
 impl JobsRig {
@@ -59,6 +65,11 @@ impl JobsRig {
 
     /// Prepares a node on each host.
     pub fn prepare_on(hosts: &Hosts, topology: &str) -> Self {
+        Self::prepare_on_as(hosts, topology, declare)
+    }
+
+    /// As [`Self::prepare_on`], with the API that `declare` sets.
+    pub fn prepare_on_as(hosts: &Hosts, topology: &str, declare: fn(&mut DraftDeclaration)) -> Self {
         let addresses: Vec<IpAddr> = hosts.addresses();
         let mut cluster = TestCluster::prepare_as_at(topology, &addresses, declare);
         for (host, node) in cluster.nodes.iter_mut().enumerate() {

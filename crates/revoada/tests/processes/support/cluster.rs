@@ -389,6 +389,14 @@ impl TestCluster {
         cluster
     }
 
+    /// The same as [`Self::start`], of a cluster that is [`steady`].
+    pub async fn start_steady(topology: &str, count: usize) -> Self {
+        let mut cluster = Self::prepare_as(topology, count, steady);
+        cluster.start_all();
+        cluster.settled().await;
+        cluster
+    }
+
     pub fn start_all(&mut self) {
         self.nodes.iter_mut().for_each(NodeProcess::start);
     }
@@ -675,4 +683,11 @@ fn free_addresses(hosts: &[IpAddr]) -> Vec<(SocketAddr, SocketAddr)> {
 pub fn patient(draft: &mut DraftDeclaration) {
     draft.strategy.membership.failsafe_timeout = Duration::from_secs(10);
     draft.strategy.reconciliation = Duration::from_secs(11);
+}
+
+/// As [`patient`], and a leader that stalls for half a second keeps its place: for tests whose subject is not an election, and
+/// which keep track of the leader or send a write only once.
+pub fn steady(draft: &mut DraftDeclaration) {
+    patient(draft);
+    draft.strategy.consensus.election_timeout = Duration::from_millis(600);
 }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use revoada::core::declaration::{DraftDeclaration, FabricFace};
 use revoada::node::config::{EtcdApiConfig, Quota};
 
-use super::{Door, Hosts, TestCluster, free_address};
+use super::{Door, Hosts, TestCluster, free_address, steady};
 
 /// The room that keys of these clusters have, which is not what they would have by themselves.
 pub const ETCD_QUOTA_BYTES: u64 = 3 << 30;
@@ -21,7 +21,23 @@ impl TestCluster {
 
     /// The same, before its first start.
     pub fn prepare_with_etcd(topology: &str, count: usize) -> Self {
-        let mut cluster = Self::prepare_as(topology, count, |draft| draft.face = FabricFace::etcd());
+        Self::prepare_with_etcd_as(topology, count, |_| {})
+    }
+
+    /// The same as [`Self::start_with_etcd`], of a cluster that is [`steady`].
+    pub async fn start_steady_with_etcd(topology: &str, count: usize) -> Self {
+        let mut cluster = Self::prepare_with_etcd_as(topology, count, steady);
+        cluster.start_all();
+        cluster.settled().await;
+        cluster
+    }
+
+    /// The same as [`Self::prepare_with_etcd`], of a declaration that is not quite the prescribed one.
+    pub fn prepare_with_etcd_as(topology: &str, count: usize, change: fn(&mut DraftDeclaration)) -> Self {
+        let mut cluster = Self::prepare_as(topology, count, |draft| {
+            draft.face = FabricFace::etcd();
+            change(draft);
+        });
         for node in &mut cluster.nodes {
             let listen = free_address(node.config.listen.ip()).unwrap();
             node.config.etcd = Some(EtcdApiConfig {

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 pub use addresses::{free_address, own_loopback, reserved_port};
 pub use caller::counted;
-pub use cluster::{NodeProcess, TestCluster, config_map, patient, program, program_with_failpoints};
+pub use cluster::{NodeProcess, TestCluster, config_map, patient, program, program_with_failpoints, steady};
 pub use disk::{OwnDisk, SLOW_WRITES_PER_SECOND};
 pub use etcd::ETCD_QUOTA_BYTES;
 pub use grpc::{Channel, Door};
