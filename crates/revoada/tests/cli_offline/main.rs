@@ -627,11 +627,16 @@ fn a_name_that_no_resource_can_have_is_refused_before_a_cluster_is_looked_for() 
 
 #[test]
 fn the_log_of_a_node_that_runs_as_a_service_comes_from_the_journal() {
-    use std::os::unix::fs::PermissionsExt as _;
-
     let folder = Folder::new();
-    let journal = folder.write("journalctl", "#!/bin/sh\necho \"$@\"\n");
-    std::fs::set_permissions(journal, std::fs::Permissions::from_mode(0o755)).unwrap();
+    // A child writes it: a file that this process has open for writing while it forks cannot be executed.
+    let install = |script: &str| {
+        let mut command = Command::new("install");
+        command
+            .arg(folder.write("script", script))
+            .arg(folder.0.path().join("journalctl"));
+        assert!(command.status().unwrap().success());
+    };
+    install("#!/bin/sh\necho \"$@\"\n");
     let logs = |arguments: &[&str]| {
         let mut command = command(folder.0.path());
         command.args(["logs", "node/node-1"]).args(arguments);
@@ -645,7 +650,7 @@ fn the_log_of_a_node_that_runs_as_a_service_comes_from_the_journal() {
     let refused = logs(&["-n", "default"]);
     assert_eq!(refused.code, 2, "{}", refused.stderr);
     assert!(refused.stderr.contains("-n is the number of"), "{}", refused.stderr);
-    folder.write("journalctl", "#!/bin/sh\n");
+    install("#!/bin/sh\n");
     let empty = logs(&[]);
     assert_eq!(empty.code, 1, "{}", empty.stderr);
     assert!(empty.stderr.contains("no entries of the service"), "{}", empty.stderr);

@@ -128,6 +128,16 @@ fn arm(cluster: &TestCluster, victim: usize, point: Point) {
     cluster.nodes[victim].arm(&format!("{}=return", point.name()));
 }
 
+/// Arms a process that runs, and waits until it has read the failpoint: it could pass the point before that.
+async fn arm_running(cluster: &TestCluster, victim: usize, point: Point) {
+    arm(cluster, victim, point);
+    until("the node is armed", PATIENCE, async || {
+        let armed = cluster.nodes[victim].is_armed();
+        armed.then_some(()).ok_or_else(|| "not yet".to_owned())
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_node_that_dies_at_any_step_of_a_write_loses_nothing() {
     let mut cluster = armable("cluster-3m-nw", 5);
@@ -173,7 +183,7 @@ async fn a_voter_that_dies_at_its_vote_does_not_vote_twice() {
     for &point in VOTES {
         let leader = cluster.leader().await;
         let (followers, _) = cluster.followers_and_workers().await;
-        arm(&cluster, followers[0], point);
+        arm_running(&cluster, followers[0], point).await;
         cluster.nodes[leader].kill();
         dies_at(&mut cluster, followers[0], point).await;
         come_back(&mut cluster, &[leader, followers[0]]).await;
@@ -199,13 +209,7 @@ async fn a_leader_that_dies_in_the_middle_of_a_change_of_roles_leaves_nothing_ha
         let (followers, _) = cluster.followers_and_workers().await;
         let leader = cluster.leader().await;
         let client = cluster.nodes[leader].client();
-        arm(&cluster, leader, point);
-        // A request may be done before the process reads the failpoint that was armed.
-        until("the leader is armed", PATIENCE, async || {
-            let armed = cluster.nodes[leader].is_armed();
-            armed.then_some(()).ok_or_else(|| "not yet".to_owned())
-        })
-        .await;
+        arm_running(&cluster, leader, point).await;
         // An operator's request, and not a failure: two voters that are down at once would leave no quorum of three.
         let name = cluster.nodes[followers[0]].name().to_owned();
         let wish = tokio::spawn(async move { client.request_role(&name, RoleRequest::Quarantine, false).await });

@@ -263,7 +263,15 @@ async fn a_join_that_is_killed_at_any_step_is_one_membership() {
     for (round, step) in STEPS.iter().enumerate() {
         let token = machines[0].token(&["--name", "new"]);
         let leader = leader(&machines).await;
-        fs::write(machines[leader].failpoints(), format!("{}=return", step.name())).unwrap();
+        let (file, action) = (machines[leader].failpoints(), format!("{}=return", step.name()));
+        fs::write(&file, &action).unwrap();
+        // Only the join reaches the points of a transition, and it may be over before the leader reads the file.
+        until("the leader is armed, or has died", PATIENCE, async || {
+            let armed = fs::read_to_string(file.with_extension("armed")).unwrap_or_default();
+            let is_armed = armed == action || machines[leader].status().await.is_err();
+            is_armed.then_some(()).ok_or(armed)
+        })
+        .await;
         let mut joining = newcomer.spawn(&["join"], &token);
         if round % 2 == 0 {
             tokio::time::sleep(Duration::from_millis(chance.below(200))).await;

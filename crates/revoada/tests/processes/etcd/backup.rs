@@ -656,7 +656,12 @@ async fn a_backup_without_a_quorum_or_a_folder_says_so_and_loses_nothing() {
         .await
         .expect("one is made")
         .unwrap();
-    assert_eq!(files(backups.path()).len(), 2);
+    // The next backup may be under way by now.
+    until("two backups are kept", PATIENCE, async || {
+        let kept = files(backups.path());
+        (kept.len() == 2).then_some(()).ok_or(format!("{kept:?}"))
+    })
+    .await;
     interrupt(&going);
     let ended = tokio::task::spawn_blocking(move || going.wait().unwrap())
         .await
