@@ -357,3 +357,16 @@ fn reserve_port() -> std::io::Result<TcpSocket> {
     socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
     Ok(socket)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reserved_port_is_taken_and_a_node_can_listen_on_it() {
+        let reserved = reserve_port().unwrap();
+        let address = reserved.local_addr().unwrap();
+        assert!(TcpSocket::new_v4().unwrap().bind(address).is_err());
+        std::net::TcpListener::bind(address).unwrap();
+    }
+}
