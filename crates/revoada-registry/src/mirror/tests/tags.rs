@@ -55,7 +55,7 @@ async fn the_newest_known_tag_is_used_only_while_upstream_is_down() {
     };
     assert_eq!(tokio::join!(mirror.tag("1", NOBODY), wait).0, Ok(image.digest()));
 
-    upstream.stop().await;
+    let _port = upstream.stop().await;
     mirror.other_node().pull(&image, NOBODY).await;
     let error = mirror.manifest(ImageReference::Tag("2".to_owned()), NOBODY).await;
     assert!(error.unwrap_err().message.contains("/team/app:2, and 127.0.0.1:"));

@@ -16,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, MutexGuard};
 use revoada_content::ImageDigest;
 use serde_json::json;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
@@ -157,10 +157,14 @@ impl MockUpstream {
         state.requests.iter().filter(|request| request.contains(text)).count()
     }
 
-    /// Closes its port.
-    pub async fn stop(&mut self) {
+    /// Closes its port. The returned socket refuses connections, and keeps the mocks of other tests from taking the port.
+    pub async fn stop(&mut self) -> TcpSocket {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
         self.server.abort();
         (&mut self.server).await.unwrap_err();
+        socket.bind(self.address).unwrap();
+        socket
     }
 }
 

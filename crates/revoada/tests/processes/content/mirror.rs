@@ -11,7 +11,8 @@ use revoada_content::ImageDigest;
 use serde_json::json;
 
 use super::images::{RegistryClient, TestImage};
-use crate::support::{PATIENCE, TestCluster, free_address, own_loopback, patient, until};
+use super::steady;
+use crate::support::{PATIENCE, TestCluster, free_address, own_loopback, until};
 
 const RIGHT: &str = "ana:right-password";
 const WRONG: &str = "ana:wrong-password";
@@ -116,7 +117,7 @@ impl MirrorUser {
 async fn nodes_mirror_public_and_private_images_and_serve_them_while_upstream_is_down() {
     let [open, closed] = [(); 2].map(|()| free_address(own_loopback()).unwrap());
     let mut cluster = TestCluster::prepare_as("quorum-3m", 3, |draft| {
-        patient(draft);
+        steady(draft);
         draft.strategy.content.upstreams = vec![format!("http://{open}"), format!("http://{closed}")];
     });
     let nodes = RegistryClient::enable(&mut cluster);

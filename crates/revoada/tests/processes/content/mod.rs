@@ -6,3 +6,15 @@ mod mirror;
 mod registry;
 mod rollout;
 mod work;
+
+use std::time::Duration;
+
+use revoada::core::declaration::DraftDeclaration;
+
+/// Lets a cluster keep its roles and its leader on a busy machine. An election fails the writes that are under way.
+fn steady(draft: &mut DraftDeclaration) {
+    crate::support::patient(draft);
+    if draft.strategy.consensus.size > 1 {
+        draft.strategy.consensus.election_timeout = Duration::from_millis(1_500);
+    }
+}

@@ -1,6 +1,6 @@
 //! The registry of real nodes, with OCI's conformance suite and the clients that people use.
 
-mod clients;
+pub mod clients;
 
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
 use std::process::Command;
@@ -114,8 +114,11 @@ async fn an_image_outlives_the_node_that_took_it_and_another_takes_over_the_list
         assert!(pulled == image);
     }
     if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
-        let taken = TcpListener::bind((Ipv6Addr::LOCALHOST, shared.port)).unwrap_err();
-        assert_eq!(taken.kind(), std::io::ErrorKind::AddrInUse);
+        until("the node listens on ::1 too", PATIENCE, async || {
+            let connected = TcpStream::connect((Ipv6Addr::LOCALHOST, shared.port)).await;
+            connected.map_err(|error| error.to_string())
+        })
+        .await;
     }
 }
 
@@ -197,11 +200,11 @@ async fn a_layer_that_does_not_fit_on_the_disk_is_refused_and_leaves_its_room() 
 /// Moves a tag through all nodes in turn, while two readers for each node ask for it.
 async fn no_request_gets_an_older_manifest(requests: u64, pushes_min: u64) {
     let (cluster, registries) = start("cluster-3m-nw", 5).await;
-    let (_, status) = cluster.settled().await;
-    assert!(
-        status.nodes.iter().any(|node| !node.voter && !node.learner),
-        "all nodes replicate: {status:?}"
-    );
+    cluster
+        .seen("a node does not replicate", PATIENCE, |status| {
+            status.nodes.iter().any(|node| !node.voter && !node.learner)
+        })
+        .await;
     let image = TestImage::of_file(b"shop");
     // A busy machine causes elections, during which requests fail.
     until("the blobs are pushed", PATIENCE, async || {

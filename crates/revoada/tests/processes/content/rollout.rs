@@ -11,8 +11,9 @@ use revoada::core::declaration::{
 };
 use serde_json::{Value, json};
 
+use super::steady;
 use crate::released::local_cluster::LocalCluster;
-use crate::support::{Load, PATIENCE, Site, TestCluster, patient, program, until};
+use crate::support::{Load, PATIENCE, Site, TestCluster, program, until};
 
 /// A key of minisign, and the programs that it has signed.
 struct ReleaseDesk(tempfile::TempDir);
@@ -34,7 +35,7 @@ impl ReleaseDesk {
     }
 
     fn declare(&self, draft: &mut DraftDeclaration) {
-        patient(draft);
+        steady(draft);
         let public = fs::read_to_string(self.path("public")).unwrap();
         draft.strategy.content.release_keys = vec![public.lines().nth(1).unwrap().to_owned()];
     }

@@ -12,8 +12,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use super::images::{RegistryClient, TestImage};
+use super::steady;
 use crate::jobs::{JobsRig, raw_job};
-use crate::support::{Hosts, PATIENCE, missing, not_run, patient, program, until};
+use crate::support::{Hosts, PATIENCE, missing, not_run, program, until};
 
 /// A task that prints the file `/version` of its image once.
 const JOB: &str = r#"job "NAME" {
@@ -160,7 +161,7 @@ async fn a_user_pushes_after_a_login_and_people_and_jobs_run_the_image_on_other_
     let [first, second, untrusted] = [0, 1, 2].map(|number| ShellHost::new(&hosts, number, folder.path()));
     let mut draft = prescribed_for("cluster-3m-nw", 4).unwrap();
     with_jobs(&mut draft);
-    patient(&mut draft);
+    steady(&mut draft);
     let declaration = ClusterDeclaration::prove(draft)
         .unwrap()
         .render(DeclarationFormat::Yaml);

@@ -11,7 +11,7 @@ use crate::content::images::{RegistryClient, TestImage};
 use crate::support::{PATIENCE, missing, not_run, until};
 
 /// A client program.
-struct ImageTool {
+pub struct ImageTool {
     program: &'static str,
     /// Its first arguments.
     options: Vec<String>,
@@ -19,7 +19,7 @@ struct ImageTool {
 }
 
 impl ImageTool {
-    fn new(program: &'static str, options: &str, folder: &Path, registry: &RegistryClient) -> Self {
+    pub fn new(program: &'static str, options: &str, folder: &Path, registry: &RegistryClient) -> Self {
         let settings = format!("[[registry]]\nlocation = \"{}\"\ninsecure = true\n", registry.host());
         fs::write(folder.join("registries.conf"), settings).unwrap();
         let engine = "[engine]\ncgroup_manager = \"cgroupfs\"\nevents_logger = \"none\"\nlock_type = \"file\"\n";
@@ -34,7 +34,7 @@ impl ImageTool {
     }
 
     /// Runs it with arguments that spaces separate. Returns its output, or its error.
-    fn run(&self, arguments: &str) -> Result<String, String> {
+    pub fn run(&self, arguments: &str) -> Result<String, String> {
         let output = Command::new("timeout")
             .args(["120", self.program])
             .args(&self.options)
@@ -54,7 +54,7 @@ impl ImageTool {
     }
 
     #[track_caller]
-    fn fails(&self, arguments: &str, reason: &str) {
+    pub fn fails(&self, arguments: &str, reason: &str) {
         let error = self.run(arguments).unwrap_err();
         assert!(error.contains(reason), "{error}");
     }
@@ -136,10 +136,10 @@ async fn podman_logs_in_pushes_and_pulls() {
 }
 
 /// A containerd, which is killed when this is dropped.
-struct PrivateContainerd(Child);
+pub struct PrivateContainerd(Child);
 
 impl PrivateContainerd {
-    fn start(folder: &Path) -> Self {
+    pub fn start(folder: &Path) -> Self {
         let at = folder.display();
         let settings = format!(
             "version = 2\nroot = \"{at}/root\"\nstate = \"{at}/state\"\n\
