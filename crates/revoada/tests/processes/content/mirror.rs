@@ -1,4 +1,4 @@
-//! The mirror between real peers: skopeo as its client, and Docker's registry as its upstream.
+//! The mirror between real peers: skopeo and containerd as its clients, and Docker's registry as its upstream.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -7,12 +7,15 @@ use std::process::{Child, Command, Stdio};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use revoada::core::declaration::UpstreamRegistry;
 use revoada_content::ImageDigest;
+use revoada_host::engine_files::keep_for_containerd;
 use serde_json::json;
 
 use super::images::{RegistryClient, TestImage};
+use super::registry::clients::{ImageTool, PrivateContainerd};
 use super::steady;
-use crate::support::{PATIENCE, TestCluster, free_address, own_loopback, until};
+use crate::support::{PATIENCE, TestCluster, free_address, missing, not_run, own_loopback, until};
 
 const RIGHT: &str = "ana:right-password";
 const WRONG: &str = "ana:wrong-password";
@@ -164,4 +167,46 @@ async fn nodes_mirror_public_and_private_images_and_serve_them_while_upstream_is
     for log in cluster.nodes.iter().map(|node| node.log_text()) {
         assert!(!log.contains("-password") && !log.contains(&STANDARD.encode(RIGHT)));
     }
+}
+
+#[tokio::test]
+#[ignore = "needs docker-registry, skopeo, containerd, ctr"]
+async fn the_files_for_containerd_lead_its_pulls_and_credentials_to_the_mirror() {
+    if let Some(reason) = missing(&["containerd", "ctr"], &["unshare", "--mount", "true"]) {
+        return not_run("containerd as a client of the mirror", &reason);
+    }
+    let address = free_address(own_loopback()).unwrap();
+    let declared = format!("http://{address}");
+    let mut cluster = TestCluster::prepare_as("solo", 1, |draft| {
+        steady(draft);
+        draft.strategy.content.upstreams = vec![declared.clone()];
+    });
+    let node = RegistryClient::enable(&mut cluster).remove(0);
+    cluster.start_all();
+    let folder = cluster.path();
+    keep_for_containerd(folder, node.port, &[UpstreamRegistry::parse(&declared).unwrap()]).unwrap();
+    let _containerd = PrivateContainerd::start(folder);
+    let ctr = ImageTool::new("ctr", "--address FOLDER/containerd.sock", folder, &node);
+    let upstream = RealUpstream::start(folder, address, true).await;
+    let image = TestImage::of_file(b"secret");
+    MirrorUser(folder.to_owned()).push(&upstream, &image);
+    node.ready().await;
+    until("containerd serves", PATIENCE, async || ctr.run("version")).await;
+
+    let pull = |namespace: &str, login: &str| {
+        let options = format!("--hosts-dir etc/containerd/certs.d --snapshotter native --user {login}");
+        format!("-n {namespace} images pull {options} {address}/team/app:1")
+    };
+    ctr.run(&pull("before", RIGHT)).unwrap();
+    drop(upstream);
+    ctr.fails(&pull("after", WRONG), "401");
+    until("the cluster serves its copy", PATIENCE, async || {
+        ctr.run(&pull("after", RIGHT))
+    })
+    .await;
+    assert!(
+        ctr.run("-n after images list")
+            .unwrap()
+            .contains(&image.digest().to_string())
+    );
 }

@@ -18,7 +18,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 use super::images::{RegistryClient, TestImage};
-use crate::support::{OwnDisk, PATIENCE, TestCluster, not_run, patient, peer, until};
+use crate::support::{OwnDisk, PATIENCE, TestCluster, not_run, patient, peer, program, until};
 
 /// Starts a cluster in which each node has a registry of its own.
 async fn start(topology: &str, count: usize) -> (TestCluster, Vec<RegistryClient>) {
@@ -38,6 +38,28 @@ fn noise(size_bytes: usize) -> Vec<u8> {
     let mut bytes = vec![0; size_bytes];
     blake3::Hasher::new().finalize_xof().fill(&mut bytes);
     bytes
+}
+
+#[test]
+fn install_registers_the_registry_with_podman_and_containerd() {
+    let root = tempfile::tempdir().unwrap();
+    let mut install = Command::new(program());
+    install.args(["install", "--registry-only", "--root"]).arg(root.path());
+    let output = install.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    for (file, setting) in [
+        (
+            "containers/registries.conf.d/revoada-5555.conf",
+            "location = \"localhost:5555\"\ninsecure = true",
+        ),
+        (
+            "containerd/certs.d/localhost:5555/hosts.toml",
+            "server = \"http://localhost:5555\"",
+        ),
+    ] {
+        let text = std::fs::read_to_string(root.path().join("etc").join(file)).unwrap();
+        assert!(text.contains(setting), "{text}");
+    }
 }
 
 #[tokio::test]
