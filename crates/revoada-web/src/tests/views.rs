@@ -71,11 +71,12 @@ async fn a_large_cluster_is_paged_and_its_first_view_is_at_most_150_kb() {
     );
 
     let first = session.page("/ui/resources").await;
-    assert_has(&first, &[">map-00049<", "9950 more"]);
+    assert_has(&first, &[">map-00049<", "9950 more", "data-updates=\"data\""]);
     let next = between(&first, "id=\"next\" class=\"button\" href=\"", "\"").replace("&#38;", "&");
     assert_has(&session.page(&next).await, &[">map-00050<", "9900 more"]);
     let found = session.page("/ui/resources?filter=9999").await;
     assert!(found.contains(">map-09999<") && !found.contains(">map-00000<"));
+    assert_has(&found, &["data-updates=\"nodes\""]);
 }
 
 #[tokio::test]
@@ -108,6 +109,10 @@ async fn the_switches_are_answered_by_the_policy() {
     assert_has(
         &forecast("dies=node-1&dies=node-3").await,
         &["The quorum is lost", "1 of 3 voters"],
+    );
+    assert_has(
+        &forecast("dies=node-5&dies=node1").await,
+        &["No forecast", "no node is called node1"],
     );
 
     // It starts from the cluster's state, not from its declaration.

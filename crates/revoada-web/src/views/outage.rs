@@ -12,6 +12,7 @@ use revoada_core::NodeId;
 use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_sim::fleet::{OutageEvent, OutageForecast, OutageStep, RunningCluster, forecast_outage};
+use revoada_store::admin::ClusterStatus;
 
 use super::jobs::{items, read_nomad, runs_jobs, text_of};
 use crate::calls::{nomad_path, off_thread};
@@ -85,6 +86,7 @@ async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<OutageFor
         let message = format!("{own} does not store the cluster's state: `revoada ui` links to a node that does");
         return Err(Failure::new(ErrorKind::Unavailable, message));
     }
+    require_known(&status, dying)?;
     let failing = status.nodes.iter().filter(|node| dying.contains(node.name.as_str()));
     let failing: BTreeSet<NodeId> = failing.map(|node| node.id).collect();
     let Ok(Ok(place)) = tokio::time::timeout(READ_WITHIN, page.simulations.clone().acquire_owned()).await else {
@@ -105,6 +107,17 @@ async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<OutageFor
         forecast_outage(cluster, &failing)
     })
     .await
+}
+
+/// Refuses a name that no node has: the forecast would report that its death is harmless.
+fn require_known(status: &ClusterStatus, dying: &BTreeSet<&str>) -> Result<(), Failure> {
+    let trusted = status.nodes.iter().map(|node| node.name.as_str());
+    let untrusted = status.untrusted.iter().map(|node| node.name.as_str());
+    let known: BTreeSet<&str> = trusted.chain(untrusted).collect();
+    match dying.difference(&known).next() {
+        Some(name) => Err(Failure::new(ErrorKind::NotFound, format!("no node is called {name}"))),
+        None => Ok(()),
+    }
 }
 
 impl OutagePanel {

@@ -45,6 +45,8 @@ struct ResourcesPage<'a> {
     refusal: Option<PageNotice>,
     rows: Vec<ResourceRow>,
     pager: ListPager,
+    /// A search of several reads is too costly to repeat after each write in the cluster.
+    updates: ViewUpdates,
 }
 
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
@@ -76,6 +78,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
         refusal: None,
         rows: Vec::new(),
         pager: ListPager::default(),
+        updates: ViewUpdates::Data,
     };
     let Some(kind) = chosen else {
         return PageView::of("Resources", "", ViewUpdates::Data, &page);
@@ -89,7 +92,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     };
     let options = [("-n", namespace), ("-l", visit.get("labels").trim())];
     let command = command(program, &[&qualified_kind(&kind.kind, &kind.group)], &options);
-    PageView::of("Resources", &command, ViewUpdates::Data, &page)
+    PageView::of("Resources", &command, page.updates, &page)
 }
 
 impl ResourcesPage<'_> {
@@ -123,6 +126,7 @@ impl ResourcesPage<'_> {
             if after.is_none() || wanted.is_empty() || self.rows.len() >= ROWS_MAX {
                 break;
             }
+            self.updates = ViewUpdates::Nodes;
         }
         self.pager.next = after.map(|token| query.link_with(PATH, "after", &token));
         Ok(())
