@@ -58,7 +58,7 @@ function appendLines(log, next) {
   if (follows) log.scrollTop = log.scrollHeight;
 }
 
-const live = { stream: null, heardAt: Date.now(), askedAt: Date.now(), asked: 0, shown: 0, fetches: 0, owed: false };
+const live = { stream: null, heardAt: Date.now(), askedAt: Date.now(), asked: 0, shown: 0, fetches: 0, owed: false, focus: null };
 
 function showConnection(isUp) {
   if (isUp) live.heardAt = Date.now();
@@ -73,6 +73,24 @@ async function fetchPage(url) {
   return new DOMParser().parseFromString(await response.text(), 'text/html');
 }
 
+/** Shows a new version of the view. If that lacks the focused element, as an error does, the focus returns with it. */
+function showView(view) {
+  const focused = document.activeElement;
+  if (focused !== document.body) {
+    const owner = focused?.closest('[id]');
+    live.focus = owner && { id: owner.id, tag: focused.tagName, at: $$(focused.tagName, owner).indexOf(focused) };
+  }
+  dressCommands(view);
+  morph($('#view'), view);
+  if (!live.focus) return;
+  const owner = document.getElementById(live.focus.id);
+  const again = owner && (live.focus.at < 0 ? owner : $$(live.focus.tag, owner)[live.focus.at]);
+  const target = focused !== document.body && focused.isConnected ? focused : again;
+  if (!target) return;
+  if (target !== document.activeElement) target.focus({ preventScroll: true });
+  live.focus = null;
+}
+
 async function refresh() {
   live.owed = live.fetches >= FETCHES_MAX;
   if (live.owed) return;
@@ -85,10 +103,7 @@ async function refresh() {
     if (view) await markBlocks(view);
     if (!view || turn < live.shown || search !== location.search) return;
     live.shown = turn;
-    const focused = document.activeElement;
-    dressCommands(view);
-    morph($('#view'), view);
-    if (focused !== document.activeElement) focused?.focus({ preventScroll: true });
+    showView(view);
   } catch {
     showConnection(false);
   } finally {
@@ -316,12 +331,21 @@ function readRecord(file) {
   }
 }
 
+/** Returns true for a point of order 1, 2, 4 or 8, and for a second encoding. Browsers differ in which they refuse. */
+function isWeakPoint(bytes) {
+  const prime = 2n ** 255n - 19n;
+  const y = BigInt(`0x${hex(bytes.toReversed())}`) % 2n ** 255n;
+  // The last factor is the curve's equation (RFC 8032 §5.1) for x² = -y², which holds at the points of order 8.
+  return y >= prime || (y * (y ** 2n - 1n) * (121665n * y ** 4n - 243332n * y ** 2n + 121666n)) % prime === 0n;
+}
+
 const signatures = new Map();
 
 function isSigned(key, purpose, digest, signature) {
   const id = [key, purpose, digest, hex(signature)].join();
   const message = Uint8Array.of(...utf8(`revoada attest ${purpose} signature v1\0`), ...unhex(digest));
   const verify = async () => {
+    if (isWeakPoint(signature.subarray(0, 32))) return false;
     const imported = await crypto.subtle.importKey('raw', unhex(key), 'Ed25519', false, ['verify']);
     return crypto.subtle.verify('Ed25519', imported, signature, message);
   };
@@ -351,6 +375,7 @@ function readTrust(text) {
     const entry = line.split('#')[0].trim();
     const pin = entry.match(/^cluster\s+([0-9a-fA-F]{64})$/)?.[1];
     const [, key, name] = entry.match(/^([0-9a-fA-F]{64})\s+(.+)$/) ?? [];
+    if (key && isWeakPoint(unhex(key))) throw new Error(`line ${at + 1} of the trusted keys is not a usable Ed25519 key`);
     if (pin && !pins.length) pins.push(pin.toLowerCase());
     else if (key && !keys.has(key.toLowerCase())) keys.set(key.toLowerCase(), name);
     else if (entry) throw new Error(`line ${at + 1} of the trusted keys is malformed or repeated`);
