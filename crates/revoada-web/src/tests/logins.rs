@@ -33,7 +33,7 @@ async fn a_ticket_logs_in_once_and_only_for_a_while() {
     assert_eq!(redeem(&late).await.status(), StatusCode::UNAUTHORIZED);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_session_every_path_only_says_how_to_log_in() {
     let rig = PageRig::of(5);
     let mut stranger = rig.as_root().await;
@@ -72,7 +72,7 @@ async fn a_session_ends_by_logout_by_age_and_by_too_many_newer_ones() {
     other.read(StatusCode::UNAUTHORIZED, "/ui/").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_form_of_the_session_itself_changes_anything() {
     let rig = PageRig::of(5);
     let (session, other) = (rig.as_root().await, rig.as_root().await);

@@ -79,7 +79,7 @@ async fn a_large_cluster_is_paged_and_its_first_view_is_at_most_150_kb() {
     assert_has(&found, &["data-updates=\"nodes\""]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_switches_are_answered_by_the_policy() {
     let rig = PageRig::of(5);
     let session = rig.as_root().await;
@@ -122,7 +122,7 @@ async fn the_switches_are_answered_by_the_policy() {
     assert!(rig.cluster.requests.lock().is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dead_node_has_no_button_that_promotes_it() {
     let rig = PageRig::of(5);
     rig.cluster.status.lock().nodes[4].membership = MemberLiveness::Dead;
@@ -134,7 +134,7 @@ async fn a_dead_node_has_no_button_that_promotes_it() {
     assert!(!session.page("/ui/node?name=node-5").await.contains("action-Promote"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn text_of_users_stays_text_and_secrets_stay_masked() {
     let rig = PageRig::of(5);
     let markup = "<i>\"it's\"&";
@@ -164,7 +164,7 @@ async fn text_of_users_stays_text_and_secrets_stay_masked() {
     assert!(!(secret + &session.page("/ui/resources?kind=Secret").await).contains("hunter2"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deletion_is_refused_if_the_resource_has_changed_since_it_was_shown() {
     let rig = PageRig::of(5);
     let map = |value: u8| json!({"kind": "ConfigMap", "metadata": {"name": "web"}, "value": value});

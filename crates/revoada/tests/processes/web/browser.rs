@@ -1,7 +1,9 @@
 //! Headless Chromium, driven by the W3C WebDriver protocol.
 
+use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use axum::body::Body;
@@ -11,7 +13,7 @@ use rustix::process::{Pid, Signal, geteuid, kill_process_group};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use crate::support::{PATIENCE, free_address, until};
+use crate::support::{PATIENCE, until};
 
 /// WebDriver's codes of keys.
 pub const TAB: char = '\u{e004}';
@@ -31,6 +33,18 @@ const FLAGS: [&str; 9] = [
     "--disable-sync",
 ];
 
+/// The file in the profile's folder to which the driver prints.
+const DRIVER_LOG: &str = "driver.log";
+
+/// Starts the driver on a port of its own choice: one that was free a moment ago may be taken by now.
+fn spawn_driver(folder: &Path) -> Child {
+    let log = File::create(folder.join(DRIVER_LOG)).unwrap();
+    let mut command = Command::new("chromedriver");
+    command.arg("--port=0").env("TMPDIR", folder).process_group(0);
+    let command = command.stdout(log).stderr(Stdio::null());
+    command.spawn().expect("chromedriver is installed")
+}
+
 /// A browser with one tab and a new profile. Dropping it ends its processes.
 pub struct TestBrowser {
     driver: Child,
@@ -41,19 +55,15 @@ pub struct TestBrowser {
 
 impl TestBrowser {
     pub async fn start() -> Self {
-        let address = free_address([127, 0, 0, 1].into()).unwrap();
         let profile = tempfile::Builder::new().prefix("rvw").tempdir().unwrap();
-        let mut command = Command::new("chromedriver");
-        command
-            .arg(format!("--port={}", address.port()))
-            .env("TMPDIR", profile.path());
-        let driver = command.process_group(0).stdout(Stdio::null()).stderr(Stdio::null());
         let mut browser = Self {
-            driver: driver.spawn().expect("chromedriver is installed"),
-            address,
+            driver: spawn_driver(profile.path()),
+            address: SocketAddr::from(([127, 0, 0, 1], 0)),
             session: String::new(),
             profile,
         };
+        let port = until("the driver listens", 3 * PATIENCE, async || browser.driver_port()).await;
+        browser.address.set_port(port);
         let mut flags = Vec::from(FLAGS.map(str::to_owned));
         flags.push(format!("--user-data-dir={}/profile", browser.profile.path().display()));
         // Chromium does not start as root with its sandbox.
@@ -70,6 +80,18 @@ impl TestBrowser {
         .await;
         browser.session = format!("/{}", opened["sessionId"].as_str().unwrap());
         browser
+    }
+
+    /// Returns the port that the driver has printed. It exits if its choice is free for IPv6 only, and is restarted then.
+    fn driver_port(&mut self) -> Result<u16, String> {
+        let printed = fs::read_to_string(self.profile.path().join(DRIVER_LOG)).unwrap();
+        if self.driver.try_wait().unwrap().is_some() {
+            self.driver = spawn_driver(self.profile.path());
+            return Err(printed);
+        }
+        let found = printed.split_once("successfully on port ");
+        let port = found.and_then(|(_, rest)| rest.split_once('.')?.0.parse::<u16>().ok());
+        port.ok_or(printed)
     }
 
     async fn call(&self, path: &str, body: Value) -> Result<Value, String> {
@@ -102,13 +124,23 @@ impl TestBrowser {
         self.try_script(body).await.unwrap()
     }
 
-    /// Waits until a visible element has this text.
+    /// Runs a script until its result is neither null nor false, and returns that.
+    pub async fn yields(&self, body: &str) -> Value {
+        until(body, PATIENCE, async || match self.try_script(body).await? {
+            Value::Null | Value::Bool(false) => Err("no result".to_owned()),
+            result => Ok(result),
+        })
+        .await
+    }
+
+    /// Waits until the page's script has started, and a visible element has this text. A takeover may come first.
     pub async fn shows(&self, selector: &str, wanted: &str) {
         let script = format!(
-            "return [...document.querySelectorAll({})].filter(one => one.checkVisibility()).map(one => one.innerText).join()",
+            "return document.readyState === 'complete' && [...document.querySelectorAll({})]
+                .filter(one => one.checkVisibility()).map(one => one.innerText).join()",
             json!(selector)
         );
-        until(&format!("{selector} shows {wanted:?}"), PATIENCE, async || {
+        until(&format!("{selector} shows {wanted:?}"), 3 * PATIENCE, async || {
             let shown = self.try_script(&script).await?;
             match shown.as_str().unwrap_or_default().contains(wanted) {
                 true => Ok(()),
@@ -118,14 +150,29 @@ impl TestBrowser {
         .await;
     }
 
-    /// Clicks an element as a mouse does, once it is there.
+    /// Clicks an element as a mouse does, once it is there. A live update may move it from under the pointer; such a click
+    /// has no effect, and is repeated.
     pub async fn click(&self, selector: &str) {
+        let aim = format!(
+            "window.aim?.abort(); window.aim = new AbortController(); window.hasMissed = false;
+            addEventListener('click', event => {{
+                window.hasMissed = !event.target.closest({});
+                if (window.hasMissed) {{ event.preventDefault(); event.stopPropagation(); }}
+            }}, {{ capture: true, once: true, signal: window.aim.signal }});",
+            json!(selector)
+        );
         until(&format!("{selector} is clicked"), PATIENCE, async || {
+            self.try_script(&aim).await?;
             let found = self
                 .call("/element", json!({"using": "css selector", "value": selector}))
                 .await?;
             let id = found.as_object().unwrap().values().next().unwrap().as_str().unwrap();
-            self.call(&format!("/element/{id}/click"), json!({})).await
+            self.call(&format!("/element/{id}/click"), json!({})).await?;
+            match self.try_script("return window.hasMissed").await {
+                Ok(Value::Bool(true)) => Err("it has moved".to_owned()),
+                // The script may fail while the click loads another page.
+                _ => Ok(()),
+            }
         })
         .await;
     }
@@ -136,7 +183,13 @@ impl TestBrowser {
         self.call("/actions", actions).await.unwrap();
     }
 
-    pub async fn has_focus(&self, selector: &str) -> bool {
+    /// Waits until an element has the focus.
+    pub async fn focuses(&self, selector: &str) {
+        let script = format!("return document.activeElement.matches({})", json!(selector));
+        self.yields(&script).await;
+    }
+
+    async fn has_focus(&self, selector: &str) -> bool {
         self.script(&format!("return document.activeElement.matches({})", json!(selector)))
             .await
             == true

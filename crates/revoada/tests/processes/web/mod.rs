@@ -102,7 +102,7 @@ async fn undoes_a_change_by_keyboard(rig: &WebRig) {
         .await;
     rig.inspect("question").await;
     browser.press(ESCAPE).await;
-    assert!(browser.has_focus("#action-Undo a").await);
+    browser.focuses("#action-Undo a").await;
     browser.press(ENTER).await;
     browser.shows("dialog ins", "hello").await;
     browser.tab_to("dialog .primary").await;
@@ -110,6 +110,7 @@ async fn undoes_a_change_by_keyboard(rig: &WebRig) {
     browser.shows("#result", "is as it was").await;
     assert!(rig.run("get ConfigMap web -n shop").contains("hello"));
 
+    browser.shows("#document", "greeting: hello").await;
     browser.click("#action-Delete a").await;
     browser.click("dialog .primary").await;
     browser.shows("#document", "This resource is deleted").await;
@@ -155,16 +156,13 @@ async fn reads_a_log(rig: &WebRig) {
     browser.shows("#allocations", "1 restart").await;
     let shown = "return document.querySelector('.task + small').textContent === '1 restart'
         && document.querySelector('.restart code').textContent";
-    let command = until("the task runs again", PATIENCE, async || {
-        let command = browser.try_script(shown).await?;
-        command.as_str().map(str::to_owned).ok_or_else(String::new)
-    })
-    .await;
+    let command = browser.yields(shown).await;
+    let command = command.as_str().unwrap();
     assert!(command.starts_with("revoada job restart clock --alloc "), "{command}");
     rig.run(command.trim_start_matches("revoada "));
     browser.shows("#allocations", "2 restarts").await;
     let node = browser
-        .script("return document.querySelector('#allocations td a').textContent")
+        .yields("return document.querySelector('#allocations td a').textContent")
         .await;
     rig.open(&format!("/ui/?dies={}", node.as_str().unwrap())).await;
     browser.shows("#outage", "1 allocation of clock").await;
@@ -174,7 +172,11 @@ async fn reads_a_log(rig: &WebRig) {
     browser.click("#action-Stop a").await;
     browser.click("dialog .primary").await;
     browser.shows("#facts", "stopped").await;
-    assert!(rig.run("audit").contains("clock"));
+    until("the audit log names the job", PATIENCE, async || {
+        let audit = rig.run("audit");
+        audit.contains("clock").then_some(()).ok_or(audit)
+    })
+    .await;
 }
 
 async fn a_viewer_only_looks(rig: &WebRig) {
@@ -192,15 +194,12 @@ async fn a_viewer_only_looks(rig: &WebRig) {
 
 /// Returns the time from the block of the promotion to the change of the page.
 async fn watches_a_takeover(rig: &mut WebRig) -> Duration {
-    let (leader, workers) = (
-        rig.jobs.cluster.leader().await,
-        rig.jobs.cluster.followers_and_workers().await.1,
-    );
-    let victim = if leader == rig.node {
-        rig.jobs.cluster.followers_and_workers().await.0[0]
-    } else {
-        leader
-    };
+    let (followers, workers) = rig.jobs.cluster.followers_and_workers().await;
+    let leader = rig.jobs.cluster.leader().await;
+    let victim = std::iter::once(leader)
+        .chain(followers)
+        .find(|node| *node != rig.node)
+        .unwrap();
     let (dying, heir, browser) = (rig.name(victim), rig.name(workers[0]), &rig.browser);
     let switch = format!("#node-{dying} [role=switch]");
     browser.tab_to(&switch).await;
@@ -209,8 +208,9 @@ async fn watches_a_takeover(rig: &mut WebRig) -> Duration {
         .shows("#outage", &format!("{heir} is promoted in place of {dying}"))
         .await;
     rig.inspect("overview").await;
+    keeps_the_focus_through_an_error(rig, &switch).await;
     let watch = format!(
-        "const role = () => document.querySelector('#node-{heir} .role').textContent;
+        "const role = () => document.querySelector('#node-{heir} .role')?.textContent ?? '';
         new MutationObserver(() => role().includes('control-plane') && (window.promoted ??= Date.now()))
             .observe(document.body, {{ subtree: true, childList: true, characterData: true }});"
     );
@@ -219,8 +219,8 @@ async fn watches_a_takeover(rig: &mut WebRig) -> Duration {
     rig.jobs.cluster.nodes[victim].kill();
     browser.shows(&format!("#node-{heir}"), "voter").await;
     browser.shows("#problems", &format!("{dying} is down")).await;
-    assert!(browser.has_focus(&format!("{switch}:checked")).await);
-    let shown = Duration::from_millis(browser.script("return window.promoted").await.as_u64().unwrap());
+    browser.focuses(&format!("{switch}:checked")).await;
+    let shown = Duration::from_millis(browser.yields("return window.promoted").await.as_u64().unwrap());
     let history: Value = serde_json::from_str(&rig.run("history -o json")).unwrap();
     let mut blocks = history["items"].as_array().unwrap().iter().rev();
     let promotion = blocks.find(|block| block["transition"] == "promote").unwrap();
@@ -235,11 +235,25 @@ async fn watches_a_takeover(rig: &mut WebRig) -> Duration {
     (UNIX_EPOCH + shown).duration_since(committed).unwrap_or_default()
 }
 
-/// Verifies the real export, and copies of it in which the last block is damaged in four ways, and the end in two.
+/// Lets the updates of the overview fail for a while.
+async fn keeps_the_focus_through_an_error(rig: &WebRig, focused: &str) {
+    // The event opens a new stream, which begins with an update.
+    let fail = "window.realFetch = fetch; window.fetch = (_, options) => realFetch('/ui/none', options);
+        document.dispatchEvent(new Event('visibilitychange'))";
+    rig.browser.script(fail).await;
+    rig.browser.shows("h1", "Not found").await;
+    let mend = "window.fetch = realFetch; document.dispatchEvent(new Event('visibilitychange'))";
+    rig.browser.script(mend).await;
+    rig.browser.focuses(focused).await;
+}
+
+/// Verifies the real export, and copies of it in which the last block is damaged in four ways, and the end in two; then the
+/// export with a malformed list of keys, and with keys of order 1 and 8. Returns null until the last block has a witness.
 const TAMPERING: &str = "
     const { verifyChain, deriveKey } = await import(document.querySelector('script').src);
     const real = new Uint8Array(await (await fetch('/ui/chain/export')).arrayBuffer());
     const trust = await (await fetch('/ui/chain/trust')).text();
+    if (!(await verifyChain(real, trust)).blocks.at(-1).witnesses.length) return null;
     const starts = [];
     for (let at = 84; real[at] === 66; at += 40 + new DataView(real.buffer).getUint32(at + 4)) starts.push(at);
     const [start, end] = [starts.at(-1), real.length - 68 - 32];
@@ -256,6 +270,8 @@ const TAMPERING: &str = "
     const problems = await Promise.all(files.map(async file => (await verifyChain(file, trust)).blocks.at(-1).problem ?? ''));
     const digests = [0, 64, 1024, 1025, 5000].map(size => deriveKey('test', new Uint8Array(size).map((_, at) => at % 251)));
     const others = [[changed(real.length - 1, false), trust], [Uint8Array.of(...real, 0), trust], [real, `cluster\\n${trust}`]];
+    const weak = ['01'.padEnd(64, '0'), '26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05'];
+    others.push(...weak.map(key => [real, `${key} nobody`]));
     const errors = await Promise.all(others.map(other => verifyChain(...other).then(() => '', error => error.message)));
     return { problems, errors, digests };";
 
@@ -271,7 +287,7 @@ async fn verifies_the_chain(rig: &WebRig) {
     assert_eq!(keys, rig.run("chain trust"));
     rig.inspect("chain").await;
 
-    let found = browser.script(TAMPERING).await;
+    let found = browser.yields(TAMPERING).await;
     let problems = [
         "",
         "its bytes were changed",
@@ -284,6 +300,8 @@ async fn verifies_the_chain(rig: &WebRig) {
         "its end was changed",
         "bytes follow its end",
         "line 1 of the trusted keys is malformed or repeated",
+        "line 1 of the trusted keys is not a usable Ed25519 key",
+        "line 1 of the trusted keys is not a usable Ed25519 key",
     ];
     assert_eq!(found["errors"], json!(errors));
     let digests = [0, 64, 1_024, 1_025, 5_000].map(|size: usize| {
@@ -296,8 +314,8 @@ async fn verifies_the_chain(rig: &WebRig) {
     let forge = "document.querySelector('[data-signed=reason]').textContent = 'forged';
         document.querySelector('#trust > button').click();
         await new Promise(resolve => setTimeout(resolve));
-        return document.body.innerText.includes('forged')";
-    assert_eq!(browser.script(forge).await, false);
+        return !document.body.innerText.includes('forged')";
+    browser.yields(forge).await;
     browser
         .script("document.querySelector('textarea').value = 'ab'.repeat(32) + ' stranger'")
         .await;

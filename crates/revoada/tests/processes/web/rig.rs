@@ -3,14 +3,16 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use revoada::core::declaration::{FabricFace, FaceSpec};
 use serde_json::{Value, json};
 
 use super::browser::TestBrowser;
 use crate::jobs::JobsRig;
-use crate::support::{not_run, peer, program};
+use crate::support::{PATIENCE, not_run, peer, program, until};
 
 pub struct WebRig {
     pub browser: TestBrowser,
@@ -22,9 +24,14 @@ pub struct WebRig {
 }
 
 impl WebRig {
-    /// Starts three voters and a worker. A busy machine changes none of their roles.
+    /// Starts three voters and a worker. A busy machine changes none of their roles, and causes no election.
     pub async fn start() -> Self {
-        let mut jobs = JobsRig::prepare("cluster-3m-nw", 4);
+        let mut jobs = JobsRig::prepare_as("cluster-3m-nw", 4, |draft| {
+            let region = "global".to_owned();
+            draft.face = FabricFace::new(FaceSpec::Nomad { region });
+            // A button is pressed once, and an election at that moment would refuse its change.
+            draft.strategy.consensus.election_timeout = Duration::from_secs(2);
+        });
         // One after the other: a browser that starts takes all of a small machine.
         let browser = TestBrowser::start().await;
         jobs.start().await;
@@ -112,8 +119,13 @@ impl WebRig {
                 let picture = STANDARD.decode(picture["data"].as_str().unwrap()).unwrap();
                 fs::write(folder.join(format!("{view}-{scheme}-{width}.png")), picture).unwrap();
             }
-            let faults = browser.script(FAULTS).await;
-            assert_eq!(faults, json!([]), "{view}, {scheme}, {width} pixels");
+            // A live update during the check can look like a fault; a real one stays.
+            let what = format!("{view} has no fault: {scheme}, {width} pixels");
+            until(&what, PATIENCE, async || {
+                let faults = browser.try_script(FAULTS).await?;
+                (faults == json!([])).then_some(()).ok_or_else(|| faults.to_string())
+            })
+            .await;
         }
     }
 }
