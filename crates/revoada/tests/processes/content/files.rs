@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::steady;
+use super::unhurried;
 use crate::support::{OwnDisk, PATIENCE, TestCluster, not_run, program, until};
 
 /// Prepares a cluster that replaces a copy after 3 s, keeps garbage for 2 s, and has no standbys.
 fn prepare(topology: &str, count: usize) -> TestCluster {
     TestCluster::prepare_as(topology, count, |draft| {
-        steady(draft);
+        unhurried(draft);
         draft.strategy.standbys = 0;
         draft.strategy.content.sync_cadence = Duration::from_millis(200);
         draft.strategy.content.retention = Duration::from_secs(2);

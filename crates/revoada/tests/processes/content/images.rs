@@ -1,10 +1,8 @@
 //! Images for tests, and a client that pushes and pulls them.
 
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
-use std::ops::Range;
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Mutex;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,11 +15,9 @@ use revoada_net::http_client;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use crate::support::{PATIENCE, TestCluster, until};
+use crate::support::{PATIENCE, TestCluster, reserved_port, until};
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
-/// The ports of registries. The kernel and the scheduler of jobs hand out only higher ones.
-const REGISTRY_PORTS: Range<u16> = 12_000..18_000;
 
 /// An image of one layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,21 +78,6 @@ impl TestImage {
     }
 }
 
-/// Returns a free port of 127.0.0.1, which all tests share. A UDP socket reserves it, also against other runs of the tests.
-fn reserve_port() -> u16 {
-    static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
-    for port in REGISTRY_PORTS {
-        let address = (Ipv4Addr::LOCALHOST, port);
-        if let Ok(reservation) = UdpSocket::bind(address)
-            && TcpListener::bind(address).is_ok()
-        {
-            RESERVED.lock().unwrap().push(reservation);
-            return port;
-        }
-    }
-    panic!("no port of {REGISTRY_PORTS:?} is free");
-}
-
 /// A client of the registry on a port of loopback. It pushes with the cluster's own token, and pulls without a login.
 #[derive(Clone)]
 pub struct RegistryClient {
@@ -109,7 +90,7 @@ impl RegistryClient {
     pub fn enable(cluster: &mut TestCluster) -> Vec<Self> {
         let mut clients = Vec::new();
         for node in &mut cluster.nodes {
-            let port = reserve_port();
+            let port = reserved_port();
             node.config.registry = Some(RegistryConfig { enabled: true, port });
             let token = cluster.token.clone();
             clients.push(Self { port, token });

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::images::{RegistryClient, TestImage};
 use super::registry::clients::{ImageTool, PrivateContainerd};
-use super::steady;
+use super::unhurried;
 use crate::support::{PATIENCE, TestCluster, free_address, missing, not_run, own_loopback, until};
 
 const RIGHT: &str = "ana:right-password";
@@ -120,7 +120,7 @@ impl MirrorUser {
 async fn nodes_mirror_public_and_private_images_and_serve_them_while_upstream_is_down() {
     let [open, closed] = [(); 2].map(|()| free_address(own_loopback()).unwrap());
     let mut cluster = TestCluster::prepare_as("quorum-3m", 3, |draft| {
-        steady(draft);
+        unhurried(draft);
         draft.strategy.content.upstreams = vec![format!("http://{open}"), format!("http://{closed}")];
     });
     let nodes = RegistryClient::enable(&mut cluster);
@@ -178,7 +178,7 @@ async fn the_files_for_containerd_lead_its_pulls_and_credentials_to_the_mirror()
     let address = free_address(own_loopback()).unwrap();
     let declared = format!("http://{address}");
     let mut cluster = TestCluster::prepare_as("solo", 1, |draft| {
-        steady(draft);
+        unhurried(draft);
         draft.strategy.content.upstreams = vec![declared.clone()];
     });
     let node = RegistryClient::enable(&mut cluster).remove(0);

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use revoada::core::declaration::DraftDeclaration;
 
-/// Lets a cluster keep its roles and its leader on a busy machine. An election fails the writes that are under way.
-fn steady(draft: &mut DraftDeclaration) {
+/// As [`crate::support::steady`], for tests whose own transfers stall the disk for longer.
+fn unhurried(draft: &mut DraftDeclaration) {
     crate::support::patient(draft);
     if draft.strategy.consensus.size > 1 {
         draft.strategy.consensus.election_timeout = Duration::from_millis(1_500);

@@ -11,7 +11,7 @@ use revoada::core::declaration::{
 };
 use serde_json::{Value, json};
 
-use super::steady;
+use super::unhurried;
 use crate::released::local_cluster::LocalCluster;
 use crate::support::{Load, PATIENCE, Site, TestCluster, program, until};
 
@@ -35,7 +35,7 @@ impl ReleaseDesk {
     }
 
     fn declare(&self, draft: &mut DraftDeclaration) {
-        steady(draft);
+        unhurried(draft);
         let public = fs::read_to_string(self.path("public")).unwrap();
         draft.strategy.content.release_keys = vec![public.lines().nth(1).unwrap().to_owned()];
     }

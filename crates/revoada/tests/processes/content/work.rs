@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use super::images::{RegistryClient, TestImage};
-use super::steady;
+use super::unhurried;
 use crate::jobs::{JobsRig, raw_job};
 use crate::support::{Hosts, PATIENCE, missing, not_run, program, until};
 
@@ -161,7 +161,7 @@ async fn a_user_pushes_after_a_login_and_people_and_jobs_run_the_image_on_other_
     let [first, second, untrusted] = [0, 1, 2].map(|number| ShellHost::new(&hosts, number, folder.path()));
     let mut draft = prescribed_for("cluster-3m-nw", 4).unwrap();
     with_jobs(&mut draft);
-    steady(&mut draft);
+    unhurried(&mut draft);
     let declaration = ClusterDeclaration::prove(draft)
         .unwrap()
         .render(DeclarationFormat::Yaml);
