@@ -5,6 +5,7 @@ mod audit;
 mod declaring;
 mod events;
 mod finish_upgrade;
+mod forwarding;
 mod health;
 mod joining;
 #[cfg(test)]
@@ -44,7 +45,6 @@ use revoada_store::admin::{
 };
 use revoada_store::audit::{AuditPage, AuditQuery};
 use revoada_store::{ClusterAdmin, GroupChangeError, HealthCheck, OutcomeUnknown, StoreBackend, Unavailable};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -320,14 +320,6 @@ fn refused(kind: FateKind, (node, name): (&str, String), wanted: &'static str, w
 }
 
 impl<R: Runtime> NodeAdmin<R> {
-    /// Asks the leader, and reads its answer.
-    async fn ask_leader<A: DeserializeOwned>(&self, verb: u8, body: Vec<u8>) -> Result<A, AdminError> {
-        let limit = Duration::from_millis(limits::WISH_MS_MAX);
-        let answer = self.driver.consensus.ask_leader(verb, body.into(), limit).await?;
-        serde_json::from_slice(&answer)
-            .map_err(|error| OutcomeUnknown::because("the leader's answer cannot be decoded", error).into())
-    }
-
     fn find(&self, node: &str) -> Result<NamedMember, AdminError> {
         let (by_roles, blocks) = self.driver.consensus.read(|state| {
             let roles = state.roles();

@@ -12,11 +12,10 @@ use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::machine::{ClusterCommand, ReplicatedState};
 use revoada_core::policy::{PlannedNodes, RoleIntent, RoleRehearsal, rehearse, survives};
 use revoada_mesh::runtime::Runtime;
-use revoada_store::Unavailable;
 use revoada_store::admin::AdminError;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 
-use super::{DECLARE, LeaderRefusal, NodeAdmin};
+use super::{DECLARE, LeaderRefusal, NodeAdmin, forwarding};
 use crate::driver::Driver;
 
 /// Number of nodes of a pair with a witness.
@@ -183,12 +182,9 @@ impl<R: Runtime> NodeAdmin<R> {
         if let Some(refusal) = closed(&self.driver) {
             return Err(refusal.into());
         }
-        let answer: DeclarationAnswer = if self.driver.consensus.view().leads {
-            decide(&self.driver, request).await
-        } else {
-            let body = serde_json::to_vec(&request);
-            let body = body.map_err(|error| Unavailable::because("cannot ask the leader", error))?;
-            self.ask_leader(DECLARE, body).await?
+        let answer: DeclarationAnswer = match self.ask_other_leader(DECLARE, forwarding::encode(&request)?).await? {
+            Some(answer) => answer,
+            None => decide(&self.driver, request).await,
         };
         answer.map_err(Into::into)
     }

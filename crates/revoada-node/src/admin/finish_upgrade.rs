@@ -44,10 +44,11 @@ impl<R: Runtime> NodeAdmin<R> {
             let view = self.driver.view.borrow();
             leader == self.driver.me || view.get(&leader).is_none_or(|peer| peer.facts.feature_level > 0)
         });
-        let fate = if self.driver.consensus.view().leads {
-            finish_here(&self.driver).await
-        } else if knows_levels {
-            self.ask_leader(FINISH_UPGRADE, Vec::new()).await?
+        let fate = if knows_levels || self.driver.consensus.view().leads {
+            match self.ask_other_leader(FINISH_UPGRADE, Bytes::new()).await? {
+                Some(fate) => fate,
+                None => finish_here(&self.driver).await,
+            }
         } else {
             // The leader itself is one of those that the upgrade waits for, and does not know this request.
             let waiting = upgrade::status(&self.driver).and_then(|status| upgrade::waiting(&status));

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
 use revoada_mesh::runtime::Runtime;
+use revoada_store::OutcomeUnknown;
 use revoada_store::admin::AdminError;
 use revoada_store::admin::joining::{JoinPermitRequest, PermittedJoin};
-use revoada_store::{OutcomeUnknown, Unavailable};
 use serde::{Deserialize, Serialize};
 
-use super::{LeaderRefusal, NodeAdmin, PERMIT};
+use super::{LeaderRefusal, NodeAdmin, PERMIT, forwarding};
 use crate::driver::Driver;
 use crate::joining::admit;
 
@@ -67,12 +67,9 @@ impl<R: Runtime> NodeAdmin<R> {
         if let Some(refusal) = admit::closed(&self.driver) {
             return Err(refusal.into());
         }
-        let answer: PermitAnswer = if self.driver.consensus.view().leads {
-            decide(&self.driver, query).await
-        } else {
-            let body = serde_json::to_vec(&query);
-            let body = body.map_err(|error| Unavailable::because("cannot ask the leader", error))?;
-            self.ask_leader(PERMIT, body).await?
+        let answer: PermitAnswer = match self.ask_other_leader(PERMIT, forwarding::encode(&query)?).await? {
+            Some(answer) => answer,
+            None => decide(&self.driver, query).await,
         };
         answer.map_err(Into::into)
     }

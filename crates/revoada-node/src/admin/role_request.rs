@@ -1,10 +1,9 @@
 //! Requests to change the role of a node: they go to the leader, whichever node is asked.
 
 use revoada_mesh::runtime::Runtime;
-use revoada_store::Unavailable;
 use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
 
-use super::{ForwardedRoleRequest, NodeAdmin, RoleRequestAnswer, WISH, grant, refused};
+use super::{ForwardedRoleRequest, NodeAdmin, RoleRequestAnswer, WISH, forwarding, grant, refused};
 use crate::driver::NamedMember;
 
 impl<R: Runtime> NodeAdmin<R> {
@@ -20,12 +19,10 @@ impl<R: Runtime> NodeAdmin<R> {
             Err(_) if self.may_have_untrusted() => return self.request_for_untrusted(user, node, wish).await,
             found => found?,
         };
-        let fate = if self.driver.consensus.view().leads {
-            grant(&self.driver, id, wish, user).await
-        } else {
-            let asked = serde_json::to_vec(&ForwardedRoleRequest { node: id, wish, user })
-                .map_err(|error| Unavailable::because("cannot ask the leader", error))?;
-            self.ask_leader(WISH, asked).await?
+        let asked = ForwardedRoleRequest { node: id, wish, user };
+        let fate = match self.ask_other_leader(WISH, forwarding::encode(&asked)?).await? {
+            Some(fate) => fate,
+            None => grant(&self.driver, id, wish, asked.user).await,
         };
         let (index, already) = match fate {
             RoleRequestAnswer::Granted(index) => (index, None),

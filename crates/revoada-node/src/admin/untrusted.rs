@@ -8,7 +8,7 @@ use revoada_store::OutcomeUnknown;
 use revoada_store::admin::untrusted::{RevokedWithNodes, TrustedNode};
 use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
 
-use super::{NodeAdmin, RoleRequestAnswer, grant};
+use super::{LeaderRefusal, NodeAdmin, RoleRequestAnswer, UNTRUSTED, forwarding, grant};
 use crate::driver::Driver;
 use crate::untrusted::leader::{UntrustedAnswer, UntrustedQuery, ask_leader, unfinished_upgrade};
 
@@ -37,7 +37,12 @@ impl<R: Runtime> NodeAdmin<R> {
         {
             return Err(unfinished_upgrade().into());
         }
-        Ok(ask_leader(&self.driver, query).await?)
+        let answer: Result<_, LeaderRefusal> =
+            match self.ask_other_leader(UNTRUSTED, forwarding::encode(&query)?).await? {
+                Some(answer) => answer,
+                None => ask_leader(&self.driver, query).await,
+            };
+        Ok(answer?)
     }
 
     pub(super) async fn ask_to_trust(&self, user: &str, node: &str) -> Result<TrustedNode, AdminError> {

@@ -1,5 +1,6 @@
 //! Requests of an operator, as a caller that waits for them sees them.
 
+use revoada::core::error::ErrorKind;
 use revoada::core::roles::NodeState;
 use revoada::store::admin::RoleRequest;
 
@@ -33,6 +34,18 @@ async fn a_change_that_is_waited_for_is_over_when_it_is_answered() {
             "{status:?}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_request_during_an_election_waits_for_the_new_leader() {
+    let mut cluster = TestCluster::start_steady("quorum-3m", 3).await;
+    let leader = cluster.leader().await;
+    let asked = (leader + 1) % 3;
+    cluster.nodes[leader].kill();
+    // After this call the node knows that its link to the leader is closed, and sends nothing into it.
+    cluster.status(asked).await.unwrap();
+    let refusal = cluster.nodes[asked].client().revoke_join_permit("unknown").await;
+    assert_eq!(refusal.unwrap_err().kind(), ErrorKind::NotFound);
 }
 
 #[tokio::test]
