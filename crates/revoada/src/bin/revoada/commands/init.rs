@@ -177,6 +177,9 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     folders.write(&folders.genesis(), &genesis.render(), FileReaders::Everyone)?;
     folders.write_config(&config)?;
     let boots = folders.start().await?;
+    if !folders.is_seen(FIRST_NODE).await? {
+        note("the node does not lead its cluster yet: `revoada status` shows when it does");
+    }
     let cluster = genesis.declaration().name();
     tell_about_reboots(&folders, boots);
     let value = json!({"cluster": cluster, "digest": genesis.digest(), "node": FIRST_NODE, "listen": config.listen});
