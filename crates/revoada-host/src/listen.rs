@@ -166,6 +166,7 @@ pub(crate) fn serve_webhook(
     let mut connections = Connections::new(listener, limits::CONNECTIONS_MAX, stop.clone());
     Box::pin(async move {
         while let Some(((stream, client), place)) = connections.next().await {
+            drop(stream.set_nodelay(true));
             let (acceptor, router, stop) = (acceptor.clone(), router.clone(), stop.clone());
             tokio::spawn(async move {
                 if let Some(tls) = revoada_net::handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {

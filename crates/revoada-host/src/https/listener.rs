@@ -71,6 +71,8 @@ impl HttpsListener {
     ) {
         let mut connections = Connections::new(self.listener, limits::CONNECTIONS_MAX, stop.clone());
         while let Some(((stream, client), place)) = connections.next().await {
+            // Otherwise the second part of an answer waits 40 ms for the client's delayed acknowledgement.
+            drop(stream.set_nodelay(true));
             let (acceptor, access) = (self.acceptor.clone(), access.clone());
             let (slot, origins, stop) = (slot.clone(), self.origins.clone(), stop.clone());
             let (kubernetes, page) = (kubernetes.clone(), page.clone());

@@ -112,6 +112,7 @@ impl NomadEntrance {
         let entrance = Arc::new(self);
         let mut connections = Connections::new(listener, limits::CONNECTIONS_MAX, stop.clone());
         while let Some(((stream, client), place)) = connections.next().await {
+            drop(stream.set_nodelay(true));
             let (entrance, service, stop) = (entrance.clone(), service.clone(), stop.clone());
             let (acceptor, address): (_, Arc<str>) = (entrance.acceptor.clone(), client.to_string().into());
             let answer = move |request: Request<_>| {
