@@ -5,5 +5,7 @@ mod conformance;
 mod figures;
 mod history;
 mod kills;
+#[path = "../shared/ports.rs"]
+mod ports;
 mod support;
 mod users;

@@ -17,6 +17,8 @@ use revoada_etcd_api::etcdserverpb::watch_client::WatchClient;
 use revoada_store::{ApplyRequest, StoreBackend, StoreError};
 use tempfile::TempDir;
 
+use crate::ports::reserved_port;
+
 /// Time limit for anything that a test waits for.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -42,17 +44,6 @@ pub fn peer(name: &str, test: &str) -> Option<PathBuf> {
         }
     }
     program
-}
-
-/// Returns a port of 127.0.0.1 that is reserved until the tests end: Linux assigns the port of a bound socket to no other one,
-/// and with `SO_REUSEADDR` a server can still listen on it.
-fn reserved_port() -> u16 {
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let port = socket.local_addr().unwrap().port();
-    std::mem::forget(socket);
-    port
 }
 
 /// A cluster of members.

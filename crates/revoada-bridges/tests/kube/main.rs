@@ -4,6 +4,8 @@ mod conformance;
 mod figures;
 mod kills;
 mod kinds;
+#[path = "../shared/ports.rs"]
+mod ports;
 mod snapshots;
 mod support;
 mod troubles;

@@ -15,6 +15,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
 
+use crate::ports::reserved_port;
+
 /// Time limit for anything that a test waits for.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 /// Number of log lines of a process that a failed test prints.
@@ -34,17 +36,6 @@ fn peer(name: &str) -> Option<PathBuf> {
     folder
         .map(|folder| folder.join(name))
         .filter(|program| program.is_file())
-}
-
-/// Returns a port of 127.0.0.1 that is reserved until the tests end: Linux assigns the port of a bound socket to no other one,
-/// and with `SO_REUSEADDR` a server can still listen on it.
-fn reserved_port() -> u16 {
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let port = socket.local_addr().unwrap().port();
-    std::mem::forget(socket);
-    port
 }
 
 /// An API server and its etcd, in a folder of their own. Dropping it kills them.

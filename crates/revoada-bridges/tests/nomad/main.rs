@@ -6,5 +6,7 @@ mod figures;
 mod kills;
 mod misfortunes;
 mod operators;
+#[path = "../shared/ports.rs"]
+mod ports;
 mod real;
 mod support;

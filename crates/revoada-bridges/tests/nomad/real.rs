@@ -15,8 +15,8 @@ use revoada_store::{ReadOptions, StoreBackend};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::agent::reserved_port;
 use crate::operators::revisions;
+use crate::ports::reserved_port;
 use crate::support::{DIALECT, PATIENCE, WEB, apply, has, job, parsed, until};
 
 /// A server without clients. `nomad agent -dev`, which has both, cannot restore its snapshots.

@@ -28,6 +28,8 @@ mod measured;
 mod pages;
 mod partitions;
 mod pauses;
+#[path = "../../../revoada-bridges/tests/shared/ports.rs"]
+mod ports;
 mod recovery;
 mod released;
 mod soak;

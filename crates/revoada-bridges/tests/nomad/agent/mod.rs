@@ -26,20 +26,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::ports::reserved_port;
+
 pub use state::{Id, State};
 
 type Answer = Response<BoxBody<Bytes, Infallible>>;
-
-/// Returns a port of 127.0.0.1 that is reserved until the tests end: Linux assigns the port of a bound socket to no other one,
-/// and with `SO_REUSEADDR` a server can still listen on it.
-pub fn reserved_port() -> u16 {
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let port = socket.local_addr().unwrap().port();
-    std::mem::forget(socket);
-    port
-}
 
 /// A mock agent.
 pub struct Agent {

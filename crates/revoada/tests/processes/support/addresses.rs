@@ -41,14 +41,9 @@ pub fn free_address(host: IpAddr) -> Option<SocketAddr> {
     }
 }
 
-/// Returns a port of 127.0.0.1 that is reserved until the tests end.
-pub fn reserved_port() -> u16 {
-    free_address(Ipv4Addr::LOCALHOST.into()).unwrap().port()
-}
-
 #[test]
 fn a_reserved_port_is_taken_refuses_connections_and_lets_a_server_listen() {
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, reserved_port()));
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, super::reserved_port()));
     assert!(TcpSocket::new_v4().unwrap().bind(address).is_err());
     assert!(std::net::TcpStream::connect(address).is_err());
     let _server = std::net::TcpListener::bind(address).unwrap();

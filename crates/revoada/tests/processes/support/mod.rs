@@ -24,7 +24,8 @@ use std::time::Duration;
 use revoada_mesh::failpoints::Point;
 use tokio::time::Instant;
 
-pub use addresses::{free_address, own_loopback, reserved_port};
+pub use crate::ports::reserved_port;
+pub use addresses::{free_address, own_loopback};
 pub use caller::counted;
 pub use cluster::{NodeProcess, TestCluster, config_map, patient, program, program_with_failpoints, steady};
 pub use disk::{OwnDisk, SLOW_WRITES_PER_SECOND};
