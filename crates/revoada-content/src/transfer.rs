@@ -12,6 +12,7 @@ mod pace;
 mod plan;
 mod reader;
 mod relays;
+mod routes;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -200,6 +201,11 @@ impl BlobExchange {
         }
         let now = self.0.started.elapsed();
         self.0.relays.lock().assign(blob.layout().address, chunk, taker, now)
+    }
+
+    fn withdraw_relay_of(&self, blob: &OpenBlob, chunk: u32, taker: NodeId) {
+        let mut relays = self.0.relays.lock();
+        relays.withdraw_relay_of(blob.layout().address, chunk, taker);
     }
 
     fn claim(&self, blob: &OpenBlob, chunks: Range<u32>, holders: &[NodeId]) -> Result<ChunkClaim, ContentError> {

@@ -62,8 +62,17 @@ pub const QUEUE_DELAY: Duration = Duration::from_millis(30);
 /// The chunks in a row that a download awaits from nodes that do not have them yet, before it overtakes those.
 pub const PARKED_STREAK_MAX: usize = 32;
 
+/// The time that such a row has to last. It grows by [`OVERTAKE_BACKOFF_FACTOR`] after each attempt to overtake.
+pub const OVERTAKE_WAIT_MIN: Duration = Duration::from_secs(1);
+
+/// See [`OVERTAKE_WAIT_MIN`].
+pub const OVERTAKE_WAIT_MAX: Duration = Duration::from_secs(16);
+
+/// See [`OVERTAKE_WAIT_MIN`].
+pub const OVERTAKE_BACKOFF_FACTOR: u32 = 4;
+
 /// The window to which a download shrinks while its relay waits for chunks. A smaller one leaves the link idle during referrals.
-pub const PARKED_WINDOW_CHUNKS: usize = 5;
+pub const PARKED_WINDOW_CHUNKS: usize = 8;
 
 /// The chunks beyond its window that a download asks for while it overtakes.
 pub const PARKED_CHUNKS_MAX: usize = 8;
@@ -97,6 +106,9 @@ pub const READ_AHEAD_CHUNKS: usize = 4;
 
 /// The times that a reader has one chunk fetched, before it gives up on the disk.
 pub const READ_ATTEMPTS_MAX: usize = 4;
+
+/// The chunks that follow one referral.
+pub const SEGMENT_CHUNKS: u32 = 8;
 
 /// The chunks whose recent takers a node remembers.
 pub const RELAY_LINES_MAX: usize = 4096;

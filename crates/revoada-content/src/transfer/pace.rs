@@ -15,9 +15,18 @@ use super::limits;
 pub(super) struct FetchPace {
     window: usize,
     usual: Option<Duration>,
-    /// The chunks in a row that their senders did not have when they were asked.
-    parked_streak: usize,
+    parked: Option<ParkedStreak>,
+    /// The time that a streak has to last before the download overtakes.
+    overtake_wait: Duration,
     senders: BTreeMap<NodeId, SenderPace>,
+}
+
+/// The chunks in a row that their senders did not have when they were asked.
+#[derive(Clone, Copy)]
+struct ParkedStreak {
+    chunks: usize,
+    began: Duration,
+    lasted: Duration,
 }
 
 struct SenderPace {
@@ -31,7 +40,8 @@ impl FetchPace {
         Self {
             window: limits::WINDOW_CHUNKS_MIN,
             usual: None,
-            parked_streak: 0,
+            parked: None,
+            overtake_wait: limits::OVERTAKE_WAIT_MIN,
             senders: BTreeMap::new(),
         }
     }
@@ -51,15 +61,23 @@ impl FetchPace {
         self.senders.get(node).is_some_and(|sender| now < sender.slow_until)
     }
 
-    /// Returns true if the download keeps waiting for the node before it in a chain, which is probably slower.
+    /// Returns true if the download keeps waiting for the node before it in a chain, which may be slower.
+    ///
+    /// The nodes of a chain of equal links wait too, and each change of their order leaves links idle. So the attempts back off.
     pub fn is_held_back(&self) -> bool {
-        self.parked_streak >= limits::PARKED_STREAK_MAX
+        self.parked
+            .is_some_and(|streak| streak.chunks >= limits::PARKED_STREAK_MAX && streak.lasted >= self.overtake_wait)
     }
 
     /// Takes a chunk that its sender had to wait for. The download falls back, because nodes that keep passing each other get
     /// each chunk from another one, and then their links take turns at being idle.
-    pub fn record_parked(&mut self) {
-        self.parked_streak += 1;
+    pub fn record_parked(&mut self, now: Duration) {
+        let (chunks, began) = self.parked.map_or((0, now), |streak| (streak.chunks, streak.began));
+        self.parked = Some(ParkedStreak {
+            chunks: chunks + 1,
+            began,
+            lasted: now - began,
+        });
         if self.window > limits::PARKED_WINDOW_CHUNKS {
             self.window -= 1;
         }
@@ -67,6 +85,10 @@ impl FetchPace {
 
     /// Takes the time from a request to its chunk. `rivals` could have sent it too.
     pub fn record(&mut self, node: NodeId, took: Duration, rivals: &[NodeId], now: Duration) {
+        if self.is_held_back() {
+            self.overtake_wait = (limits::OVERTAKE_BACKOFF_FACTOR * self.overtake_wait).min(limits::OVERTAKE_WAIT_MAX);
+        }
+        self.parked = None;
         let others = rivals.iter().filter(|rival| **rival != node);
         let best = others.filter_map(|rival| Some(self.senders.get(rival)?.usual)).min();
         let sender = self.senders.entry(node).or_insert(SenderPace {
@@ -80,7 +102,6 @@ impl FetchPace {
             sender.slow_until = now + limits::SLOW_PAUSE_FACTOR * sender.usual;
         }
         self.usual = Some(smooth(self.usual.unwrap_or(took), took));
-        self.parked_streak = 0;
         let queued = took - sender.fastest;
         if queued < limits::QUEUE_DELAY {
             self.window = (self.window + 1).min(limits::WINDOW_CHUNKS_MAX);

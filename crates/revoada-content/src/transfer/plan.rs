@@ -1,7 +1,7 @@
 //! Decides which chunk a download asks of which node. It reads no clock and sends nothing.
 //!
 //! Chunks are asked for in order, each from its own holder, on which all fetchers agree: that holder can then refer them to each
-//! other (`relays`). A node with a late chunk gets no new requests, and the chunk is asked for elsewhere, but the first request
+//! other (`relays`), once for each segment (`routes`). A node with a late chunk gets no new requests, and the chunk is asked for elsewhere, but the first request
 //! stays open. A node that fails or lies is dropped. When no known node is left for a chunk, the other members are probed.
 //! Rejected: dropping a node after a timeout, which cannot tell a hanging node from a slow link.
 
@@ -13,6 +13,7 @@ use revoada_attest::NodeId;
 
 use super::limits;
 use super::pace::FetchPace;
+use super::routes::{self, SegmentRoute, SegmentRoutes};
 use super::wire::ChunkAskMode;
 
 /// The state of one download. Times count from its start.
@@ -26,6 +27,7 @@ pub(super) struct FetchPlan {
     probed: usize,
     failed: BTreeSet<NodeId>,
     attempts: BTreeMap<u32, ChunkAttempt>,
+    routes: SegmentRoutes,
     asks: BTreeMap<u64, OpenAsk>,
     tickets: u64,
     /// The turn among the wanted ranges.
@@ -46,6 +48,16 @@ pub(super) struct FetchNeeds<'a> {
     pub members: &'a dyn Fn() -> Vec<NodeId>,
     /// The download's share of the node's window.
     pub window_max: usize,
+}
+
+impl FetchNeeds<'_> {
+    /// Returns true if somebody waits for one of these chunks.
+    fn lacks_any(&self, chunks: Range<u32>) -> bool {
+        self.wanted.iter().any(|range| {
+            let missing = (self.first_missing)(range.start.max(chunks.start));
+            missing.is_some_and(|chunk| chunk < range.end.min(chunks.end))
+        })
+    }
 }
 
 /// A decision. Its ticket names the answer.
@@ -114,6 +126,7 @@ impl FetchPlan {
             probed: 0,
             failed: BTreeSet::new(),
             attempts: BTreeMap::new(),
+            routes: SegmentRoutes::default(),
             asks: BTreeMap::new(),
             tickets: 0,
             turn: 0,
@@ -151,13 +164,16 @@ impl FetchPlan {
         self.attempts.retain(|chunk, _| {
             needs.wanted.iter().any(|range| range.contains(chunk)) && (needs.first_missing)(*chunk) == Some(*chunk)
         });
+        self.routes.retain(|segment| needs.lacks_any(segment));
         self.begin(needs);
         let timely = self.asks.values().filter(|ask| ask.stage != AskStage::Late);
         let underway: Vec<u32> = timely.filter_map(|ask| ask.chunk).collect();
         let waiting = self.attempts.keys().filter(|chunk| !underway.contains(chunk));
         let mut steps = Vec::new();
         for chunk in waiting.copied().collect::<Vec<u32>>() {
-            self.pursue(chunk, needs, now, &mut steps);
+            if !self.awaits_route(chunk) {
+                self.pursue(chunk, needs, now, &mut steps);
+            }
         }
         steps
     }
@@ -167,12 +183,13 @@ impl FetchPlan {
         let ask = self.asks.get_mut(&ticket)?;
         ask.stage = AskStage::Arrived;
         match ask.is_parked {
-            true => self.pace.record_parked(),
+            true => self.pace.record_parked(now),
             false => self.pace.record(ask.node, now - ask.sent, &self.holders, now),
         }
         let chunk = ask.chunk.filter(|chunk| self.attempts.contains_key(chunk));
-        if chunk.is_none() {
-            self.asks.remove(&ticket);
+        match chunk {
+            Some(chunk) => self.routes.learn(chunk, SegmentRoute::Holders),
+            None => drop(self.asks.remove(&ticket)),
         }
         chunk
     }
@@ -190,6 +207,10 @@ impl FetchPlan {
                 if let Some(attempt) = self.attempts.get_mut(&chunk) {
                     attempt.relay = relay;
                     attempt.is_direct = true;
+                    // A holder that has just fetched its own copy is still named as a relay.
+                    let relay = relay.filter(|relay| !self.holders.contains(relay));
+                    self.routes
+                        .learn(chunk, relay.map_or(SegmentRoute::Holders, SegmentRoute::Relay));
                 }
             }
             (AskOutcome::Lacking, Some(chunk)) => {
@@ -247,11 +268,22 @@ impl FetchPlan {
             match missing.find(|chunk| !self.attempts.contains_key(chunk)) {
                 Some(chunk) if chunk < range.end => {
                     self.attempts.insert(chunk, ChunkAttempt::default());
+                    // The route of the next segment is then known when its turn comes.
+                    let head = routes::segment_of(chunk).end;
+                    if head < range.end && (needs.first_missing)(head) == Some(head) {
+                        self.attempts.entry(head).or_default();
+                    }
                     exhausted = 0;
                 }
                 _ => exhausted += 1,
             }
         }
+    }
+
+    /// Returns true if the first chunk of this one's segment is asked for, and no holder has answered yet.
+    fn awaits_route(&self, chunk: u32) -> bool {
+        let head = routes::segment_of(chunk).start;
+        chunk != head && self.attempts.contains_key(&head) && self.routes.of(chunk).is_none()
     }
 
     /// Finds the next node to ask for a chunk that is not on its way.
@@ -281,16 +313,21 @@ impl FetchPlan {
 
     fn choose(&mut self, chunk: u32, now: Duration) -> Option<(NodeId, ChunkAskMode)> {
         let attempt = self.attempts.get_mut(&chunk)?;
+        if let Some(route) = self.routes.of(chunk).filter(|_| !attempt.is_direct) {
+            attempt.relay = route.relay();
+            attempt.is_direct = true;
+        }
         let (relay, is_direct) = (attempt.relay.take(), attempt.is_direct);
         if let Some(relay) = relay.filter(|relay| !self.failed.contains(relay) && !self.is_late(relay)) {
             return Some((relay, ChunkAskMode::Relayed));
         }
         let timely = self.sources_of(chunk).filter(|node| !self.is_late(node));
         let node = timely.min_by_key(|node| self.pace.is_slow(node, now))?;
-        match is_direct {
-            true => Some((node, ChunkAskMode::Direct)),
-            false => Some((node, ChunkAskMode::Shared)),
+        if !is_direct {
+            return Some((node, ChunkAskMode::Shared));
         }
+        self.routes.learn(chunk, SegmentRoute::Holders);
+        Some((node, ChunkAskMode::Direct))
     }
 
     /// Returns the nodes that may have a chunk, its own holder first.

@@ -25,6 +25,8 @@ pub(super) struct RelayTable {
 struct RelayLine {
     /// The takers that have not been named to another yet.
     relays: VecDeque<NodeId>,
+    /// The newest takers, each with the relay that it was told.
+    referrals: VecDeque<(NodeId, NodeId)>,
     takers: u32,
     asked: Duration,
 }
@@ -50,11 +52,32 @@ impl RelayTable {
         let relay = line.relays.pop_front();
         line.relays.push_back(taker);
         line.takers = line.takers.saturating_add(1);
+        // Most requests are for the first chunks of segments.
+        let turn = chunk / limits::SEGMENT_CHUNKS + chunk % limits::SEGMENT_CHUNKS;
         let is_fork = line.takers > limits::RELAY_FORK_PERIOD
-            && line.takers % limits::RELAY_FORK_PERIOD == chunk % limits::RELAY_FORK_PERIOD;
+            && line.takers % limits::RELAY_FORK_PERIOD == turn % limits::RELAY_FORK_PERIOD;
         if is_fork && line.relays.len() < limits::RELAYS_PER_CHUNK_MAX {
             line.relays.push_back(taker);
         }
+        line.referrals.retain(|(referred, _)| *referred != taker);
+        if let Some(relay) = relay {
+            line.referrals.truncate(limits::RELAYS_PER_CHUNK_MAX - 1);
+            line.referrals.push_front((taker, relay));
+        }
         relay
+    }
+
+    /// Takes the return of a taker whose relay has let it down. That relay is not named for the chunks that it has asked for so
+    /// far, or each taker in turn would wait for it.
+    pub fn withdraw_relay_of(&mut self, address: ContentAddress, chunk: u32, taker: NodeId) {
+        let Some(relay) = self.lines.get_mut(&(address, chunk)).and_then(|line| {
+            let place = line.referrals.iter().position(|(referred, _)| *referred == taker)?;
+            line.referrals.remove(place).map(|(_, relay)| relay)
+        }) else {
+            return;
+        };
+        for (_, line) in self.lines.iter_mut().filter(|((of, _), _)| *of == address) {
+            line.relays.retain(|named| *named != relay);
+        }
     }
 }

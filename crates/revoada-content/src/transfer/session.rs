@@ -168,9 +168,13 @@ impl BlobSession<'_> {
         {
             return self.reply(call, &BlobReply::Redirect { node }).await;
         }
+        if mode == ChunkAskMode::Direct {
+            self.exchange.withdraw_relay_of(blob, chunk, self.peer);
+        }
         if mode == ChunkAskMode::Relayed
             && !blob.expects(chunk)
             && let Some(download) = self.exchange.downloads().find(&blob.layout().address)
+            && download.wanted().iter().any(|range| range.contains(&chunk))
         {
             self.reply(call, &BlobReply::Waiting).await;
             // A chunk that has not arrived by then is reported as lacking.

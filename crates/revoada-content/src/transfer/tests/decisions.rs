@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::network::id;
 use crate::ContentAddress;
+use crate::transfer::pace::FetchPace;
 use crate::transfer::plan::{AskOutcome, FetchNeeds, FetchPlan, FetchStep};
 use crate::transfer::relays::RelayTable;
 use crate::transfer::wire::{self, BlobReply, BlobRequest, ChunkAskMode};
@@ -17,9 +18,14 @@ const ADDRESS: ContentAddress = ContentAddress([0xab; 32]);
 
 /// Returns the steps towards one missing chunk in a cluster of three others.
 fn steps(plan: &mut FetchPlan, now_ms: u64) -> String {
+    steps_towards(1, plan, now_ms)
+}
+
+fn steps_towards(chunks: u32, plan: &mut FetchPlan, now_ms: u64) -> String {
+    let wanted = 0..chunks;
     let needs = FetchNeeds {
-        wanted: std::slice::from_ref(&(0..1)),
-        first_missing: &|start| (start == 0).then_some(0),
+        wanted: std::slice::from_ref(&wanted),
+        first_missing: &|start| (start < chunks).then_some(start),
         members: &|| (1..=3).map(id).collect(),
         window_max: 8,
     };
@@ -63,6 +69,44 @@ fn the_takers_of_a_chunk_form_a_chain_that_forks_as_it_grows() {
     }
     assert!(depths[249] < 45, "{}", depths[249]);
     assert_eq!([assign(1, 31), assign(1, 31), assign(2, 31)], [None, None, Some(id(1))]);
+}
+
+#[test]
+fn a_segment_follows_the_referral_for_its_first_chunk_unless_that_names_a_holder() {
+    for (named, expected) in [(3, "#2 Relayed 3, #3 Relayed 3"), (2, "#2 Relayed 2, #3 Direct 2")] {
+        let mut plan = FetchPlan::new();
+        plan.add_holder(id(1));
+        plan.add_holder(id(2));
+        assert_eq!(steps_towards(8, &mut plan, 0), "#1 Shared 1");
+        plan.answered(1, AskOutcome::Redirected(Some(id(named))));
+        assert_eq!(steps_towards(8, &mut plan, 0), expected);
+    }
+}
+
+#[test]
+fn a_relay_that_let_one_taker_down_is_not_named_to_the_next() {
+    let mut table = RelayTable::default();
+    for (chunk, taker) in [(0, 1), (8, 1), (0, 2)] {
+        table.assign(ADDRESS, chunk, id(taker), Duration::ZERO);
+    }
+    table.withdraw_relay_of(ADDRESS, 0, id(2));
+    assert_eq!(table.assign(ADDRESS, 8, id(3), Duration::ZERO), None);
+    assert_eq!(table.assign(ADDRESS, 0, id(3), Duration::ZERO), Some(id(2)));
+}
+
+#[test]
+fn a_download_waits_longer_before_each_attempt_to_overtake() {
+    let (mut pace, mut now) = (FetchPace::new(), Duration::ZERO);
+    let waits_s = [(); 4].map(|()| {
+        let began = now;
+        while !pace.is_held_back() {
+            now += Duration::from_millis(10);
+            pace.record_parked(now);
+        }
+        pace.record(id(1), Duration::from_millis(10), &[], now);
+        (now - began).as_secs()
+    });
+    assert_eq!(waits_s, [1, 4, 16, 16]);
 }
 
 /// `@` stands for the text of the address, and `#` for the bytes of the node.

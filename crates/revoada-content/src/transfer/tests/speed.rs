@@ -1,9 +1,11 @@
 //! The traffic and the times of transfers, on virtual time.
 
+use std::ops::Range;
 use std::time::Duration;
 
+use futures::TryStreamExt as _;
 use futures::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::network::{CHUNK, NodeConduct, TestSwarm, sample, time_of};
 
@@ -38,6 +40,36 @@ async fn eight_nodes_get_64_mib_for_little_more_than_one_copy() {
         let figures = crowd(holders, 8, 256, Duration::from_millis(gap_ms)).await;
         assert!(figures.sent <= 1.3 && figures.slowest <= 1.5, "{figures:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn thirty_two_nodes_get_64_mib_for_one_copy_in_less_than_the_time_of_two() {
+    let figures = crowd(2, 32, 256, Duration::from_millis(3)).await;
+    assert!(figures.sent <= 1.3 && figures.slowest < 2.0, "{figures:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_reads_a_range_does_not_hold_up_those_behind_it() {
+    let swarm = TestSwarm::start(3, 200).await;
+    swarm.with(1, |node| node.mbit_per_s = 20);
+    let bytes = sample(40 * CHUNK);
+    let source = swarm.add(&[0], &bytes).await;
+    // The slow end of its download outlasts the patience of the other node.
+    let first = swarm.exchange(1);
+    let range = |chunks: Range<usize>| (chunks.start * CHUNK) as u64..(chunks.end * CHUNK) as u64;
+    let ranges = join_all([0..2, 8..40].map(|chunks| first.read(source.clone(), range(chunks))));
+    let segment = async {
+        sleep(Duration::from_secs(1)).await;
+        let (started, second) = (Instant::now(), swarm.exchange(2));
+        let parts = second.read(source.clone(), range(0..8)).await.unwrap();
+        assert_eq!(
+            parts.try_collect::<Vec<_>>().await.unwrap().concat(),
+            bytes[..8 * CHUNK]
+        );
+        started.elapsed()
+    };
+    let (_readers, took) = tokio::join!(ranges, segment);
+    assert!(took < Duration::from_millis(900), "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]
