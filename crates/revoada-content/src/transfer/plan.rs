@@ -1,8 +1,9 @@
 //! Decides which chunk a download asks of which node. It reads no clock and sends nothing.
 //!
 //! Chunks are asked for in order, each from its own holder, on which all fetchers agree: that holder can then refer them to each
-//! other (`relays`), once for each segment (`routes`). A node with a late chunk gets no new requests, and the chunk is asked for elsewhere, but the first request
-//! stays open. A node that fails or lies is dropped. When no known node is left for a chunk, the other members are probed.
+//! other (`relays`), once for each segment (`routes`). A node with a late chunk gets no new requests, and the chunk is asked for
+//! elsewhere, but the first request stays open. A node that fails or lies is dropped. When no known node is left for a chunk, the
+//! other members are probed.
 //! Rejected: dropping a node after a timeout, which cannot tell a hanging node from a slow link.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

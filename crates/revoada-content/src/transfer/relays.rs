@@ -2,7 +2,7 @@
 //!
 //! A holder sends a chunk to the first node that asks, and refers each later one to the node before it. So the holder sends one
 //! copy, nobody sends more than it receives, and the order of the requests rules out a cycle. A long chain would be slow, so one
-//! taker in eight is named twice, a different one for each chunk. Rejected: BitTorrent's rarest-first, which needs every node's
+//! taker in eight is named twice, a different one for each segment. Rejected: BitTorrent's rarest-first, which needs every node's
 //! map of chunks, and delivers in an order that a streaming reader cannot use.
 
 use std::collections::{HashMap, VecDeque};
