@@ -57,18 +57,13 @@ async fn a_node_that_reads_a_range_does_not_hold_up_those_behind_it() {
     // The slow end of its download outlasts the patience of the other node.
     let first = swarm.exchange(1);
     let range = |chunks: Range<usize>| (chunks.start * CHUNK) as u64..(chunks.end * CHUNK) as u64;
-    let ranges = join_all([0..2, 8..40].map(|chunks| first.read(source.clone(), range(chunks))));
-    let segment = async {
-        sleep(Duration::from_secs(1)).await;
-        let (started, second) = (Instant::now(), swarm.exchange(2));
-        let parts = second.read(source.clone(), range(0..8)).await.unwrap();
-        assert_eq!(
-            parts.try_collect::<Vec<_>>().await.unwrap().concat(),
-            bytes[..8 * CHUNK]
-        );
-        started.elapsed()
-    };
-    let (_readers, took) = tokio::join!(ranges, segment);
+    // A read returns with its first chunk, so the holder names this node from now on.
+    let _readers = join_all([0..2, 8..40].map(|chunks| first.read(source.clone(), range(chunks)))).await;
+    let (started, second) = (Instant::now(), swarm.exchange(2));
+    let parts = second.read(source.clone(), range(0..8)).await.unwrap();
+    let parts: Vec<_> = parts.try_collect().await.unwrap();
+    assert_eq!(parts.concat(), bytes[..8 * CHUNK]);
+    let took = started.elapsed();
     assert!(took < Duration::from_millis(900), "{took:?}");
 }
 
