@@ -50,6 +50,9 @@ pub const DISK_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The time after which a download asks another node for a chunk, unless chunks usually take long.
 pub const PATIENCE: Duration = Duration::from_secs(1);
 
+/// The time that a download waits longer for a relay that waits itself. The head of a chain then turns from a hanging holder
+/// first, and the others stay in the chain.
+pub const PARKED_GRACE: Duration = Duration::from_millis(200);
 /// The chunks that a download asks for at first, and at least.
 pub const WINDOW_CHUNKS_MIN: usize = 2;
 

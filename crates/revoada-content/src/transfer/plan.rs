@@ -314,7 +314,8 @@ impl FetchPlan {
 
     fn choose(&mut self, chunk: u32, now: Duration) -> Option<(NodeId, ChunkAskMode)> {
         let attempt = self.attempts.get_mut(&chunk)?;
-        if let Some(route) = self.routes.of(chunk).filter(|_| !attempt.is_direct) {
+        let route = self.routes.of(chunk).filter(|route| *route != SegmentRoute::EachChunk);
+        if let Some(route) = route.filter(|_| !attempt.is_direct) {
             attempt.relay = route.relay();
             attempt.is_direct = true;
         }
@@ -327,7 +328,7 @@ impl FetchPlan {
         if !is_direct {
             return Some((node, ChunkAskMode::Shared));
         }
-        self.routes.learn(chunk, SegmentRoute::Holders);
+        self.routes.abandon(chunk);
         Some((node, ChunkAskMode::Direct))
     }
 
@@ -399,6 +400,7 @@ impl OpenAsk {
     fn deadline(&self, patience: Duration) -> Option<Duration> {
         let wait = match (self.stage, self.chunk) {
             (AskStage::Arrived, _) => return None,
+            (AskStage::Sent, Some(_)) if self.is_parked => patience + limits::PARKED_GRACE,
             (AskStage::Sent, Some(_)) => patience,
             (AskStage::Sent, None) => limits::PATIENCE,
             (AskStage::Late, Some(_)) => limits::REPLY_WAIT_MAX,
@@ -409,6 +411,6 @@ impl OpenAsk {
 }
 
 fn rotated(nodes: &[NodeId], chunk: u32) -> impl Iterator<Item = NodeId> {
-    let (before, after) = nodes.split_at(chunk as usize % nodes.len().max(1));
+    let (before, after) = nodes.split_at(routes::turn_of(chunk) as usize % nodes.len().max(1));
     after.iter().chain(before).copied()
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use revoada_attest::NodeId;
 
-use super::limits;
+use super::{limits, routes};
 use crate::ContentAddress;
 
 /// The nodes that have recently asked this one for chunks.
@@ -52,10 +52,8 @@ impl RelayTable {
         let relay = line.relays.pop_front();
         line.relays.push_back(taker);
         line.takers = line.takers.saturating_add(1);
-        // Most requests are for the first chunks of segments.
-        let turn = chunk / limits::SEGMENT_CHUNKS + chunk % limits::SEGMENT_CHUNKS;
         let is_fork = line.takers > limits::RELAY_FORK_PERIOD
-            && line.takers % limits::RELAY_FORK_PERIOD == turn % limits::RELAY_FORK_PERIOD;
+            && line.takers % limits::RELAY_FORK_PERIOD == routes::turn_of(chunk) % limits::RELAY_FORK_PERIOD;
         if is_fork && line.relays.len() < limits::RELAYS_PER_CHUNK_MAX {
             line.relays.push_back(taker);
         }

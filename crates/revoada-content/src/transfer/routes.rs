@@ -14,9 +14,11 @@ use super::limits::SEGMENT_CHUNKS;
 /// The source of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SegmentRoute {
-    /// This download is first in the chain, or got no referral in time.
+    /// This download is first in the chain.
     Holders,
     Relay(NodeId),
+    /// The referral did not come in time, or its relay did not deliver. Each other chunk gets a referral of its own.
+    EachChunk,
 }
 
 /// The routes of one download, by the first chunks of their segments.
@@ -29,10 +31,17 @@ pub(super) fn segment_of(chunk: u32) -> Range<u32> {
     head..head.saturating_add(SEGMENT_CHUNKS)
 }
 
+/// Returns a number that grows by one with each chunk of a segment, and from one segment's first chunk to the next one's.
+///
+/// Holders take turns by it. So each download asks each holder for referrals, and all notice a hanging one in the same second.
+pub(super) fn turn_of(chunk: u32) -> u32 {
+    chunk / SEGMENT_CHUNKS + chunk % SEGMENT_CHUNKS
+}
+
 impl SegmentRoute {
     pub fn relay(self) -> Option<NodeId> {
         match self {
-            Self::Holders => None,
+            Self::Holders | Self::EachChunk => None,
             Self::Relay(node) => Some(node),
         }
     }
@@ -48,6 +57,13 @@ impl SegmentRoutes {
     pub fn learn(&mut self, chunk: u32, route: SegmentRoute) {
         if chunk == segment_of(chunk).start {
             self.0.entry(chunk).or_insert(route);
+        }
+    }
+
+    /// Gives up the route of a segment, if this is its first chunk.
+    pub fn abandon(&mut self, chunk: u32) {
+        if chunk == segment_of(chunk).start {
+            self.0.insert(chunk, SegmentRoute::EachChunk);
         }
     }
 

@@ -84,6 +84,17 @@ fn a_segment_follows_the_referral_for_its_first_chunk_unless_that_names_a_holder
 }
 
 #[test]
+fn a_segment_leaves_a_relay_that_lacks_its_first_chunk() {
+    let mut plan = FetchPlan::new();
+    plan.add_holder(id(1));
+    assert_eq!(steps_towards(8, &mut plan, 0), "#1 Shared 1");
+    plan.answered(1, AskOutcome::Redirected(Some(id(2))));
+    assert_eq!(steps(&mut plan, 0), "#2 Relayed 2");
+    plan.answered(2, AskOutcome::Lacking);
+    assert_eq!(steps_towards(8, &mut plan, 0), "#3 Direct 1, #4 Shared 1");
+}
+
+#[test]
 fn a_relay_that_let_one_taker_down_is_not_named_to_the_next() {
     let mut table = RelayTable::default();
     for (chunk, taker) in [(0, 1), (8, 1), (0, 2)] {

@@ -18,9 +18,18 @@ struct CrowdFigures {
 
 /// Lets `readers` nodes read a blob of `holders` others, each `gap` after the one before it, on links of 200 Mbit/s.
 async fn crowd(holders: usize, readers: usize, chunks: usize, gap: Duration) -> CrowdFigures {
+    crowd_with(&vec![NodeConduct::Honest; holders], readers, chunks, gap).await
+}
+
+/// As [`crowd`], with one holder for each conduct.
+async fn crowd_with(conducts: &[NodeConduct], readers: usize, chunks: usize, gap: Duration) -> CrowdFigures {
+    let holders = conducts.len();
     let swarm = TestSwarm::start(holders + readers, 200).await;
     let bytes = sample(chunks * CHUNK);
     let source = swarm.add(&(0..holders).collect::<Vec<_>>(), &bytes).await;
+    for (holder, conduct) in conducts.iter().enumerate() {
+        swarm.set_conduct(holder, *conduct);
+    }
     let read = async |reader: usize| {
         sleep(gap * reader as u32).await;
         swarm.read(holders + reader, &source, &bytes).await.unwrap()
@@ -107,6 +116,19 @@ async fn a_holder_that_lies_hangs_or_crawls_costs_about_a_second() {
         assert!(took < allowed, "{conduct:?}: {took:?}");
         // A second request may be on its way when the first chunk fails verification.
         assert!(conduct != NodeConduct::Lying || swarm.sent(0) <= 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_holder_costs_a_crowd_about_a_second_and_few_copies() {
+    let (chunks, gap) = (32, Duration::from_millis(3));
+    let usual = crowd(1, 8, chunks, gap).await;
+    let (hanging, honest) = (NodeConduct::Hanging, NodeConduct::Honest);
+    for conducts in [[hanging, honest], [honest, hanging]] {
+        let figures = crowd_with(&conducts, 8, chunks, gap).await;
+        let cost = time_of(chunks, 200).mul_f64(figures.slowest - usual.slowest);
+        assert!(cost < Duration::from_millis(1300), "{conducts:?}: {cost:?}");
+        assert!(figures.sent <= 1.3, "{conducts:?}: {figures:?}");
     }
 }
 
