@@ -16,7 +16,10 @@ use revoada_store::admin::QuorumState;
 /// The pauses between the looks at the cluster.
 const QUORUM_LOOKS: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(5));
 
-/// Releases the pages once the cluster has a quorum: founding or joining a cluster is a part of its start.
+/// The time after the first quorum in which the node still starts: the services that need a quorum, such as the scheduler.
+const START_AFTER_QUORUM: Duration = Duration::from_secs(2);
+
+/// Releases the pages soon after the cluster has a quorum: founding or joining a cluster is a part of its start.
 pub fn release_when_ready(node: &RunningNode) {
     // The task must not keep the services of a stopped node alive.
     let (admin, mut pauses) = (Arc::downgrade(&node.admin), QUORUM_LOOKS);
@@ -25,6 +28,7 @@ pub fn release_when_ready(node: &RunningNode) {
             let status = admin.status().await;
             drop(admin);
             if status.is_ok_and(|status| status.cluster.state == QuorumState::Formed) {
+                tokio::time::sleep(START_AFTER_QUORUM).await;
                 return release();
             }
             pauses.wait().await;

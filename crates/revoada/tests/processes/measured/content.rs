@@ -10,6 +10,7 @@ use std::time::Instant;
 use revoada_net::tls::{self, ClientTls, ServerTls, ServerTrust, TlsRules};
 use rustls::{ClientConnection, ServerConnection, StreamOwned};
 
+use super::{comes_to_rest, kernel_number, megabytes};
 use crate::support::{Hosts, NodeProcess, PATIENCE, TestCluster, missing, not_run, patient, program, until};
 
 const MIB: usize = 1 << 20;
@@ -102,13 +103,6 @@ fn median(mut figures: Vec<f64>) -> f64 {
     figures[figures.len() / 2]
 }
 
-/// Returns a number of the line with this label in one of the kernel's files about a node's process.
-fn kernel_number(node: &NodeProcess, file: &str, label: &str, column: usize) -> f64 {
-    let text = fs::read_to_string(format!("/proc/{}/{file}", node.pid())).unwrap();
-    let line = text.lines().find_map(|line| line.trim_start().strip_prefix(label));
-    line.unwrap().split_whitespace().nth(column).unwrap().parse().unwrap()
-}
-
 async fn start(mut cluster: TestCluster) -> TestCluster {
     cluster.start_all();
     cluster.settled().await;
@@ -147,7 +141,7 @@ async fn share_with_eight_nodes() -> (f64, f64) {
     hosts.house(&mut cluster);
     let cluster = start(cluster).await;
     let file = add(&cluster, size_mib(256));
-    let sent_by = |node: &usize| kernel_number(&cluster.nodes[*node], "net/dev", "e0:", 8);
+    let sent_by = |node: &usize| kernel_number(cluster.nodes[*node].pid(), "net/dev", "e0:", 8);
     let sent_bytes = || file.holders.iter().map(sent_by).sum::<f64>();
 
     let before = sent_bytes();
@@ -236,11 +230,12 @@ async fn one_stream_is_nearly_as_fast_as_a_plain_tls_copy() {
 #[ignore = "long: needs REVOADA_BIN"]
 async fn ten_gib_pass_through_with_little_memory() {
     let cluster = start(TestCluster::prepare_as("quorum-3m", 3, patient)).await;
-    let megabytes = |label: &str| -> Vec<f64> {
-        let of_node = |node| kernel_number(node, "status", label, 0) * 1024.0 / 1e6;
-        cluster.nodes.iter().map(of_node).collect()
-    };
-    // The program's own pages do not count. A node releases those of its start at about this time, which would hide growth.
+    let pids: Vec<u32> = cluster.nodes.iter().map(NodeProcess::pid).collect();
+    let megabytes = |label: &str| -> Vec<f64> { pids.iter().map(|pid| megabytes(*pid, label)).collect() };
+    for pid in &pids {
+        comes_to_rest(*pid).await;
+    }
+    // The program's own pages do not count.
     let at_rest = megabytes("RssAnon:");
     let file = add(&cluster, size_mib(10 << 10));
     get(&cluster.nodes[file.others[0]], &file);

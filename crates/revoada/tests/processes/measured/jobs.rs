@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
+use super::{comes_to_rest, megabytes};
 use crate::jobs::{JobsRig, raw_job};
 use crate::support::{Hosts, PATIENCE, free_address, not_run, own_loopback, peer, until};
 
@@ -131,11 +132,7 @@ fn register(address: SocketAddr, token: &str, pid: u32, clients: usize) -> (f64,
         }
     });
     let rate = 500.0 / began.elapsed().as_secs_f64();
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let resident = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
-    (rate, resident.unwrap().parse::<f64>().unwrap() / 1_000.0)
+    (rate, megabytes(pid, "VmRSS:"))
 }
 
 struct RealNomadServer(Child);
@@ -189,6 +186,8 @@ async fn own_registrations(clients: usize) -> (f64, f64) {
     rig.call(0, "PUT", &path, &json!({"Eligibility": "ineligible"}))
         .unwrap();
     let node = &rig.cluster.nodes[0];
+    // Before the registrations, so that each page that they use counts.
+    comes_to_rest(node.pid()).await;
     let address = node.config.jobs.as_ref().and_then(|jobs| jobs.listen);
     register(address.unwrap(), &rig.cluster.token, node.pid(), clients)
 }
