@@ -229,7 +229,7 @@ impl TaskDriver for ContainerDrivers {
 
     async fn prepare(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError> {
         let engine = self.engine().await?;
-        let flags = arguments::container_flags(task, &engine).map_err(invalid)?;
+        let mut flags = arguments::container_flags(task, &engine).map_err(invalid)?;
         if let Some(message) = crate::cgroups::unenforced(&arguments::lacking_controllers(task, &engine)) {
             progress(message);
         }
@@ -240,12 +240,23 @@ impl TaskDriver for ContainerDrivers {
         let (own_engine, own_task) = (Arc::clone(&engine), task.clone());
         blocking(move || begin_files(&own_engine, &own_task).map_err(unwritable)).await?;
         let image = Box::pin(self.pulls.ensure(&engine, task, progress)).await?;
+        let kept = mounts::kept_folders(task, &image.data_folders).map_err(invalid)?;
+        if !kept.is_empty() {
+            progress(format!(
+                "The image keeps data in {kept:?}, which does not follow the service to another node; use a named volume for \
+                 data that matters"
+            ));
+        }
         let mut hosts = None;
         if arguments::joins_group(task).map_err(invalid)? {
             hosts = Some(Box::pin(self.network(&task.of).join(self, &engine, task)).await?);
         }
         let (own_engine, own_task, image_id) = (Arc::clone(&engine), task.clone(), image.id);
-        let command = blocking(move || creation(&own_engine, &own_task, flags, variables, hosts, &image_id)).await?;
+        let command = blocking(move || {
+            mounts::add_kept(&own_task, &kept, &mut flags).map_err(invalid)?;
+            creation(&own_engine, &own_task, flags, variables, hosts, &image_id)
+        })
+        .await?;
         let name = identity::container_name(&task.of, &task.spec.name);
         let ports = arguments::own_ports(task).map_err(invalid)?;
         let created = Box::pin(create(&engine, &command, &name, &ports, "create container")).await;

@@ -24,7 +24,7 @@ pub(super) struct ImageName {
     pub given: String,
     /// Its registry.
     pub registry: String,
-    /// The rest, with the tag and the digest.
+    /// The rest, with the digest or else the tag.
     pub path: String,
 }
 
@@ -57,6 +57,11 @@ impl ImageName {
             registry
         };
         let is_official = registry == DOCKER_HUB && !repository.contains('/');
+        // The digest decides, and podman refuses `docker://` with both.
+        let path = match path.contains('@') {
+            true => &format!("{repository}@{digest}"),
+            false => path,
+        };
         Ok(Self {
             given: given.to_owned(),
             registry: registry.to_owned(),
@@ -103,6 +108,8 @@ pub(super) struct PresentImage {
     pub stop_signal: String,
     /// Its names with tags, and then those with digests.
     pub tags: Vec<String>,
+    /// The folders that it declares as volumes.
+    pub data_folders: Vec<String>,
     /// It was found under podman's name for an image that was built on the machine.
     pub is_built_here: bool,
 }
@@ -140,10 +147,12 @@ pub(super) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<
     if !stop_signal.starts_with("SIG") && stop_signal.parse::<u8>().is_err() {
         stop_signal.insert_str(0, "SIG");
     }
+    let folders = config["Volumes"].as_object().into_iter().flatten();
     Ok(Some(PresentImage {
         id: id.to_owned(),
         stop_signal,
         tags: [names(tags), names(digests)].concat(),
+        data_folders: folders.map(|(folder, _)| folder.clone()).collect(),
         is_built_here: false,
     }))
 }

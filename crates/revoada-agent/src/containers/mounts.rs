@@ -16,7 +16,7 @@ use rustix::mount::UnmountFlags;
 
 use super::arguments::{EngineFlags, submitted};
 use super::options::ContainerOptions;
-use super::{identity, volumes};
+use super::{identity, network, volumes};
 use crate::task::TaskContext;
 
 /// The most mounts that a task may ask for.
@@ -286,6 +286,47 @@ fn all_mounts(task: &TaskContext) -> Result<Vec<ContainerMount>, String> {
     Ok(mounts)
 }
 
+/// Returns those of an image's volumes that a service of a Compose file keeps over restarts and updates, as Docker Compose
+/// does. Other tasks get empty ones at each start, as in Nomad and Kubernetes.
+pub(super) fn kept_folders(task: &TaskContext, declared: &[String]) -> Result<Vec<String>, String> {
+    if !network::has_names(&task.of) {
+        return Ok(Vec::new());
+    }
+    let mut taken: Vec<PathBuf> = all_mounts(task)?.into_iter().map(|mount| mount.target.into()).collect();
+    let is_plain = |folder: &&String| folder.starts_with('/') && !folder.contains(|c: char| c == ':' || c.is_control());
+    let mut kept = Vec::new();
+    for folder in declared.iter().filter(is_plain).take(MOUNTS_MAX) {
+        if !taken.iter().any(|target| target == Path::new(folder)) {
+            taken.push(folder.into());
+            kept.push(folder.clone());
+        }
+    }
+    Ok(kept)
+}
+
+/// Adds the flags of the [`kept_folders`]. A job that is purged and submitted again gets new volumes. It blocks.
+pub(super) fn add_kept(task: &TaskContext, folders: &[String], flags: &mut EngineFlags) -> Result<(), String> {
+    let of = &task.of.allocation;
+    for folder in folders {
+        let owner = [&of.job.name, &of.group, &task.spec.name].map(String::as_str).join("_");
+        let name = format!(
+            "{owner}_{}_{}:{}",
+            of.index,
+            of.job_create_index,
+            folder.trim_end_matches('/')
+        );
+        let source = named_volume(task, &name)?;
+        ContainerMount::new(MountSource::Volume(Some(name)), folder, false).add_flag(&source, flags)?;
+    }
+    Ok(())
+}
+
+/// Records that the node has a named volume, and returns the engine's name for it. It blocks.
+fn named_volume(task: &TaskContext, name: &str) -> Result<String, String> {
+    volumes::record(&task.of).map_err(|error| format!("cannot record the volume {name:?}: {error}"))?;
+    Ok(identity::volume_name(&task.of, name))
+}
+
 /// Adds the flags of a task's mounts, and creates missing sources. `hosts` is its hosts file, if the agent writes that. It blocks.
 pub(super) fn add_flags(task: &TaskContext, hosts: Option<PathBuf>, flags: &mut EngineFlags) -> Result<(), String> {
     let mut mounts = all_mounts(task)?;
@@ -309,10 +350,7 @@ pub(super) fn add_flags(task: &TaskContext, hosts: Option<PathBuf>, flags: &mut 
                 mount.options.push("z".to_owned());
                 resolve(task, path, mount.creates, &index.to_string())?
             }
-            MountSource::Volume(Some(name)) => {
-                volumes::record(&task.of).map_err(|error| format!("cannot record the volume {name:?}: {error}"))?;
-                identity::volume_name(&task.of, name).into()
-            }
+            MountSource::Volume(Some(name)) => named_volume(task, name)?.into(),
             MountSource::Volume(None) | MountSource::Memory => PathBuf::new(),
         };
         mount.add_flag(&source.to_string_lossy(), flags)?;

@@ -45,7 +45,7 @@ const MARK: &str = "# The groups of the job, and the engine's own names\n";
 const RETRY_TIME: Duration = Duration::from_secs(1);
 
 /// Returns true if the groups of an allocation's job reach each other by name.
-fn has_names(of: &AllocationContext) -> bool {
+pub(super) fn has_names(of: &AllocationContext) -> bool {
     of.version
         .job
         .meta

@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use revoada_core::jobs::{
-    Allocation, ClientStatus, HostVolume, JobDocument, JobVersion, NamespacedName, PeerAllocation,
+    Allocation, ClientStatus, HostVolume, JobDocument, JobVersion, META_GROUP_NAMES, NamespacedName, PeerAllocation,
 };
 use serde_json::{Value, json};
 
@@ -385,6 +385,44 @@ async fn an_image_is_not_looked_up_by_a_name_that_fits_those_of_other_registries
     let names: Vec<_> = calls.iter().filter_map(|call| call.rsplit(' ').next()).collect();
     let full = "docker.io/library/nginx:1";
     assert_eq!(names, [full, "localhost/nginx:1", full]);
+}
+
+#[tokio::test]
+async fn an_image_with_a_tag_and_a_digest_is_pulled_by_the_digest() {
+    let machine = TestMachine::scripted();
+    std::fs::remove_file(machine.home.path().join("present")).unwrap();
+    let task = machine.task(json!({"Config": {"image": "redis:7@sha256:ab"}}), 0);
+    machine.prepare(&task).await.unwrap();
+    assert_eq!(
+        machine.calls("pull"),
+        ["pull docker://docker.io/library/redis@sha256:ab"]
+    );
+}
+
+#[tokio::test]
+async fn only_a_compose_service_keeps_the_volumes_of_its_image_that_no_mount_covers() {
+    let machine = TestMachine::scripted();
+    machine.write(
+        "present",
+        r#", "Volumes": {"/db": {}, "/db/": {}, "/cache/": {}, "[odd]": {}}"#,
+    );
+    let task = json!({"Name": "t", "Config": {"image": "db:1", "tmpfs": ["/cache"], "network_mode": "none"}});
+    for (allocation, is_compose) in [(1, "true"), (2, "true"), (3, "")] {
+        let job = json!({"Meta": {META_GROUP_NAMES: is_compose}, "TaskGroups": [{"Name": "g", "Tasks": [task]}]});
+        let tasks = machine.place(&job, "g", WorkId(allocation << 112), Vec::new());
+        machine.prepare(&tasks[0]).await.unwrap();
+    }
+    let named = |call: &String| {
+        call.split(' ')
+            .filter(|flag| flag.starts_with("--volume=revoada."))
+            .collect()
+    };
+    let volumes: Vec<String> = machine.calls("create").iter().map(named).collect();
+    assert!(
+        volumes[0].ends_with(":/db") && volumes[0].matches(':').count() == 1,
+        "{volumes:?}"
+    );
+    assert_eq!(volumes[1..], [&volumes[0], ""]);
 }
 
 #[tokio::test]

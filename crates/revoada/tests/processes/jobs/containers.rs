@@ -9,7 +9,7 @@ use super::JobsRig;
 use super::rig::{declare_steady, printed, succeeds};
 use crate::support::{Hosts, PATIENCE, missing, not_run, until};
 
-/// `db` and `web` both listen on port 80, and neither publishes it.
+/// `db` and `web` both listen on port 80, and neither publishes it. `counter` writes to the volume of its image.
 const COMPOSE: &str = "\
 name: shop
 services:
@@ -30,6 +30,10 @@ services:
     command: sh -c 'until wget -qO- http://db/; do sleep 0.2; done; exec sleep 600'
     stop_signal: SIGKILL
     deploy: {placement: {constraints: ['node.hostname == node-2']}}
+  counter:
+    image: localhost/bb:1
+    command: sh -c 'echo -n x >> /state/runs; echo runs-$$(cat /state/runs)'
+    restart: always
 volumes: {stock: {}}
 ";
 
@@ -86,7 +90,7 @@ fn with_podman(rig: &mut JobsRig) {
         }
         let mut import = Command::new("podman");
         import
-            .args(["import", "bb.tar", "localhost/bb:1"])
+            .args(["import", "--change=VOLUME=/state", "bb.tar", "localhost/bb:1"])
             .envs(node.environment.clone());
         succeeds(import.current_dir(&folder).output().unwrap());
         node.config.jobs.get_or_insert_default().engine = Some("podman".into());
@@ -119,6 +123,7 @@ async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deploymen
     rig.revoada(0, &["apply", "-f", "compose.yaml"]);
     let answers = logged(&rig, "job/shop", "stock-", 2).await;
     assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:?}");
+    logged(&rig, "job/shop", "runs-xx", 1).await;
     rig.revoada(0, &["delete", "-f", "compose.yaml"]);
 
     let task =
