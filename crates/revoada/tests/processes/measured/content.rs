@@ -1,6 +1,6 @@
 //! The traffic, the speed and the memory of transfers between nodes. `REVOADA_CONTENT_MIB` replaces the size of each file.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
