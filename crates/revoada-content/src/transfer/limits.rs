@@ -53,6 +53,7 @@ pub const PATIENCE: Duration = Duration::from_secs(1);
 /// The time that a download waits longer for a relay that waits itself. The head of a chain then turns from a hanging holder
 /// first, and the others stay in the chain.
 pub const PARKED_GRACE: Duration = Duration::from_millis(200);
+
 /// The chunks that a download asks for at first, and at least.
 pub const WINDOW_CHUNKS_MIN: usize = 2;
 
