@@ -106,9 +106,9 @@ pub fn run(plan: &FaultTestPlan) -> Result<bool> {
     let logs = target.join("xtask/faults");
     fs::create_dir_all(&logs).with_context(|| format!("cannot make {}", logs.display()))?;
     let (program, binary) = (program()?, cargo::measured_binary(&target)?);
-    // All of them only where the tests of clients are asked for.
-    let wanted: &[&str] = if plan.only.is_some() { &[] } else { &["checker"] };
-    let peers = match peers::build(wanted) {
+    let listed = round(&program, plan.only.as_deref()).arg("--list").output();
+    let listed = listed.context("the tests do not start")?;
+    let peers = match peers::build(&needed_peers(&String::from_utf8_lossy(&listed.stdout))) {
         Ok(bin) => Some(bin),
         Err(error) => {
             eprintln!("other projects' programs are missing: {error:#}");
@@ -154,6 +154,14 @@ pub fn run(plan: &FaultTestPlan) -> Result<bool> {
         print!("{}", as_table(&rounds));
     }
     Ok(rounds.iter().all(FaultTestRound::held))
+}
+
+/// Returns the peers that the listed tests need. No round runs a long test, whose peers take an hour to build.
+fn needed_peers(listed: &str) -> Vec<&'static str> {
+    match CLIENTS.iter().any(|clients| listed.contains(clients)) {
+        true => peers::usual_names().into_iter().collect(),
+        false => vec!["checker"],
+    }
 }
 
 /// The command of a round of `program`.
@@ -370,6 +378,14 @@ mod tests {
         let command = round(Path::new("processes"), None);
         let ci = command.get_envs().find(|(name, _)| *name == "CI");
         assert_eq!(ci.and_then(|(_, value)| value), Some("1".as_ref()));
+    }
+
+    #[test]
+    fn only_tests_of_clients_wait_for_their_peers() {
+        assert_eq!(needed_peers("kills::a: test\nkills::b: test\n"), ["checker"]);
+        let for_clients = needed_peers("kills::a: test\netcd::etcdctl::b: test\n");
+        assert!(for_clients.contains(&"etcd") && for_clients.contains(&"checker"));
+        assert!(!for_clients.contains(&"kubernetes-e2e"));
     }
 
     #[test]
