@@ -12,6 +12,7 @@ mod report;
 mod suites;
 mod tools;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -62,6 +63,16 @@ impl TestRunPlan {
         }
         Some(plan)
     }
+
+    /// Returns the peers to build before the tests. The long steps build their own, and all of them take an hour.
+    fn peers(&self) -> (BTreeSet<&'static str>, PeerVersions) {
+        let is_long_step = |name: &String| LONG_STEPS.contains(&name.as_str());
+        match self.length {
+            _ if !self.only.is_empty() && self.only.iter().all(is_long_step) => (BTreeSet::new(), PeerVersions::Any),
+            TestRunLength::Usual => (peers::usual_names(), PeerVersions::Any),
+            TestRunLength::Long => (peers::names(), PeerVersions::Pinned),
+        }
+    }
 }
 
 /// Names the release binary to tests that start processes of it.
@@ -98,7 +109,7 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
     // Peers wait for the network while cargo compiles.
     let peers = side_by_side(
         &mut report,
-        |report| real_peers(report, length),
+        |report| real_peers(report, plan),
         |report| {
             step(report, "clippy", || Ok(passed(tidy::lints(&target)?)))?;
             suites::compile(report, &target)
@@ -244,11 +255,8 @@ fn etcds_own_tests(report: &mut TestRunReport, suites: &CargoSuites) -> Result<(
 
 /// The folder of the peers that tests start, built if need be. Where one cannot be, the tests that need it say so, and so
 /// does this.
-fn real_peers(report: &mut TestRunReport, length: TestRunLength) -> Result<Option<PathBuf>> {
-    let (names, versions) = match length {
-        TestRunLength::Usual => (peers::usual_names(), PeerVersions::Any),
-        TestRunLength::Long => (peers::names(), PeerVersions::Pinned),
-    };
+fn real_peers(report: &mut TestRunReport, plan: &TestRunPlan) -> Result<Option<PathBuf>> {
+    let (names, versions) = plan.peers();
     let (mut folder, mut missing) = (None, Vec::new());
     step(report, report::PEERS_STEP, || {
         tools::install();
@@ -318,4 +326,20 @@ fn step(report: &mut TestRunReport, name: &str, run: impl FnOnce() -> Result<Res
         tests: Vec::new(),
     });
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_step_alone_waits_for_no_peers() {
+        let peers = |arguments: &[&str]| TestRunPlan::parse(arguments).unwrap().peers().0;
+        assert!(peers(&["--long", "--only", "long runs"]).is_empty());
+        assert_eq!(
+            peers(&["--long", "--only", "long runs", "--only", "unit"]),
+            peers::names()
+        );
+        assert_eq!(peers(&["--long"]), peers::names());
+    }
 }
