@@ -143,9 +143,10 @@ impl KubernetesSettings {
     pub fn of(here: &KubernetesPlace, genesis: &Genesis) -> Result<Option<Self>, KubernetesSettingsError> {
         let unsupported = |what: String| KubernetesSettingsError::Unsupported { what };
         let kind = genesis.declaration().face().kind();
-        if here.watchdog.is_some() && (kind != FaceKind::Kubernetes || here.address.is_loopback()) {
-            let why = "the configuration has a `watchdog`, which only a node of Kubernetes with a machine of its own uses: \
-                       remove it";
+        let runs_work = matches!(kind, FaceKind::Kubernetes | FaceKind::Nomad);
+        if here.watchdog.is_some() && (!runs_work || here.address.is_loopback()) {
+            let why = "the configuration has a `watchdog`, which only a node that runs Pods or jobs on a machine of its own \
+                       uses: remove it";
             return Err(unsupported(why.to_owned()));
         }
         match (&here.config, kind) {

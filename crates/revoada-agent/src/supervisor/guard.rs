@@ -74,6 +74,9 @@ impl GuardedRuns {
         let known = self.0.remove(&run.number);
         run.lease = run.lease.max(known.and_then(|known| known.lease));
         if run.exit.is_none() {
+            // The end of the run before may have gone unannounced, and killing that one would hit this one.
+            self.0
+                .retain(|_, before| before.container.is_some() || before.markers != run.markers);
             self.0.insert(run.number, run);
         }
     }
@@ -99,7 +102,7 @@ pub(crate) fn guard_main(device: &Path) -> io::Result<()> {
     revoada_supervise::guard::prefer_this_process();
     let mut first = LineConnection::new(listener.accept()?.0);
     listener.set_nonblocking(true)?;
-    let mut watchdog = WatchdogDevice::open(device).inspect_err(|error| {
+    let mut watchdog = WatchdogDevice::open_for_a_while(device).inspect_err(|error| {
         first.send(format!("{error}\n").as_bytes());
     })?;
     let (mut connections, mut runs, mut new) = (Vec::new(), GuardedRuns::default(), Some(first));
@@ -156,6 +159,19 @@ mod tests {
         assert!(!runs.look(15, &|_| true));
         assert!(runs.look(16, &|_| false));
         assert!(runs.0.is_empty());
+    }
+
+    #[test]
+    fn the_next_run_of_a_task_takes_the_place_of_one_whose_end_was_not_announced() {
+        let (mut runs, run) = guarded();
+        let markers = vec!["another task".to_owned()];
+        runs.accept(TaskRun {
+            number: 1,
+            markers,
+            ..run.clone()
+        });
+        runs.accept(TaskRun { number: 2, ..run });
+        assert_eq!(runs.0.keys().collect::<Vec<_>>(), [&1, &2]);
     }
 
     #[test]

@@ -16,6 +16,8 @@ const TIMEOUT_SECONDS: i32 = 4;
 const FED: Duration = Duration::from_secs(1);
 /// Written before closing, this stops the timer.
 const STOP: &[u8] = b"V";
+/// The kernel's folder with the properties of each device.
+const DEVICE_CLASS: &str = "/sys/class/watchdog";
 
 /// `WDIOF_ALARMONLY`: the device does not reset the machine.
 const ALARM_ONLY: u32 = 0x0400;
@@ -69,6 +71,15 @@ impl WatchdogDevice {
         }
     }
 
+    /// As [`Self::open`], for a user that ends while the machine runs on: refuses a device whose timer cannot be stopped.
+    pub fn open_for_a_while(path: &Path) -> io::Result<Self> {
+        if has_no_way_out(Path::new(DEVICE_CLASS), &path.canonicalize()?) {
+            let text = "it has `nowayout`, so it would reset the machine after the task's end: name another device";
+            return Err(io::Error::new(ErrorKind::Unsupported, text));
+        }
+        Self::open(path)
+    }
+
     fn check(&self) -> io::Result<()> {
         let refused = |text: String| Err(io::Error::new(ErrorKind::Unsupported, text));
         // SAFETY: `WDIOC_GETSUPPORT` fills a `struct watchdog_info`.
@@ -98,6 +109,13 @@ impl WatchdogDevice {
     }
 }
 
+/// Returns true if the kernel says that nothing stops a device's timer (Linux: ABI/testing/sysfs-class-watchdog).
+fn has_no_way_out(class: &Path, device: &Path) -> bool {
+    let name = device.file_name().filter(|name| *name != "watchdog");
+    let folder = class.join(name.unwrap_or("watchdog0".as_ref()));
+    std::fs::read_to_string(folder.join("nowayout")).is_ok_and(|text| text.trim() == "1")
+}
+
 impl ResetTimer for WatchdogDevice {
     fn feed(&mut self) -> io::Result<()> {
         if self.fed.elapsed() < FED {
@@ -115,6 +133,18 @@ impl ResetTimer for WatchdogDevice {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_device_that_cannot_be_stopped_is_recognized_under_both_of_its_names() {
+        let class = tempfile::tempdir().unwrap();
+        for (name, text) in [("watchdog0", "1\n"), ("watchdog1", "0\n")] {
+            std::fs::create_dir(class.path().join(name)).unwrap();
+            std::fs::write(class.path().join(name).join("nowayout"), text).unwrap();
+        }
+        let devices = ["/dev/watchdog", "/dev/watchdog0", "/dev/watchdog1", "/dev/watchdog2"];
+        let found = devices.map(|device| has_no_way_out(class.path(), Path::new(device)));
+        assert_eq!(found, [true, true, false, false]);
+    }
 
     #[test]
     fn a_file_that_is_no_watchdog_is_refused() {

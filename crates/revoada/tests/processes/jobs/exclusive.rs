@@ -7,10 +7,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{JobsRig, raw_job};
-use crate::support::{Hosts, not_run, until};
+use crate::support::{Hosts, PATIENCE, not_run, until};
 
 /// The leader waits for 24 s.
 const MOVES_WITHIN: Duration = Duration::from_secs(90);
@@ -65,6 +65,32 @@ async fn started_after(starts: &Path, before: usize) -> usize {
 #[tokio::test]
 async fn exclusive_work_of_a_machine_that_is_cut_off_is_dead_before_it_starts_elsewhere() {
     never_twice(1).await;
+}
+
+/// A plain file stands for the device, because no test may reset its machine.
+#[tokio::test]
+async fn a_watchdog_that_cannot_reset_the_machine_holds_back_only_exclusive_work() {
+    if let Some(why) = Hosts::missing() {
+        return not_run("jobs::exclusive", &why);
+    }
+    let hosts = Hosts::new(1);
+    let mut rig = JobsRig::prepare_on(&hosts, "solo");
+    rig.cluster.nodes[0].config.watchdog = Some(rig.file("watchdog", ""));
+    rig.start().await;
+    let mut job = raw_job("db", "exec sleep 3600");
+    job["Meta"] = json!({"exclusive": "true"});
+    rig.submit(0, &job).await;
+    rig.submit(0, &raw_job("web", "exec sleep 3600")).await;
+    rig.runs(0, "web", 1).await;
+    until("the events name the watchdog", PATIENCE, async || {
+        let events = rig.call(0, "GET", "/v1/job/db/allocations", &Value::Null)?.to_string();
+        let is_named = events.contains("needs the watchdog") && events.contains("os error 25");
+        is_named.then_some(()).ok_or(events)
+    })
+    .await;
+    assert_eq!(rig.running(0, "db"), Ok(Vec::new()));
+    let status = |job| rig.revoada(0, &["job", "status", job]);
+    assert!(status("db").contains("is exclusive") && !status("web").contains("is exclusive"));
 }
 
 #[tokio::test]

@@ -16,6 +16,11 @@ const PORTS_READ_MAX: usize = 100;
 /// The most failing tasks whose events are shown, and the events of each.
 const TASKS_SHOWN_MAX: usize = 5;
 const EVENTS_SHOWN_MAX: usize = 4;
+/// The cases in which a lease alone does not keep work from running twice.
+const WITHOUT_WATCHDOG: &str = "\
+on a node without a `watchdog`, that does not cover a task that survives
+SIGKILL, or loses both its node and its supervisor
+";
 
 pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
     let job = named.read(context).await?;
@@ -43,7 +48,7 @@ pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
             "id": deployment["ID"], "version": deployment["JobVersion"], "status": deployment["Status"],
             "description": deployment["StatusDescription"],
         })),
-        "unplaced": placement::reasons_by_group(&failed),
+        "unplaced": placement::reasons_by_group(&failed), "exclusive": exclusive_groups(&job),
         "waiting": summary["Waiting"].as_object().cloned().unwrap_or_default(),
     });
     let state = documents::status_of(&job);
@@ -75,6 +80,14 @@ fn group(group: &Value, summary: &Value, deployment: &Value) -> Value {
         "running": count("Running"), "failed": count("Failed"), "complete": count("Complete"), "lost": count("Lost"),
         "healthy": healthy.map(|healthy| healthy.min(count("Running"))),
     })
+}
+
+/// Returns the names of the groups that must not run twice.
+fn exclusive_groups(job: &Value) -> Vec<&str> {
+    let asks = |part: &Value| part["Meta"]["exclusive"] == "true";
+    let is_exclusive = |group: &&Value| asks(job) || asks(group) || items(&group["Tasks"]).iter().any(asks);
+    let groups = items(&job["TaskGroups"]).iter().filter(is_exclusive);
+    groups.map(|group| text(&group["Name"])).collect()
 }
 
 fn allocation(stub: &Value, ports: &[Value]) -> Value {
@@ -122,6 +135,15 @@ fn render(status: &Value, state: &str, failed: &Value, colour: bool) -> String {
             "deployment {id} of version {}: {description}",
             deployment["version"]
         ));
+    }
+    for group in items(&status["exclusive"]) {
+        head += &line(format!(
+            "group {} is exclusive: it stops when its node's lease ends",
+            text(group)
+        ));
+    }
+    if !items(&status["exclusive"]).is_empty() {
+        head += WITHOUT_WATCHDOG;
     }
     let waiting = fields(&status["waiting"]).map(|(group, why)| line(format!("group {group}: {}", text(why))));
     let mut parts = vec![head, groups_table(status).render(colour)];
@@ -247,6 +269,7 @@ mod tests {
         let port = json!({"address": "192.168.100.200", "port": 28080, "to": 8080});
         let status = json!({
             "name": "shop", "namespace": "default", "type": "service", "version": 3, "waiting": {"db": "its node is down"},
+            "exclusive": ["db"],
             "groups": [group(&json!({"Name": "storefront", "Count": 1}), &Value::Null, &Value::Null)],
             "allocations": [allocation(&stub, &[port.clone(), port])],
         });
