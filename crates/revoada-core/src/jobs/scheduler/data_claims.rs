@@ -69,7 +69,7 @@ fn data_of_mount(mount: &Value) -> Option<String> {
 /// Reads `SOURCE:TARGET[:OPTIONS]`.
 fn data_of_bind(bind: &str, has_volume_driver: bool) -> Option<String> {
     let (source, rest) = bind.split_once(':')?;
-    if has_volume_driver && !source.starts_with('/') {
+    if has_volume_driver && !source.contains('/') && !source.starts_with('.') {
         return Some(format!("{NAMED_VOLUME}{source}"));
     }
     let is_read_only = rest.split([':', ',']).skip(1).any(|option| option == "ro");
@@ -181,6 +181,8 @@ pub(super) struct GroupData {
     /// The named volumes of the group, and of all groups that are tied to it by named volumes.
     named: BTreeSet<String>,
     is_tied: bool,
+    /// The job is made from a Compose file or a Pod, so a named volume is one piece of data in its whole namespace.
+    is_translated: bool,
     /// The claim of another instance on one of those, once it was looked up.
     anchor: Option<Option<Arc<DataClaim>>>,
 }
@@ -212,6 +214,7 @@ impl GroupData {
             has_data: !volumes_of(group, 0).is_empty(),
             named,
             is_tied,
+            is_translated,
             anchor: None,
         }
     }
@@ -248,6 +251,11 @@ impl GroupData {
             let claims = state
                 .claims_of(&self.owner)
                 .filter(|claim| self.is_tied || claim.key.group != group);
+            let others = state
+                .claims_in(&self.owner.namespace)
+                .take_while(|_| self.is_translated)
+                .filter(|claim| claim.key.job != self.owner);
+            let claims = claims.chain(others);
             let claims = claims.filter(|claim| claim.volumes.iter().any(|volume| self.named.contains(volume)));
             self.anchor = Some(claims.min_by_key(|claim| claim.provisional).cloned());
         }
@@ -275,6 +283,15 @@ impl WorkState {
         };
         self.range::<DataClaim>(first..)
             .take_while(move |claim| claim.key.job == *job)
+    }
+
+    fn claims_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Arc<DataClaim>> {
+        let first = DataClaimKey {
+            job: NamespacedName::new(namespace, ""),
+            ..DataClaimKey::default()
+        };
+        self.range::<DataClaim>(first..)
+            .take_while(move |claim| claim.key.job.namespace == namespace)
     }
 
     /// Claims the data of an allocation that was placed, has started or has ended.

@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::data_claims::{DataPin, GroupData, volumes_of};
+use super::data_claims::{DataPin, GroupData, has_started, volumes_of};
 use super::job_pass::JobPass;
 use super::memory::ResourceAmount;
 use super::ranking::{NodeChoice, NodeQuery, NodeRanking};
 use super::reschedule::history_after;
 use super::updates::needs_new_allocations;
 use crate::jobs::{
-    Allocation, AllocationHealth, ClientStatus, DesiredStatus, GroupUpdates, JobVersion, TaskGroup, WorkId, WorkNode,
-    WorkNodeStatus, WorkState,
+    Allocation, AllocationHealth, ClientStatus, DesiredStatus, GroupUpdates, JobSpec, JobVersion, META_GROUP_NAMES,
+    TaskGroup, WorkId, WorkNode, WorkNodeStatus, WorkState,
 };
 
 pub(super) const NOT_NEEDED: &str = "alloc not needed due to job update";
@@ -91,6 +91,12 @@ pub(super) enum PlacementResult {
     Queued,
     /// It waits for the node with its data.
     Pinned,
+}
+
+/// Returns the node to which a Compose service returns if it can, because the volumes of its image may have data there.
+fn node_with_image_volumes(job: &JobSpec, previous: &Allocation) -> Option<WorkId> {
+    let has_left = previous.state.status == ClientStatus::Lost || previous.migrate;
+    (job.meta.contains_key(META_GROUP_NAMES) && has_started(previous) && !has_left).then_some(previous.node)
 }
 
 impl WorkState {
@@ -309,7 +315,7 @@ impl JobPass<'_> {
             .iter()
             .flat_map(|old| &old.reschedules)
             .map(|event| event.previous_node);
-        let query = NodeQuery {
+        let mut query = NodeQuery {
             index: order.index,
             only: order.node,
             pin: pin.as_ref(),
@@ -320,6 +326,17 @@ impl JobPass<'_> {
             avoided: failed.map(|old| old.node).into_iter().chain(earlier).collect(),
             replaced: order.replaced.as_deref().filter(|old| old.is_live()),
         };
+        if query.only.is_none()
+            && pin.is_none()
+            && let Some(home) = previous.and_then(|old| node_with_image_volumes(&order.version.job, old))
+        {
+            // Asked by itself, it also wins if it has room only after the old allocation's end.
+            query.only = Some(home);
+            if let Some(choice) = ranking.choose(self.state, &query, &self.promised) {
+                return Ok(choice);
+            }
+            query.only = None;
+        }
         let is_general = ranking.is_general(&query);
         if !(is_general && pass.fits_nowhere) {
             match ranking.choose(self.state, &query, &self.promised) {

@@ -627,6 +627,64 @@ fn groups_with_one_named_volume_run_on_one_node() {
 }
 
 #[test]
+fn a_compose_service_follows_the_named_volume_of_another_job() {
+    let mut bench = SchedulerBench::new(3);
+    bench.send(run("db", 1, &named_volume()));
+    bench.converge();
+    let home = bench.live()[0].node;
+    bench.send(stop("db", true));
+    bench.converge();
+    bench.send(node_status(home, WorkNodeStatus::Down));
+    let compose = merged(named_volume(), &json!({"Meta": {META_GROUP_NAMES: "true"}}));
+    bench.send(run("backup", 1, &compose));
+    assert!(bench.live().is_empty());
+    bench.send(node_status(home, WorkNodeStatus::Ready));
+    assert_eq!(bench.live()[0].node, home);
+
+    bench.send(stop("backup", true));
+    bench.send(node_status(home, WorkNodeStatus::Down));
+    bench.send(run("renamed", 1, &compose));
+    assert!(bench.live().is_empty());
+    bench.send(WorkCommand::ReleaseData {
+        job: key("db"),
+        group: None,
+        node: None,
+    });
+    assert_ne!(bench.live()[0].node, home);
+}
+
+#[test]
+fn a_compose_service_that_has_run_stays_on_its_node_after_a_failure_and_an_update() {
+    let mut bench = SchedulerBench::new(3);
+    let port = json!([{"ReservedPorts": [{"Label": "sql", "Value": 5432}]}]);
+    let compose = json!({"Meta": {META_GROUP_NAMES: "true"}, "group": {"Networks": port}});
+    bench.send(run("db", 1, &compose));
+    bench.converge();
+    let first = bench.live()[0].clone();
+    let task = TaskState {
+        started_ns: 1,
+        ..TaskState::default()
+    };
+    let failure = AllocationState {
+        tasks: [("t".to_owned(), task)].into(),
+        ..with_status(ClientStatus::Failed)
+    };
+    bench.report(&first, failure);
+    bench.send(WorkCommand::Evaluate {
+        job: key("db"),
+        force_reschedule: true,
+    });
+    bench.converge();
+    let second = bench.live()[0].clone();
+    assert_eq!((second.previous, second.node), (Some(first.id), first.node));
+    // Its port is free on the other nodes, and not yet on its own.
+    bench.send(run("db", 1, &with_image(&compose, "b")));
+    bench.converge();
+    let third = bench.live()[0].clone();
+    assert_eq!((third.previous, third.node), (Some(second.id), first.node));
+}
+
+#[test]
 fn exclusive_work_waits_for_proof_of_its_end() {
     let mut story = SchedulerStory::new(3);
     let exclusive = json!({"Meta": {"exclusive": "true"}, "group": {"Update": {"Canary": 1, "AutoPromote": true}}});
