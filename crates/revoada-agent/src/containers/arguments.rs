@@ -10,7 +10,7 @@ use revoada_core::jobs::{AllocatedPort, NetworkDns};
 
 use super::engine::EngineClient;
 use super::options::ContainerOptions;
-use super::{identity, network};
+use super::{identity, mounts, network};
 use crate::task::TaskContext;
 
 /// Options that are one string, with their flags.
@@ -228,7 +228,9 @@ fn plain_flags(options: ContainerOptions<'_>, flags: &mut EngineFlags) -> Result
         }
     }
     for (name, flag) in TEXT_FLAGS {
-        flags.set_each(flag, options.text(name)?.as_slice());
+        // podman has no such flag.
+        let is_default = |value: &String| name == "volume_driver" && value == mounts::LOCAL_DRIVER;
+        flags.set_each(flag, options.text(name)?.filter(|value| !is_default(value)).as_slice());
     }
     for (name, flag) in LIST_FLAGS {
         flags.set_each(flag, &options.list(name)?);

@@ -146,19 +146,29 @@ pub(super) fn of_task(options: ContainerOptions<'_>) -> Result<Option<String>, S
         .map(|user| STANDARD.encode(format!("{user}:{password}"))))
 }
 
+/// Returns the home of the node's user. systemd sets no `HOME` for a service of root.
+fn home(env: &StringMap) -> Option<PathBuf> {
+    env.get("HOME").map(PathBuf::from).or_else(std::env::home_dir)
+}
+
 fn docker_folder(env: &StringMap) -> Option<PathBuf> {
-    let usual = || Some(Path::new(env.get("HOME")?).join(".docker"));
+    let usual = || Some(home(env)?.join(".docker"));
     env.get("DOCKER_CONFIG").map(PathBuf::from).or_else(usual)
 }
 
 /// Returns the files with credentials, in podman's order.
-fn files(env: &StringMap) -> Vec<PathBuf> {
+pub(super) fn files(env: &StringMap) -> Vec<PathBuf> {
     let below = |variable: &str, path: &str| Some(Path::new(env.get(variable)?).join(path));
-    let of_user = || format!("/run/containers/{}/auth.json", rustix::process::getuid().as_raw()).into();
+    let user = rustix::process::getuid().as_raw();
+    let of_user = || format!("/run/containers/{user}/auth.json").into();
+    // A service has no `XDG_RUNTIME_DIR`, but the session in which its user ran `podman login` has.
+    let of_session = || format!("/run/user/{user}/containers/auth.json").into();
     let files = [
         env.get("REGISTRY_AUTH_FILE").map(PathBuf::from),
         Some(below("XDG_RUNTIME_DIR", "containers/auth.json").unwrap_or_else(of_user)),
-        below("XDG_CONFIG_HOME", "containers/auth.json").or_else(|| below("HOME", ".config/containers/auth.json")),
+        (!env.contains_key("XDG_RUNTIME_DIR")).then(of_session),
+        below("XDG_CONFIG_HOME", "containers/auth.json")
+            .or_else(|| Some(home(env)?.join(".config/containers/auth.json"))),
         docker_folder(env).map(|folder| folder.join(CONFIG_FILE)),
     ];
     files.into_iter().flatten().collect()

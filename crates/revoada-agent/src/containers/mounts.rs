@@ -23,6 +23,8 @@ use crate::task::TaskContext;
 const MOUNTS_MAX: usize = 256;
 /// The folder with a task's pinned sources, among the agent's files about it.
 const PIN_FOLDER: &str = "mounts";
+/// The volume driver that both engines use by default.
+pub(super) const LOCAL_DRIVER: &str = "local";
 /// The propagation modes of a bind mount.
 const PROPAGATIONS: [&str; 6] = ["private", "rprivate", "shared", "rshared", "slave", "rslave"];
 
@@ -62,8 +64,8 @@ impl ContainerMount {
         }
     }
 
-    /// Reads an item of `volumes`.
-    fn parse_volume(text: &str) -> Result<Self, String> {
+    /// Reads an item of `volumes`. With a `volume_driver`, a source that is no path names a volume, as in Nomad.
+    fn parse_volume(text: &str, driver: Option<&str>) -> Result<Self, String> {
         let (source, target, options) = match text.split(':').collect::<Vec<_>>()[..] {
             [source, target] if !source.is_empty() => (source, target, ""),
             [source, target, options] if !source.is_empty() => (source, target, options),
@@ -73,7 +75,17 @@ impl ContainerMount {
                 ));
             }
         };
-        let mut mount = Self::new(bind_source(source), target, false);
+        let source = match driver.filter(|_| !source.contains('/') && !source.starts_with('.')) {
+            None => bind_source(source),
+            Some(LOCAL_DRIVER) => MountSource::Volume(Some(source.to_owned())),
+            Some(driver) => {
+                return Err(format!(
+                    "the volume {text:?} has the volume_driver {driver:?}, which is not supported; mount the storage on the \
+                     node, and declare it as a host volume"
+                ));
+            }
+        };
+        let mut mount = Self::new(source, target, false);
         mount.creates = true;
         let is_machine = matches!(mount.source, MountSource::Machine(_));
         for option in options.split(',') {
@@ -132,7 +144,7 @@ impl ContainerMount {
                 self.options
                     .extend(options.flag("no_copy")?.then(|| "nocopy".to_owned()));
                 if let Some(driver) = options.block("driver_config")?
-                    && (driver.text("name")?.is_some_and(|name| name != "local")
+                    && (driver.text("name")?.is_some_and(|name| name != LOCAL_DRIVER)
                         || !driver.pairs("options")?.is_empty())
                 {
                     return Err(format!(
@@ -221,11 +233,12 @@ fn bind_source(path: &str) -> MountSource {
 /// Reads the mounts of a task's options, each by itself.
 fn requested(options: ContainerOptions<'_>) -> Result<Vec<Result<ContainerMount, String>>, String> {
     let mut mounts = Vec::new();
+    let driver = options.text("volume_driver")?;
     mounts.extend(
         options
             .list("volumes")?
             .iter()
-            .map(|text| ContainerMount::parse_volume(text)),
+            .map(|text| ContainerMount::parse_volume(text, driver.as_deref())),
     );
     let blocks = [options.blocks("mount")?, options.blocks("mounts")?].concat();
     mounts.extend(blocks.into_iter().map(ContainerMount::parse_block));

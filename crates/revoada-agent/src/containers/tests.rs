@@ -426,11 +426,31 @@ async fn only_a_compose_service_keeps_the_volumes_of_its_image_that_no_mount_cov
 }
 
 #[tokio::test]
+async fn a_volume_driver_makes_a_name_a_named_volume() {
+    let machine = TestMachine::scripted();
+    let task = |driver| machine.task(json!({"Config": {"volume_driver": driver, "volumes": ["data:/db"]}}), 0);
+    machine.prepare(&task("local")).await.unwrap();
+    let call = &machine.calls("create")[0];
+    assert!(call.contains("--volume=revoada.abcd0000.default.data:/db"), "{call}");
+    assert!(!call.contains("--volume-driver"), "{call}");
+    let error = machine.prepare(&task("nfs")).await.unwrap_err();
+    assert!(error.message.contains("volume_driver \"nfs\""), "{error}");
+}
+
+#[tokio::test]
 async fn an_image_that_asks_for_the_variables_of_the_node_is_refused() {
     let machine = TestMachine::scripted();
     machine.write("present", r#", "Env": ["A=b", "AWS_*"]"#);
     let error = machine.prepare(&machine.task(json!({}), 0)).await.unwrap_err();
     assert!(error.message.contains("\"AWS_*\" without a value"), "{error}");
+}
+
+#[test]
+fn a_service_without_variables_finds_the_logins_of_its_user() {
+    let (files, user) = (credentials::files(&[].into()), rustix::process::getuid().as_raw());
+    let of_session = format!("/run/user/{user}/containers/auth.json").into();
+    let of_docker = std::env::home_dir().unwrap().join(".docker/config.json");
+    assert!(files.contains(&of_session) && files.contains(&of_docker), "{files:?}");
 }
 
 #[test]
