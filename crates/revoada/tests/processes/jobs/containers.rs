@@ -9,7 +9,8 @@ use super::JobsRig;
 use super::rig::{declare_steady, printed, succeeds};
 use crate::support::{Hosts, PATIENCE, missing, not_run, until};
 
-/// `db` and `web` both listen on port 80, and neither publishes it. `counter` writes to the volume of its image.
+/// `db` and `web` both listen on port 80, and neither publishes it. `counter` writes to the volume of its image. `late`
+/// fails once, and has no `restart`.
 const COMPOSE: &str = "\
 name: shop
 services:
@@ -34,6 +35,9 @@ services:
     image: localhost/bb:1
     command: sh -c 'echo -n x >> /state/runs; echo runs-$$(cat /state/runs)'
     restart: always
+  late:
+    image: localhost/bb:1
+    command: sh -c 'test -e /state/tried || { touch /state/tried; exit 1; }; echo second-try'
 volumes: {stock: {}}
 ";
 
@@ -124,6 +128,16 @@ async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deploymen
     let answers = logged(&rig, "job/shop", "stock-", 2).await;
     assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:?}");
     logged(&rig, "job/shop", "runs-xx", 1).await;
+    until(
+        "applying the file again starts the failed service",
+        PATIENCE,
+        async || {
+            let said = printed(&rig.command(0, &["apply", "-f", "compose.yaml"]).output().unwrap());
+            said.contains("late[0] had failed").then_some(()).ok_or(said)
+        },
+    )
+    .await;
+    logged(&rig, "job/shop", "second-try", 1).await;
     rig.revoada(0, &["delete", "-f", "compose.yaml"]);
 
     let task =

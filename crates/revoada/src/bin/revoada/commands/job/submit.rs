@@ -10,7 +10,7 @@ use revoada_jobspec::compose::secrets_path;
 use revoada_store::ApplyAction;
 use serde_json::{Value, json};
 
-use super::api::{KIND, NamedJob, fields, if_found, items, number, text};
+use super::api::{self, KIND, NamedJob, fields, if_found, items, number, text};
 use super::input::PreparedJob;
 use super::placement;
 use crate::connect::CommandContext;
@@ -187,12 +187,36 @@ async fn register(
             .await
             .map_err(|error| error.hint("the job is stored, and waits for its secrets: run the same command again"))?,
     }
+    if former.is_some() && answer["Changed"] == "unchanged" {
+        start_failed_services(context, named).await?;
+    }
     let action = match text(&answer["Changed"]) {
         "created" => ApplyAction::Created,
         "unchanged" if changed.is_empty() => ApplyAction::Unchanged,
         _ => ApplyAction::Updated,
     };
     Ok((answer, action))
+}
+
+/// Starts the failed services of a Compose file again, as `docker compose up` does. Without `restart`, nothing else would.
+async fn start_failed_services(context: &CommandContext, named: &NamedJob) -> Result<(), CliError> {
+    let all = named.part(context, "allocations").await?;
+    let mut failed = api::current(&all);
+    failed.retain(|one| one["DesiredStatus"] == "run" && one["ClientStatus"] == "failed");
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let body = json!({"EvalOptions": {"ForceReschedule": true}});
+    let request = NomadRequest::put(&["job", &named.name, "evaluate"], &body).repeatable();
+    named.call(context, request).await?;
+    for one in failed {
+        note(printable(&format!(
+            "{}: {} had failed, and starts again",
+            named.name,
+            api::instance(one)
+        )));
+    }
+    Ok(())
 }
 
 fn is_compose(job: &Value) -> bool {
