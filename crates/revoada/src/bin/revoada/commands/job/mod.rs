@@ -62,7 +62,7 @@ pub enum JobSubcommand {
     },
     /// Shows the groups, allocations and problems of a job
     Status(NamedJob),
-    /// Stops a job; its data stays
+    /// Stops a job; its volumes stay
     Stop {
         #[command(flatten)]
         job: NamedJob,
