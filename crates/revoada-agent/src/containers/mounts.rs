@@ -10,7 +10,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
-use revoada_core::jobs::TaskSpec;
+use revoada_core::jobs::{TaskSpec, is_volume_name};
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::mount::UnmountFlags;
 
@@ -75,7 +75,7 @@ impl ContainerMount {
                 ));
             }
         };
-        let source = match driver.filter(|_| !source.contains('/') && !source.starts_with('.')) {
+        let source = match driver.filter(|_| is_volume_name(source)) {
             None => bind_source(source),
             Some(LOCAL_DRIVER) => MountSource::Volume(Some(source.to_owned())),
             Some(driver) => {

@@ -159,6 +159,12 @@ impl JobSpec {
     }
 }
 
+/// Returns true if the source of an item of a container's `volumes` is no path, so that a `volume_driver` takes it for the
+/// name of a volume.
+pub fn is_volume_name(source: &str) -> bool {
+    !source.contains('/') && !source.starts_with('.')
+}
+
 /// A condition that a node has to meet.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

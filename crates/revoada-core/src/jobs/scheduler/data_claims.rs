@@ -13,7 +13,7 @@ use super::evaluations::EvaluationCause;
 use crate::jobs::{
     Allocation, ClientStatus, DEFAULT_NAMESPACE, DataClaim, DataClaimKey, JobSpec, JobType, META_GROUP_NAMES,
     META_ORDERED_INIT, NamespacedName, TaskGroup, TaskPhase, VolumeRequest, WorkId, WorkNode, WorkNodeStatus,
-    WorkOutcome, WorkState, limits,
+    WorkOutcome, WorkState, is_volume_name, limits,
 };
 
 const NAMED_VOLUME: &str = "volume:";
@@ -69,7 +69,7 @@ fn data_of_mount(mount: &Value) -> Option<String> {
 /// Reads `SOURCE:TARGET[:OPTIONS]`.
 fn data_of_bind(bind: &str, has_volume_driver: bool) -> Option<String> {
     let (source, rest) = bind.split_once(':')?;
-    if has_volume_driver && !source.contains('/') && !source.starts_with('.') {
+    if has_volume_driver && is_volume_name(source) {
         return Some(format!("{NAMED_VOLUME}{source}"));
     }
     let is_read_only = rest.split([':', ',']).skip(1).any(|option| option == "ro");

@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use revoada::client::nomad::NomadRequest;
+use revoada_core::jobs::JobDocument;
 use serde_json::{Value, json};
 
 use super::api::{self, NamedJob, fields, if_found, items, number, short_id, text};
@@ -83,11 +84,11 @@ fn group(group: &Value, summary: &Value, deployment: &Value) -> Value {
 }
 
 /// Returns the names of the groups that must not run twice.
-fn exclusive_groups(job: &Value) -> Vec<&str> {
-    let asks = |part: &Value| part["Meta"]["exclusive"] == "true";
-    let is_exclusive = |group: &&Value| asks(job) || asks(group) || items(&group["Tasks"]).iter().any(asks);
-    let groups = items(&job["TaskGroups"]).iter().filter(is_exclusive);
-    groups.map(|group| text(&group["Name"])).collect()
+fn exclusive_groups(job: &Value) -> Vec<String> {
+    // The node has parsed the same document, so only a job of a later version can fail here.
+    let job = JobDocument::parse(job.clone()).unwrap_or_default();
+    let groups = job.task_groups.iter().filter(|group| job.is_exclusive(group));
+    groups.map(|group| group.name.clone()).collect()
 }
 
 fn allocation(stub: &Value, ports: &[Value]) -> Value {
