@@ -23,7 +23,7 @@ pub struct FabricFace {
     /// The kind of the API, with its settings.
     #[serde(flatten)]
     pub spec: FaceSpec,
-    /// The API guarantees that an operator signed every attested change.
+    /// The API guarantees that an operator signed every attested change. Only the default is served.
     #[serde(default)]
     pub requires_operator_signature: bool,
 }

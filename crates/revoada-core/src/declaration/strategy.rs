@@ -128,11 +128,11 @@ fn is_usual_blob_size(mib: &u32) -> bool {
 #[serde(rename_all = "camelCase", default)]
 #[schemars(deny_unknown_fields)]
 pub struct AttestationStrategy {
-    /// The interval at which witnesses sign the head of the chain.
+    /// The interval at which witnesses sign the head of the chain. Only the default is served.
     #[serde(serialize_with = "duration::serialize")]
     #[schemars(with = "DurationText")]
     pub seal_interval: Duration,
-    /// Every attested change carries an operator's signature.
+    /// Every attested change carries an operator's signature. Only the default is served.
     pub operator_signature: bool,
 }
 
