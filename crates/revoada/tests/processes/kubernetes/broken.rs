@@ -26,6 +26,7 @@ pub fn pretend(folder: &Path, name: &str, version: &str, does: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: needs REVOADA_PEERS"]
 async fn what_is_wrong_with_a_program_is_told_and_the_cluster_goes_on() {
     let server = match peer(KUBE_APISERVER, "kubernetes") {
         Ok(server) => server,

@@ -29,6 +29,7 @@ async fn room(cluster: &TestCluster) -> Result<Option<String>, String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: needs REVOADA_PEERS"]
 async fn a_full_kubernetes_says_so_and_takes_writes_again_once_there_is_room() {
     let server = match peer(KUBE_APISERVER, "kubernetes") {
         Ok(server) => server,
