@@ -17,11 +17,12 @@ use revoada_core::jobs::{
     Allocation, AllocationState, ClientStatus, DesiredStatus, HostVolume, JobVersion, NodeAssignment, NodeFingerprint,
     StringMap, WorkId,
 };
+use revoada_net::task;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::allocation::{AllocationRunner, StoredAllocation, blocking};
+use crate::allocation::{AllocationRunner, StoredAllocation};
 use crate::checks::CheckResult;
 use crate::containers::ContainerDrivers;
 use crate::driver::TaskDriver;
@@ -184,7 +185,7 @@ impl NodeAgent {
     pub async fn start(settings: AgentSettings) -> io::Result<Self> {
         let settings = Arc::new(settings);
         let own = Arc::clone(&settings);
-        let found = blocking(move || {
+        let found = task::blocking(move || {
             folders::create_private(&own.folder)?;
             let ids = folders::allocation_ids(&own.folder).into_iter();
             let stored: Vec<_> = ids.map(|id| (id, StoredAllocation::read(&own.folder, id))).collect();
@@ -291,7 +292,7 @@ impl NodeAgent {
             })
         };
         self.0.spawn(Box::pin(async {
-            if let Err(error) = blocking(delete).await {
+            if let Err(error) = task::blocking(delete).await {
                 tracing::warn!(error = %ErrorChain(&error), "cannot delete the folder of an unknown allocation");
             }
         }));

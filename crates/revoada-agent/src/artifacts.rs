@@ -17,7 +17,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
 use revoada_core::jobs::{StringMap, TaskArtifact};
-use tokio::task::spawn_blocking;
+use revoada_net::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use self::limits::{ARTIFACT_TIME_MAX, DOWNLOAD_BYTES_MAX};

@@ -40,6 +40,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_core::jobs::{AllocatedPort, DriverHealth, NodeAssignment, StringMap, WorkId};
 use revoada_net::backoff::Backoff;
+use revoada_net::task;
 use rustix::fs::Mode;
 use rustix::io::Errno;
 use tokio::sync::{OnceCell, watch};
@@ -279,7 +280,7 @@ impl TaskDriver for ContainerDrivers {
             backoff.wait().await;
         }
         let files = task_files(task);
-        drop(tokio::task::spawn_blocking(move || mounts::unpin(&files)).await);
+        drop(task::spawn_blocking(move || mounts::unpin(&files)).await);
     }
 
     async fn exec(&self, task: &RunningTask, command: &[String], tty: bool) -> Result<CommandLine, String> {
@@ -302,7 +303,7 @@ impl TaskDriver for ContainerDrivers {
             Ok(process) => process,
             Err(_) => self.process_of(&task.task).await?,
         };
-        let measuring = tokio::task::spawn_blocking(move || {
+        let measuring = task::spawn_blocking(move || {
             let (pid, id) = process.split_once(' ')?;
             usage::measure(pid.parse().ok()?, id)
         });
@@ -409,7 +410,7 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, TaskSetupError> + Send + 'static,
 ) -> Result<T, TaskSetupError> {
-    let result = tokio::task::spawn_blocking(work).await;
+    let result = task::spawn_blocking(work).await;
     result.map_err(|error| recoverable(error.to_string()))?
 }
 

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_core::jobs::{DriverHealth, NodeFingerprint, StringMap};
+use revoada_net::task;
 use tokio::sync::oneshot;
 
 use crate::agent::{AgentSettings, AgentShared};
-use crate::allocation::blocking;
 use crate::folders;
 
 /// Time for which the start of an agent waits for the detection of its drivers, which then goes on beside it.
@@ -139,7 +139,7 @@ async fn isolation_works(settings: &AgentSettings) -> bool {
     probe.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let create = move || folders::provide(rustix::fs::CWD, &folder, 0o755);
     rustix::process::geteuid().is_root()
-        && blocking(create).await.is_ok()
+        && task::blocking(create).await.is_ok()
         && matches!(tokio::time::timeout(PROBE_TIME_MAX, probe.status()).await, Ok(Ok(status)) if status.success())
 }
 

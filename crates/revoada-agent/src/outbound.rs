@@ -11,9 +11,9 @@ use axum::body::Body;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use revoada_core::error::ErrorChain;
-use revoada_net::http_client;
 use revoada_net::outbound_url::{leads_to_loopback, may_serve_metadata};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
+use revoada_net::{dial, http_client, task};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -24,7 +24,7 @@ use crate::duplex::ByteStream;
 
 /// The most headers that a job file adds to a request.
 pub(crate) const HEADERS_MAX: usize = 100;
-/// The longest time for a connection to one address.
+/// The longest time for a connection to a host.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the addresses of a host. It fails with [`io::ErrorKind::PermissionDenied`] if one is link-local, or is a loopback
@@ -53,15 +53,11 @@ pub(crate) async fn resolve(host: &str, port: u16, allows_loopback: bool) -> io:
 
 /// Connects to the first address of a host that answers.
 pub(crate) async fn connect(host: &str, port: u16, allows_loopback: bool) -> io::Result<TcpStream> {
-    let mut failure = io::Error::other(format!("{host} has no address"));
-    for address in resolve(host, port, allows_loopback).await? {
-        let connected = tokio::time::timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await;
-        match connected.unwrap_or_else(|late| Err(late.into())) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => failure = io::Error::other(format!("dial tcp {address}: {error}")),
-        }
+    let addresses = resolve(host, port, allows_loopback).await?;
+    match tokio::time::timeout(CONNECT_TIME_MAX, dial::connect(addresses)).await {
+        Ok(connected) => connected.map_err(|error| io::Error::other(format!("dial tcp {error}"))),
+        Err(late) => Err(io::Error::other(format!("dial tcp {host}:{port}: {late}"))),
     }
-    Err(failure)
 }
 
 /// Sends a request on a connection of its own, with TLS if there is a `trust`. The connection ends with the guard.
@@ -90,7 +86,7 @@ async fn secure(socket: TcpStream, host: &str, trust: ServerTrust) -> io::Result
         trust,
         rules: TlsRules::default(),
     };
-    let config = tokio::task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await?;
+    let config = task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await?;
     let config = config.map_err(|error| io::Error::other(ErrorChain(&error).to_string()))?;
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
     TlsConnector::from(config).connect(name, socket).await

@@ -22,6 +22,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use hyper::{Method, StatusCode};
 use revoada_core::jobs::{NodeFingerprint, TaskState, WorkId};
+use revoada_net::task;
 use serde_json::{Map, Value, json};
 
 use self::request::{ClientAnswer, ClientQuery, ClientRefusal, json_answer, json_body};
@@ -195,7 +196,7 @@ async fn connect(host: &dyn AllocationHost, id: WorkId, query: &ClientQuery, bod
     };
     let mut inside = host.connect(id, port).await.map_err(refused)?;
     let (mut peer, answer) = stream_of(body);
-    tokio::spawn(async move { drop(tokio::io::copy_bidirectional(&mut peer, &mut inside).await) });
+    task::spawn(async move { drop(tokio::io::copy_bidirectional(&mut peer, &mut inside).await) });
     Ok(answer.into_response())
 }
 

@@ -14,6 +14,8 @@ use hyper::Method;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::CONTENT_LENGTH;
 
+use revoada_net::task;
+
 use super::error::{Cause, ClientError};
 use super::http::{Client, OutgoingRequest};
 use super::message::{REVISION_HEADER, RestoredSnapshot};
@@ -128,7 +130,7 @@ impl Client {
 }
 
 async fn next_chunk(mut file: File) -> io::Result<Option<(Bytes, File)>> {
-    let read = tokio::task::spawn_blocking(move || {
+    let read = task::spawn_blocking(move || {
         let mut chunk = vec![0; CHUNK_BYTES];
         let count = file.read(&mut chunk)?;
         chunk.truncate(count);

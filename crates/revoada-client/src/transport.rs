@@ -8,7 +8,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::header::HeaderValue;
-use revoada_core::error::ErrorKind;
+use revoada_core::error::{ErrorKind, causes};
+use revoada_net::task;
 use revoada_net::tls::{CertificateFiles, ClientTls, ServerTrust, TlsError, TlsRules};
 use revoada_net::unix_socket;
 use revoada_store::access::login::{CLUSTER_SERVER_NAME, SSH_NAMESPACE, TLS_EXPORTER_LABEL, login_message};
@@ -109,7 +110,7 @@ impl EndpointTransport {
             .export_keying_material([0; 32], TLS_EXPORTER_LABEL, None);
         let exported = exported.map_err(|error| ClientError::Request(error.into()))?;
         let (key, message) = (Arc::clone(signer), login_message(*cluster, &exported));
-        let signed = tokio::task::spawn_blocking(move || key.sign(SSH_NAMESPACE, &message)).await;
+        let signed = task::spawn_blocking(move || key.sign(SSH_NAMESPACE, &message)).await;
         let signed = signed.map_err(|error| ClientError::Request(error.into()))?;
         let signature = signed.map_err(|error| {
             let message = format!("cannot sign with the SSH key {}", signer.key().fingerprint());
@@ -152,7 +153,7 @@ fn connector(trust: ServerTrust, shown: Option<CertificateFiles>) -> Result<TlsC
 /// Returns the refusal behind an error, if the node has refused the client certificate. With TLS 1.3 a client learns
 /// that only when it reads.
 pub fn refused_certificate(error: &(dyn Error + 'static)) -> Option<ClientError> {
-    let mut chain = std::iter::successors(Some(error), |error| (*error).source());
+    let mut chain = std::iter::once(error).chain(causes(error));
     let alert = chain.find_map(|error| {
         error
             .downcast_ref::<io::Error>()?

@@ -6,6 +6,7 @@ use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, HeaderValue};
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use revoada_net::task;
 
 use super::error::ClientError;
 use super::http::{Client, SentBody, empty};
@@ -43,7 +44,7 @@ pub(super) async fn upgrade_with(
             source: error.into(),
         })?;
     // Unlike the connections of `http_client`, this one outlives HTTP.
-    tokio::spawn(connection.with_upgrades());
+    task::spawn(connection.with_upgrades());
     let mut request = Request::builder()
         .method(Method::GET)
         .uri(path)

@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_mesh::transport::FramedStream;
+use revoada_net::task;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -252,7 +253,7 @@ impl BlobExchange {
 
     fn start_repair(&self, blob: OpenBlob, holders: Vec<NodeId>) {
         let exchange = self.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let address = blob.layout().address;
             match exchange.complete(&blob, &holders).await {
                 Ok(()) => tracing::info!(blob = %address, "repaired a damaged blob"),

@@ -25,6 +25,7 @@ use parking_lot::RwLock;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_net::listener::Connections;
+use revoada_net::task;
 use revoada_net::unix_socket::ShortSocketPath;
 use revoada_store::StoreError;
 use revoada_store::access::AuthenticatedCaller;
@@ -134,7 +135,7 @@ async fn serve_control(
         let caller = who_calls(&stream);
         let (slot, origins, stop) = (slot.clone(), origins.clone(), stop.clone());
         let open = tasks.token();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let caller = ListenerCaller::Local(caller);
             http_server::serve_local((stream, open), place, answer(slot, origins, caller), stop).await;
         });
@@ -168,7 +169,7 @@ pub(crate) fn serve_webhook(
         while let Some(((stream, client), place)) = connections.next().await {
             drop(stream.set_nodelay(true));
             let (acceptor, router, stop) = (acceptor.clone(), router.clone(), stop.clone());
-            tokio::spawn(async move {
+            task::spawn(async move {
                 if let Some(tls) = revoada_net::handshake::accept(&acceptor, stream, client, HANDSHAKE_MAX).await {
                     let service = move |request: Request<_>| router.clone().oneshot(request.map(Body::new));
                     http_server::serve(tls, place, service, stop).await;

@@ -18,6 +18,7 @@ use hyper_util::rt::TokioIo;
 use revoada_core::Digest;
 use revoada_core::error::ErrorKind;
 use revoada_core::jobs::WorkId;
+use revoada_net::task;
 use revoada_nomad::NomadApi;
 use revoada_store::StoreError;
 use revoada_store::access::{AccessControl, AuthenticatedCaller, CallerApi, Credential};
@@ -214,7 +215,7 @@ impl JobsService {
         let Some(to_agent) = to_agent.filter(|_| response.status() == StatusCode::OK) else {
             return response;
         };
-        tokio::spawn(carry_websocket(upgrade, to_agent, response.into_body()));
+        task::spawn(carry_websocket(upgrade, to_agent, response.into_body()));
         let digest = ring::digest::digest(
             &ring::digest::SHA1_FOR_LEGACY_USE_ONLY,
             &[key.as_bytes(), WEBSOCKET_GUID].concat(),

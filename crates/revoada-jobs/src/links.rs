@@ -23,6 +23,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_mesh::transport::{FramedStream, NodeConnection, NodeProtocol, NodeTransport};
+use revoada_net::task;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -148,7 +149,7 @@ impl WorkLinks {
             .handshake(self.bytes_of(Box::new(frames), Box::pin(async move { held.ended().await })))
             .await
             .map_err(io::Error::other)?;
-        tokio::spawn(connection);
+        task::spawn(connection);
         Ok(slot.insert(sender).clone())
     }
 

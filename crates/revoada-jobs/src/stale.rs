@@ -15,13 +15,14 @@ use axum::response::Response;
 use revoada_core::error::ErrorChain;
 use revoada_core::jobs::{WorkCommand, WorkId, WorkOutcome, WorkState};
 use revoada_core::keyspace::Revision;
+use revoada_net::task;
 use revoada_nomad::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
 use revoada_store::StoreError;
 use revoada_store::access::AuthenticatedCaller;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
-use crate::leader::{LeaderSettings, WorkStorage, blocking};
+use crate::leader::{LeaderSettings, WorkStorage};
 use crate::limits::STALE_STATE_KEPT;
 use crate::message::{path, reroot};
 use crate::service::JobsService;
@@ -56,7 +57,7 @@ impl StaleReads {
                     Ok::<_, StoreError>(Arc::new(state))
                 };
                 let failed = |error: &StoreError| tracing::warn!(error = %ErrorChain(error), "a stale read has failed");
-                blocking(load).await.inspect_err(failed).ok()?
+                task::blocking(load).await.inspect_err(failed).ok()?
             }
         };
         let loaded = LoadedJobs {
@@ -65,7 +66,7 @@ impl StaleReads {
             used: Instant::now(),
         };
         if slot.replace(loaded).is_none() {
-            tokio::spawn(drop_when_idle(self.0.clone()));
+            task::spawn(drop_when_idle(self.0.clone()));
         }
         Some(state)
     }

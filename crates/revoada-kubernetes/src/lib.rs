@@ -74,6 +74,7 @@ use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
 use revoada_mesh::runtime::Runtime;
+use revoada_net::task::SpawnBoxed;
 use revoada_supervise::SupervisedComponent;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
@@ -287,28 +288,28 @@ impl Kubernetes {
             let ended = CancellationToken::new();
             let _guard = ended.clone().drop_guard();
             let mut beside = JoinSet::new();
-            beside.spawn(doors::serve_etcd(running.clone(), parts.etcd, ended.clone()));
+            beside.spawn_boxed(doors::serve_etcd(running.clone(), parts.etcd, ended.clone()));
             if running.place.has_own_machine() {
-                beside.spawn(admission::serve(running.clone(), parts.serve_webhook, ended.clone()));
+                beside.spawn_boxed(admission::serve(running.clone(), parts.serve_webhook, ended.clone()));
             }
             if let Some(listener) = webhook_listener {
-                beside.spawn(users::webhook::serve(
+                beside.spawn_boxed(users::webhook::serve(
                     running.clone(),
                     listener,
                     parts.serve_webhook,
                     ended.clone(),
                 ));
             }
-            beside.spawn(doors::serve_api(running.clone(), servers, for_users, ended));
-            beside.spawn(learn(running.consensus.clone(), tell_knowledge));
-            beside.spawn(keeper::keep(running.clone()));
+            beside.spawn_boxed(doors::serve_api(running.clone(), servers, for_users, ended));
+            beside.spawn_boxed(learn(running.consensus.clone(), tell_knowledge));
+            beside.spawn_boxed(keeper::keep(running.clone()));
             if running.place.has_own_machine() {
-                beside.spawn(keeper::hear(running.clone(), tell_heard));
-                beside.spawn(nodes::keep(running.clone()));
-                beside.spawn(kubelet::look_for_pods(running.clone()));
-                beside.spawn(fencing::keep(running.clone()));
+                beside.spawn_boxed(keeper::hear(running.clone(), tell_heard));
+                beside.spawn_boxed(nodes::keep(running.clone()));
+                beside.spawn_boxed(kubelet::look_for_pods(running.clone()));
+                beside.spawn_boxed(fencing::keep(running.clone()));
                 if !running.has_own_pod_network() {
-                    beside.spawn(network::keep(running.clone()));
+                    beside.spawn_boxed(network::keep(running.clone()));
                 }
             }
             tokio::select! {
@@ -317,7 +318,7 @@ impl Kubernetes {
             }
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(task);
+        tasks.spawn_boxed(task);
         Self {
             routes: passed::for_operators(&host),
             user_proxy,

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use revoada_core::limits;
 use revoada_net::listener::Connections;
+use revoada_net::task;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
@@ -75,7 +76,7 @@ pub(super) async fn serve(
                 pass(client, servers, turn).await;
             }
         });
-        tokio::spawn(async move {
+        task::spawn(async move {
             let _place = place;
             passing.await;
         });

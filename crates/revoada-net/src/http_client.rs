@@ -22,6 +22,8 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::task;
+
 /// The longest time that a kept connection may take until it is ready. One whose server does not read is given up.
 const READY_MAX: Duration = Duration::from_secs(3);
 
@@ -102,7 +104,7 @@ where
     B: Body<Data: Send, Error: Into<HttpCause>> + Send + 'static,
 {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(async move {
+    task::spawn(async move {
         tokio::select! {
             ended = connection => {
                 if let Err(error) = ended {

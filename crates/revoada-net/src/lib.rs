@@ -1,14 +1,16 @@
-//! Files, TLS, listeners and HTTP clients, each implemented once.
+//! Files, TLS, listeners, HTTP clients and tasks, each implemented once.
 //!
 //! Every module is named after its subject and knows nothing of clusters: limits and names come from the caller. Rejected:
 //! a helper beside each caller. Twelve ways to write a file differed in what a power loss left of it.
 
 pub mod backoff;
+pub mod dial;
 pub mod durable_file;
 pub mod handshake;
 pub mod http_client;
 pub mod listener;
 pub mod outbound_url;
 pub mod ssh;
+pub mod task;
 pub mod tls;
 pub mod unix_socket;

@@ -6,13 +6,14 @@
 //! node's turn. A process id that another program has got meanwhile, as after each boot, has another start time.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use revoada_core::limits;
+use revoada_net::durable_file::{DurableFile, FileReaders};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -92,10 +93,10 @@ impl DetachedCommand<'_> {
             version: self.version.to_owned(),
         };
         let written = birth(pid).and_then(|birth| {
-            fs::write(
-                note(self.name, self.folder),
-                format!("{pid} {birth} {} {}\n", self.edition, self.version),
-            )
+            // It needs no sync: the process does not outlive a power loss either.
+            let mut file = DurableFile::create(&note(self.name, self.folder), FileReaders::Everyone)?;
+            writeln!(file, "{pid} {birth} {} {}", self.edition, self.version)?;
+            file.commit_without_sync()
         });
         if let Err(error) = written {
             // No later process could adopt it.

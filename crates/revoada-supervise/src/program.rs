@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use revoada_core::limits;
 use revoada_core::payloads::{ProgramSeen, ProgramState};
+use revoada_net::task;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
@@ -110,7 +111,7 @@ impl SupervisedComponent {
             outdated: Arc::default(),
         };
         let outdated = supervised.outdated.clone();
-        let task = tokio::spawn(supervised.run());
+        let task = task::spawn(supervised.run());
         Self {
             seen,
             stop,
@@ -203,7 +204,7 @@ impl ComponentSupervisor {
             self.launch.arguments.clone(),
             self.launch.reads.clone(),
         );
-        let found = tokio::task::spawn_blocking(move || {
+        let found = task::spawn_blocking(move || {
             let found = find()?;
             let edition = edition(&found, &arguments, &reads);
             let edition = edition
@@ -366,7 +367,7 @@ impl ComponentSupervisor {
     /// Explains an unexpected exit: another process has its port, or else its last line tells the reason.
     async fn why_it_ended(&self, how: &str, said: &str) -> String {
         let address = self.launch.probe.address;
-        let holder = tokio::task::spawn_blocking(move || holder(address)).await;
+        let holder = task::spawn_blocking(move || holder(address)).await;
         if let Ok(Some(holder)) = holder {
             let other = self
                 .launch

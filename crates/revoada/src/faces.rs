@@ -11,6 +11,7 @@ use revoada_faces::etcd::{AutoCompaction, CertificateName, EtcdFace, EtcdOptions
 use revoada_faces::native::{Failure, NativeFace, boot_failed};
 use revoada_host::config::{CompactionRule, EtcdBounds, Quota};
 use revoada_host::{ApiContext, EtcdApiContext, EtcdRequestHandler, NodeApis, PeerCertificate};
+use revoada_net::task;
 use revoada_store::KeyspaceRoom;
 use tower::Service as _;
 
@@ -64,7 +65,7 @@ impl NodeApis for NativeFaces {
             } else {
                 operators
             });
-        tokio::spawn(face.clone().keep_house());
+        task::spawn(face.clone().keep_house());
         let service = face.service();
         Arc::new(move |call| service.clone().call(call).boxed())
     }

@@ -37,7 +37,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("revoada-client", &["revoada-store", "revoada-net", "revoada-core"]),
     (
         "revoada-faces",
-        &["revoada-client", "revoada-etcd-api", "revoada-store", "revoada-core"],
+        &[
+            "revoada-client",
+            "revoada-etcd-api",
+            "revoada-store",
+            "revoada-net",
+            "revoada-core",
+        ],
     ),
     (
         "revoada-node",

@@ -7,10 +7,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use revoada_core::jobs::{ClientStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation, WorkId};
+use revoada_net::task;
 use tokio::net::TcpSocket;
 
+use super::AllocationRunner;
 use super::events::event;
-use super::{AllocationRunner, blocking};
 use crate::folders;
 use crate::task::AllocationContext;
 
@@ -112,7 +113,7 @@ impl AllocationRunner {
             self.wait_for(&previous, "previous alloc").await;
             if self.is_sticky() && previous.read(&|board| board.progress.is_over) {
                 let (from, to) = (previous.context(), self.context());
-                let moved = blocking(move || {
+                let moved = task::blocking(move || {
                     let tasks: Vec<&str> = to.group.tasks.iter().map(|task| task.name.as_str()).collect();
                     folders::hand_over(&from.folder, &to.folder, &tasks)
                 });

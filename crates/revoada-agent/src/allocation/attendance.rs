@@ -10,6 +10,7 @@ use std::time::Duration;
 use revoada_core::jobs::StringMap;
 use revoada_core::jobs::limits::TASKS_OUTLIVE_NODE;
 use revoada_net::backoff::Backoff;
+use revoada_net::task;
 use rustix::process::Signal;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -18,8 +19,8 @@ use super::board::{AllocationBoard, AllocationEnding};
 use super::events::{self, duration_text, event, now_ns, write_failure};
 use super::lifecycle::TaskStopReason;
 use super::preparation::PreparedTask;
+use super::sleep_until_ms;
 use super::task_runner::{StartFailure, TaskRunner};
-use super::{blocking, sleep_until_ms};
 use crate::driver::TaskLaunch;
 use crate::supervisor::link::HelperLink;
 use crate::supervisor::protocol::{
@@ -93,7 +94,7 @@ impl TaskRunner {
         })?;
         let allocation = task.of.folder.clone();
         let (notes, noted) = std::sync::mpsc::channel();
-        let confinement = blocking(move || driver.confine(&task, &|message| drop(notes.send(message)))).await;
+        let confinement = task::blocking(move || driver.confine(&task, &|message| drop(notes.send(message)))).await;
         noted.try_iter().for_each(|message| self.note("Driver", &message));
         let mut plan = SupervisorPlan {
             number: now_ns().max(self.of.board.borrow().task(&self.name).ended_run + 1),
@@ -148,7 +149,7 @@ impl TaskRunner {
     /// kills what is left.
     async fn remains(&self, known: Option<TaskRun>) -> Option<TaskRun> {
         let folder = self.folder.clone();
-        let (recorded, boot) = blocking(move || (TaskRun::read(&folder), process_table::boot_id())).await;
+        let (recorded, boot) = task::blocking(move || (TaskRun::read(&folder), process_table::boot_id())).await;
         let recorded = recorded.filter(|run| known.as_ref().is_none_or(|known| known.number == run.number));
         let mut run = recorded.or(known)?;
         if run.boot != boot {
@@ -160,7 +161,7 @@ impl TaskRunner {
         let (left, mut backoff) = (Arc::new(run.clone()), RETRY);
         loop {
             let left = Arc::clone(&left);
-            if blocking(move || halt::clear_away(&left)).await {
+            if task::blocking(move || halt::clear_away(&left)).await {
                 break;
             }
             self.note(
@@ -249,7 +250,7 @@ impl TaskRunner {
                 .filter(|_| overdue_ms.is_some_and(|time| now_ms() >= time))
             {
                 // The supervisor may be frozen.
-                blocking(move || (run.kill(), run.supervisor.signal(Signal::CONT))).await;
+                task::blocking(move || (run.kill(), run.supervisor.signal(Signal::CONT))).await;
             }
             let next_ms = overdue_ms
                 .filter(|time| *time > now_ms())

@@ -25,6 +25,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::jobs::{Allocation, ClientStatus, DesiredStatus, JobVersion, StringMap, TaskSpec, WorkId};
+use revoada_net::task;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -43,19 +44,6 @@ use crate::{environment, fingerprint, folders};
 
 /// Time for which the end of an allocation waits for the engine to delete its network.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(15);
-
-/// Runs code that blocks on a thread for that.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work)
-        .await
-        .map_err(tokio::task::JoinError::try_into_panic)
-    {
-        Ok(result) => result,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime shuts down.
-        Err(Err(_)) => pending().await,
-    }
-}
 
 /// Waits until a time on the clock of leases; for ever without one.
 async fn sleep_until_ms(time_ms: Option<u64>) {
@@ -223,7 +211,7 @@ impl AllocationRunner {
             return;
         }
         let runner = Arc::clone(self);
-        if let Err(error) = blocking(move || runner.save_now()).await {
+        if let Err(error) = task::blocking(move || runner.save_now()).await {
             tracing::debug!(allocation = %self.id, error = %ErrorChain(&error), "cannot store an allocation");
         }
     }
@@ -259,7 +247,7 @@ impl AllocationRunner {
             let context = self.context();
             drop(timeout(RELEASE_TIME_MAX, Box::pin(self.agent.containers.release(&context))).await);
             // The secrets go with their file systems.
-            blocking(move || folders::unmount_below(&context.folder)).await;
+            task::blocking(move || folders::unmount_below(&context.folder)).await;
             self.change(&mut |board| board.progress.is_over = true);
         }
         self.until(&|board| board.is_assigned == Some(false)).await;
@@ -268,7 +256,7 @@ impl AllocationRunner {
                 .await;
         }
         let runner = Arc::clone(self);
-        let deleted = blocking(move || {
+        let deleted = task::blocking(move || {
             runner.files.lock().is_deleted = true;
             let context = runner.context();
             folders::delete(&context.folder).and(folders::delete(&context.runtime))
@@ -303,7 +291,7 @@ impl AllocationRunner {
         let end = async {
             // A failure shows when a task prepares its own folder.
             let folder = context.folder.clone();
-            let has_folder = blocking(move || folders::create(&folder, &[])).await.is_ok();
+            let has_folder = task::blocking(move || folders::create(&folder, &[])).await.is_ok();
             self.change(&mut |board| board.has_folder |= has_folder);
             self.succeed().await;
             self.until(&|board| board.is_dead() && board.live.values().all(|live| live.is_examined))

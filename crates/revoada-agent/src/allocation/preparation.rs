@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_core::jobs::{NodeAssignment, StringMap, TaskTemplate};
+use revoada_net::task;
 use tokio::time::{sleep, timeout};
 
+use super::admission;
 use super::board::AllocationBoard;
 use super::events::{event, now_ns, write_failure};
 use super::task_runner::{StartFailure, TaskRunner, random};
-use super::{admission, blocking};
 use crate::driver::{TaskDriver, TaskLaunch, TaskSetupError};
 use crate::supervisor::protocol::now_ms;
 use crate::task::{RunningTask, TaskContext};
@@ -140,7 +141,7 @@ impl TaskRunner {
             }
         });
         let (runner, own) = (Arc::clone(&self.of), Arc::clone(task));
-        let created = blocking(move || {
+        let created = task::blocking(move || {
             let failed = |path, error| StartFailure::recoverable("Setup Failure", write_failure(path, &error));
             runner.save_now().map_err(|error| failed(&own.of.runtime, error))?;
             let is_empty = folders::create(&own.of.folder, &[&own.spec.name])
@@ -168,7 +169,7 @@ impl TaskRunner {
         let (context, has_ports) = (self.of.context(), || self.of.read(&|board| board.progress.has_ports));
         if !has_ports()
             && !context.allocation.ports.is_empty()
-            && let Some(reason) = blocking(move || admission::taken_port(&context)).await
+            && let Some(reason) = task::blocking(move || admission::taken_port(&context)).await
             && !has_ports()
         {
             return Err(StartFailure::recoverable("Driver Failure", reason));
@@ -188,7 +189,7 @@ impl TaskRunner {
         drop(assignments.wait_for(is_new).await);
         let (task, assignment) = (Arc::clone(task), Arc::clone(&assignments.borrow()));
         *last = Some(Arc::clone(&assignment));
-        blocking(move || templates::render(&task, &assignment)).await
+        task::blocking(move || templates::render(&task, &assignment)).await
     }
 
     /// Waits until the templates can be rendered, and returns their variables.

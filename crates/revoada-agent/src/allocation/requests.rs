@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use revoada_core::jobs::{DesiredStatus, TaskPhase};
+use revoada_net::task;
 
+use super::AllocationRunner;
 use super::board::AllocationBoard;
 use super::events::event;
 use super::lifecycle::LifecycleRole;
-use super::{AllocationRunner, blocking};
 use crate::checks::CheckResult;
 use crate::folders;
 use crate::task::{AllocationContext, RunningTask};
@@ -108,6 +109,7 @@ impl AllocationRunner {
         }
         self.change(&mut |board| board.has_folder = false);
         let folder = self.context().folder.clone();
-        blocking(move || folders::delete(&folder).map_err(|error| format!("cannot delete {folder:?}: {error}"))).await
+        task::blocking(move || folders::delete(&folder).map_err(|error| format!("cannot delete {folder:?}: {error}")))
+            .await
     }
 }

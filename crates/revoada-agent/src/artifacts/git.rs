@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use revoada_core::jobs::StringMap;
+use revoada_net::task;
 
 use super::ArtifactError;
 use super::limits::{DOWNLOAD_BYTES_MAX, ENTRIES_MAX, MEASURE_EVERY, SILENCE_MAX};
@@ -122,10 +123,7 @@ async fn run(command: &CommandLine, folder: &Path) -> Result<(), ArtifactError> 
         loop {
             tokio::time::sleep(MEASURE_EVERY).await;
             let folder = folder.to_owned();
-            if tokio::task::spawn_blocking(|| is_oversized(folder))
-                .await
-                .unwrap_or(false)
-            {
+            if task::spawn_blocking(|| is_oversized(folder)).await.unwrap_or(false) {
                 let gib = DOWNLOAD_BYTES_MAX >> 30;
                 return ArtifactError::refused(format!("it has more than {gib} GiB or {ENTRIES_MAX} files"));
             }

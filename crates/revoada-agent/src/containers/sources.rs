@@ -12,6 +12,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, header};
 use revoada_core::declaration::UpstreamRegistry;
+use revoada_net::task;
 use tokio::net::TcpStream;
 
 use super::holder::parse_listener;
@@ -128,7 +129,7 @@ impl LoopbackRegistry {
             }
             let (port, user) = (self.port, rustix::process::geteuid().as_raw());
             let check = move || is_held_by(&listener_lines(), port, user);
-            tokio::task::spawn_blocking(check).await.ok()
+            task::spawn_blocking(check).await.ok()
         };
         let is_ours = tokio::time::timeout(PROBE_TIME, Box::pin(asking)).await;
         matches!(is_ours, Ok(Some(true)))

@@ -13,6 +13,7 @@ use std::path::{Component, Path, PathBuf};
 
 use async_trait::async_trait;
 use revoada_core::jobs::StringMap;
+use revoada_net::task;
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 use rustix::thread::CapabilitySet;
 use serde_json::Value;
@@ -21,7 +22,6 @@ pub(crate) use confinement::{TaskConfinement, enter_main, probe_main};
 use root::RootMount;
 use users::{NOBODY, TaskUser};
 
-use crate::allocation::blocking;
 use crate::cgroups::{self, CgroupLimits};
 use crate::driver::{CommandLine, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage};
 use crate::process_table::{self, ProcessRow};
@@ -259,7 +259,7 @@ impl TaskDriver for ProcessDriver {
 
     async fn prepare(&self, task: &TaskContext, _: TaskProgress<'_>) -> Result<TaskLaunch, TaskSetupError> {
         let (driver, task) = (*self, task.clone());
-        blocking(move || driver.launch(&task).map_err(refusal)).await
+        task::blocking(move || driver.launch(&task).map_err(refusal)).await
     }
 
     fn confine(&self, task: &TaskContext, progress: TaskProgress<'_>) -> Result<TaskConfinement, String> {
@@ -276,7 +276,7 @@ impl TaskDriver for ProcessDriver {
 
     async fn exec(&self, task: &RunningTask, command: &[String], _: bool) -> Result<CommandLine, String> {
         let (driver, pid, task, command) = (*self, task.pid, task.task.clone(), command.to_vec());
-        blocking(move || {
+        task::blocking(move || {
             let mut confinement = driver.surroundings(&task)?;
             confinement.cgroups = cgroups::existing(&cgroup_name(&task));
             let env = driver.environment(&task, confinement.user.as_ref()).into_iter();
@@ -296,6 +296,6 @@ impl TaskDriver for ProcessDriver {
 
     async fn usage(&self, task: &RunningTask) -> Option<TaskUsage> {
         let task = task.clone();
-        blocking(move || measure(&task)).await
+        task::blocking(move || measure(&task)).await
     }
 }

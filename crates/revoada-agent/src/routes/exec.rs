@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::stream::{BoxStream, SplitSink, SplitStream};
 use futures::{SinkExt as _, StreamExt as _};
+use revoada_net::task;
 use rustix::pty::{self, OpenptFlags};
 use rustix::termios::{Winsize, tcsetwinsize};
 use serde_json::{Value, json};
@@ -69,7 +70,7 @@ pub(super) fn answer(
         has_handshake: query.flag("ws_handshake", false)?,
     };
     let (stream, answer) = stream_of(body);
-    tokio::spawn(Box::pin(serve(stream, request)));
+    task::spawn(serve(stream, request));
     Ok(answer.into_response())
 }
 

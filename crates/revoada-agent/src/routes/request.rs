@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use revoada_net::task;
 use serde_json::Value;
 
 use super::limits::{BODY_BYTES_MAX, REQUEST_TIME_MAX};
@@ -75,7 +76,7 @@ pub(super) async fn json_body(body: Body) -> Result<Value, ClientRefusal> {
 pub(super) async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ClientRefusal> + Send + 'static,
 ) -> Result<T, ClientRefusal> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = task::spawn_blocking(work).await;
     done.map_err(|error| ClientRefusal::failed(error.to_string()))?
 }
 

@@ -12,6 +12,7 @@ use axum::body::Body;
 use base64::Engine as _;
 use bytes::Bytes;
 use hyper::StatusCode;
+use revoada_net::task;
 use rustix::fs::FileType;
 use serde_json::json;
 use tokio::time::Instant;
@@ -220,7 +221,7 @@ impl FileTail {
             // Asked before the read, which then has the last words of a task that has ended.
             let goes_on = delivery.goes_on.as_ref().is_some_and(|goes_on| goes_on());
             let step;
-            (step, self) = tokio::task::spawn_blocking(move || (self.step(), self)).await?;
+            (step, self) = task::spawn_blocking(move || (self.step(), self)).await?;
             let frame = match step? {
                 TailStep::Data(data) if delivery.is_plain => return Ok(Some((data.into(), self))),
                 TailStep::Data(data) => {

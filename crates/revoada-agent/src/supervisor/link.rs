@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use futures::StreamExt as _;
+use revoada_net::task;
 use revoada_net::unix_socket::{self, ShortSocketPath};
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::codec::{FramedRead, LinesCodec};
 
 use super::protocol::MESSAGE_BYTES_MAX;
-use crate::allocation::blocking;
 
 /// A connection to a process of `revoada task`.
 pub(crate) struct HelperLink(FramedRead<tokio::net::UnixStream, LinesCodec>);
@@ -47,7 +47,7 @@ impl HelperLink {
             .env_clear()
             .current_dir("/");
         helper.stdout(Stdio::null()).stderr(Stdio::null());
-        let stream = blocking(move || {
+        let stream = task::blocking(move || {
             crate::folders::create_private(socket.parent().unwrap_or(&socket))?;
             drop(std::fs::remove_file(&socket));
             let short = ShortSocketPath::of(&socket)?;
@@ -57,7 +57,7 @@ impl HelperLink {
             io::Result::Ok((stream, helper.stdin(OwnedFd::from(listener)).spawn()?))
         });
         let (stream, mut child) = stream.await?;
-        tokio::spawn(async move { child.wait().await });
+        task::spawn(async move { child.wait().await });
         Ok(Self::new(tokio::net::UnixStream::from_std(stream)?))
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use revoada_net::task;
 use revoada_store::{MirrorKeyspace, OpenFolderError, StoreError};
 use serde_json::json;
 use tokio::sync::Mutex;
@@ -116,7 +117,7 @@ impl SupervisedSystemdBackend {
                 mirror,
             ));
             show_what_was_applied(&shared).map_err(OpenSupervisedSystemdError::Shown)?;
-            let following = tokio::spawn(follow(Arc::clone(&shared), config.bus)).abort_handle();
+            let following = task::spawn(follow(Arc::clone(&shared), config.bus)).abort_handle();
             let mirror = Arc::clone(&shared.mirror);
             let peer = ContainersPeer {
                 shared,
@@ -150,8 +151,7 @@ async fn open_store(state: &Path) -> Result<ManifestStore, OpenSupervisedSystemd
     let until = Instant::now() + CONTAINERS_LET_GO_MAX;
     loop {
         let path = state.to_owned();
-        let opened = tokio::task::spawn_blocking(move || ManifestStore::open(&path)).await;
-        match opened.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic())) {
+        match task::blocking(move || ManifestStore::open(&path)).await {
             // A backend that was dropped a moment ago releases the folder when its tasks have ended.
             Err(OpenFolderError::InUse { .. }) if Instant::now() < until => sleep(RETRY_PAUSE).await,
             opened => {

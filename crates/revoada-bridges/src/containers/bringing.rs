@@ -9,10 +9,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use revoada_core::resource::ResourceRef;
+use revoada_net::task;
 
 use super::engine::EngineError;
 use super::files::{self, PodFilesError};
-use super::shared::{PodBackendState, on_disk};
+use super::shared::PodBackendState;
 use super::translate::{
     PlannedFile, PlannedUnit, PodPart, PodPlan, RestartPolicy, pod_name, pod_name_of_unit, said_by, unit_of,
 };
@@ -132,7 +133,7 @@ async fn write_units(shared: &Arc<PodBackendState>, pod: &ResourceRef, plan: &Po
     };
     let files: Vec<UnitFile> = plan.units.iter().map(unit).collect();
     let shared = Arc::clone(shared);
-    on_disk(move || {
+    task::blocking(move || {
         let owner = shared.engine.setting.owner();
         for file in &files {
             if let UnitFileOwnership::Ours(there) = shared.units.look(&file.name)?
@@ -165,7 +166,7 @@ pub(crate) async fn up(
     let made = made(shared, pod);
     let names: Vec<String> = plan.units.iter().map(|unit| unit.name.clone()).collect();
     let given = Arc::clone(plan);
-    let given = on_disk(move || files::carry_out(&given));
+    let given = task::blocking(move || files::carry_out(&given));
     if made.is_empty() {
         let (taken, given) = tokio::join!(refuse_taken_containers(shared, &names), given);
         taken?;
@@ -254,7 +255,7 @@ async fn forget(shared: &Arc<PodBackendState>, manager: &SystemdClient, names: &
         let unit = unit_of(name);
         let (own, unit_file) = (Arc::clone(shared), unit.clone());
         let said = said_by(&shared.engine.setting.folders.run, name);
-        on_disk(move || -> Result<(), BringError> {
+        task::blocking(move || -> Result<(), BringError> {
             own.units.remove(&super::crashes::drop_in(&unit_file))?;
             own.units.remove(&unit_file)?;
             Ok(files::remove(&said)?)
@@ -279,7 +280,7 @@ pub(crate) async fn down(
     let mut names: Vec<String> = made(shared, pod).into_keys().collect();
     if names.is_empty() {
         let own = Arc::clone(shared);
-        let units = on_disk(move || own.units.ours()).await?;
+        let units = task::blocking(move || own.units.ours()).await?;
         let owner = shared.engine.setting.owner();
         let units = units
             .iter()
@@ -298,6 +299,6 @@ pub(crate) async fn down(
     let written = shared.engine.setting.folders.state.join("volumes").join(&name);
     let folders = [written, own_folder(shared, pod)];
     // A Pod's volumes may be large.
-    on_disk(move || folders.iter().try_for_each(|folder| files::remove(folder))).await?;
+    task::blocking(move || folders.iter().try_for_each(|folder| files::remove(folder))).await?;
     Ok(())
 }

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
+use revoada_net::task;
 use revoada_store::StoreError;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::bringing::pods_with_units;
-use super::shared::{KeeperProgress, PodBackendState, on_disk};
+use super::shared::{KeeperProgress, PodBackendState};
 use super::translate::pod_name_of_unit;
 use crate::limits::{CONTAINERS_ASK_EVERY, FIRST_CONTACT_MAX, RETRY_PAUSE, RETRY_PAUSE_MAX};
 use crate::systemd::manager::{SystemdBus, SystemdClient};
@@ -97,7 +98,7 @@ async fn keep_all(shared: &Arc<PodBackendState>) -> Result<(), StoreError> {
         }
     }
     let own = Arc::clone(shared);
-    let with_units = on_disk(move || pods_with_units(&own)).await;
+    let with_units = task::blocking(move || pods_with_units(&own)).await;
     pods.extend(
         with_units.map_err(|error| StoreError::unavailable_because("cannot read the folder of unit files", error))?,
     );

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::resource::{Resource, ResourceRef};
 use revoada_net::backoff::Backoff;
+use revoada_net::task;
 use revoada_store::{ObservedResource, StoreError};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -22,7 +23,7 @@ use super::bringing::{self, BringError};
 use super::crashes::{CrashLoops, RestartPauseChange};
 use super::engine::{ContainerPhase, EngineContainer};
 use super::probing::{ContainerProber, ProbeResults, ask_and_end};
-use super::shared::{KeeperChannel, KeeperProgress, PodBackendState, on_disk};
+use super::shared::{KeeperChannel, KeeperProgress, PodBackendState};
 use super::status::{self, ContainerState, ContainerTermination, ObservedContainer, UnitState, reason_of};
 use super::store;
 use super::translate::{
@@ -268,7 +269,7 @@ impl PodKeeper {
     /// Stores the last status of a completed Pod, or removes it.
     async fn keep_end(&self, end: Option<Value>) -> std::io::Result<()> {
         let (shared, name) = (Arc::clone(&self.shared), pod_name(&self.pod));
-        on_disk(move || shared.store.keep_end(&name, end.as_ref())).await
+        task::blocking(move || shared.store.keep_end(&name, end.as_ref())).await
     }
 
     /// Makes systemd wait longer before it restarts containers that keep crashing.
@@ -278,7 +279,7 @@ impl PodKeeper {
             is_changed |= match self.crashes.look(&unit_of(&unit.name), state, Instant::now()) {
                 Some(change) => {
                     let units = self.shared.units.clone();
-                    let written = on_disk(move || match change {
+                    let written = task::blocking(move || match change {
                         RestartPauseChange::Wait(file) => units.write(&[file]).map(|written| written.contains(&true)),
                         RestartPauseChange::Calm(name) => units.remove(&name),
                     });
@@ -329,7 +330,7 @@ impl PodKeeper {
                 answers: Arc::clone(&answers),
                 kept: Arc::clone(&self.kept),
             };
-            let task = tokio::spawn(ask_and_end(prober, running.id.clone(), self.plan.restart_policy));
+            let task = task::spawn(ask_and_end(prober, running.id.clone(), self.plan.restart_policy));
             let asked = ProbeTask {
                 id: running.id.clone(),
                 checks: unit.checks.clone(),

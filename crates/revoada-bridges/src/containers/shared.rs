@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use revoada_core::resource::ResourceRef;
+use revoada_net::task;
 use revoada_store::{MirrorKeyspace, ObservedResource, StoreError};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
@@ -135,7 +136,7 @@ impl PodBackendState {
         let keeper = PodKeeper::new(Arc::clone(self), pod.clone(), Arc::clone(&kept));
         let handle = KeeperTask {
             kept: Arc::clone(&kept),
-            _task: AbortOnDropHandle::new(tokio::spawn(keeper.run())),
+            _task: AbortOnDropHandle::new(task::spawn(keeper.run())),
         };
         keepers.all.insert(name, handle);
         kept
@@ -236,12 +237,6 @@ impl PodBackendState {
         }
         Ok(())
     }
-}
-
-/// Runs blocking disk work on a thread of its own.
-pub(crate) async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
 }
 
 /// Counts of the reloads that were asked for, and of those that are covered.

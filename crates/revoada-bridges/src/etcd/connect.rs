@@ -10,6 +10,7 @@ use hyper::client::conn::http2;
 use hyper::header::HeaderValue;
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use revoada_net::task;
 use revoada_net::tls::{ClientTls, TlsError};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -160,7 +161,7 @@ impl EtcdChannel {
             .keep_alive_timeout(PING)
             .handshake(TokioIo::new(stream))
             .await?;
-        tokio::spawn(async move {
+        task::spawn(async move {
             if let Err(error) = connection.await {
                 // Callers get the error of their own call.
                 tracing::debug!(%error, "a connection to an etcd broke");

@@ -1,6 +1,7 @@
 //! The backend `nomad-http`: its configuration, and opening it.
 
 use futures::future::BoxFuture;
+use revoada_net::task;
 use revoada_net::tls::TlsError;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -136,7 +137,7 @@ impl NomadHttpBackend {
                 Arc::clone(&mirror),
             ));
             let follower = Arc::clone(&followed);
-            let following = tokio::spawn(async move { follower.run().await }).abort_handle();
+            let following = task::spawn(async move { follower.run().await }).abort_handle();
             let peer = NomadPeer {
                 followed,
                 following,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use revoada_core::keyspace::Revision;
+use revoada_net::task::{self, SpawnBoxed};
 use revoada_store::StoreError;
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -120,7 +121,7 @@ impl UnitWriter {
             while waiting.try_join_next().is_some() {}
             if let Some(manager) = manager.filter(|_| !later.is_empty()) {
                 let (book, turns) = (Arc::clone(&self.book), Arc::clone(&self.turns));
-                waiting.spawn(have_done(manager, book, turns, later));
+                waiting.spawn_boxed(have_done(manager, book, turns, later));
             }
         }
     }
@@ -312,7 +313,7 @@ impl UnitWriteGroup<'_> {
         let edits = self.chosen(|step| Some(step.edit()));
         let folder = self.connected.folder.clone();
         let (indices, edits): (Vec<usize>, Vec<UnitFileEdit>) = edits.into_iter().unzip();
-        let Ok(written) = tokio::task::spawn_blocking(move || folder.edit(&edits)).await else {
+        let Ok(written) = task::spawn_blocking(move || folder.edit(&edits)).await else {
             // The tokio runtime shuts down.
             for index in indices {
                 self.fail(
@@ -462,7 +463,7 @@ impl UnitWriteGroup<'_> {
         let has_undone = !undone.is_empty();
         if has_undone {
             let folder = self.connected.folder.clone();
-            let restored = tokio::task::spawn_blocking(move || folder.edit(&undone)).await;
+            let restored = task::spawn_blocking(move || folder.edit(&undone)).await;
             for error in restored.unwrap_or_default().into_iter().filter_map(Result::err) {
                 tracing::error!(%error, "cannot undo the change of a unit file that systemd refused");
             }

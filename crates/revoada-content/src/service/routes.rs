@@ -26,6 +26,7 @@ use axum::{Json, Router};
 use futures::StreamExt as _;
 use revoada_core::access::{AccessRequest, AccessVerb, GROUP, IMAGES, cluster_resource};
 use revoada_core::error::ErrorKind;
+use revoada_net::task;
 use revoada_store::access::AuthenticatedCaller;
 use serde::Deserialize;
 use serde_json::json;
@@ -183,7 +184,7 @@ async fn add(
         Err(error) => {
             // A connection that closes with unread bytes is reset, and its client may lose the answer.
             let rest = async move { while let Some(Ok(_)) = chunks.next().await {} };
-            tokio::spawn(tokio::time::timeout(REFUSED_UPLOAD_READ_FOR, rest));
+            task::spawn(tokio::time::timeout(REFUSED_UPLOAD_READ_FOR, rest));
             Err(error.into())
         }
     }

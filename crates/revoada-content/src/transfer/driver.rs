@@ -12,6 +12,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
+use revoada_net::task;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -65,7 +66,7 @@ impl DownloadDriver {
             unsynced_bytes: 0,
             trouble: None,
         };
-        tokio::spawn(async move {
+        task::spawn(async move {
             if let Err(error) = driver.run().await {
                 driver.download.fail(None, &error);
             }

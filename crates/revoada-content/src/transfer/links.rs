@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_mesh::transport::FramedStream;
+use revoada_net::task;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -142,7 +143,7 @@ impl BlobLinks {
             node,
             number,
         };
-        tokio::spawn(task.run(queue));
+        task::spawn(task.run(queue));
         BlobLink {
             number,
             requests,

@@ -9,6 +9,7 @@ use revoada_etcd_api::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ProclaimResponse,
     ResignRequest, ResignResponse,
 };
+use revoada_net::task;
 use revoada_store::watch_keys;
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
@@ -145,7 +146,7 @@ impl Election for EtcdFace {
             .await?
             .may(&queue_needs(&request.get_ref().name)[1..])?;
         let (leads, seen) = mpsc::channel(1);
-        tokio::spawn(Self::observe(self.clone(), request.into_inner().name, leads));
+        task::spawn(Self::observe(self.clone(), request.into_inner().name, leads));
         let answers = futures::stream::unfold(
             seen,
             |mut seen| async move { seen.recv().await.map(|next| (next, seen)) },

@@ -10,6 +10,7 @@ use revoada_core::genesis::Genesis;
 use revoada_core::limits;
 use revoada_mesh::keyspace::WallClock;
 use revoada_net::backoff::Backoff;
+use revoada_net::task;
 use revoada_node::BackupReports;
 use revoada_store::{HealthCheck, StoreBackend};
 use tokio::runtime::Handle;
@@ -226,7 +227,7 @@ fn io_of(error: &(dyn std::error::Error + 'static)) -> Option<std::io::Error> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {
-    match tokio::task::spawn_blocking(work).await {
+    match task::spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) => Err(BackupError::GivenUp(error.to_string())),
     }

@@ -16,6 +16,7 @@ use axum::response::Response;
 use futures::future::BoxFuture;
 use revoada_core::{Digest, limits};
 use revoada_net::listener::Connections;
+use revoada_net::task;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -100,6 +101,6 @@ async fn accept(listener: TcpListener, origins: ListenerOrigins, answer: &Regist
                 })
             }
         };
-        tokio::spawn(http_server::serve(stream, place, service, stop.clone()));
+        task::spawn(http_server::serve(stream, place, service, stop.clone()));
     }
 }

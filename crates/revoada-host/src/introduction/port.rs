@@ -30,6 +30,7 @@ use revoada_mesh::consensus::Consensus;
 use revoada_mesh::transport::NodeProtocol;
 use revoada_net::handshake::{self, RefusedHandshakeLog};
 use revoada_net::listener::{HandshakePlace, HandshakePlaces, StreamListener, accept};
+use revoada_net::task::{self, SpawnBoxed};
 use rustls::server::Acceptor;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -288,7 +289,7 @@ impl PeerPort {
                 refused: Arc::default(),
                 opened: Instant::now(),
             };
-            tokio::spawn(closed.clone().run_until_cancelled_owned(door.attend(listener)));
+            task::spawn(closed.clone().run_until_cancelled_owned(door.attend(listener)));
         }
         Ok(Self {
             nodes: NodeConnections(Arc::new(Mutex::new(receiver))),
@@ -330,7 +331,7 @@ impl PeerPortListener {
             let (tcp, address) = accept(&mut listener).await;
             let HandshakePlace { place, over } = places.start(place);
             let door = self.clone();
-            tasks.spawn(async move {
+            tasks.spawn_boxed(async move {
                 if over.run_until_cancelled(door.answer(tcp, address)).await.is_none() {
                     tracing::debug!(%address, "closed a connection, because others were waiting for its place");
                 }

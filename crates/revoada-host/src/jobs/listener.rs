@@ -13,6 +13,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_jobs::{JobsService, nomad_refusal};
 use revoada_net::listener::Connections;
+use revoada_net::task;
 use revoada_net::{handshake, tls};
 use revoada_store::access::{AccessControl, CallerApi, Credential};
 use tokio::net::TcpListener;
@@ -119,7 +120,7 @@ impl NomadEntrance {
                 let (entrance, service, address) = (entrance.clone(), service.clone(), address.clone());
                 async move { entrance.answer(&service, address, request.map(Body::new)).await }
             };
-            tokio::spawn(async move {
+            task::spawn(async move {
                 let Some(acceptor) = acceptor else {
                     return http_server::serve(stream, place, answer, stop).await;
                 };

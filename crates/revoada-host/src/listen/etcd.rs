@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use revoada_core::limits;
 use revoada_net::handshake;
 use revoada_net::listener::{ConnectionPlace, Connections};
+use revoada_net::task;
 use revoada_net::tls::{CertificateFiles, ServerTls, TlsRules};
 use revoada_store::TrafficCounters;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -197,7 +198,7 @@ impl EtcdListener {
                     // Answers are small and are waited for.
                     drop(stream.set_nodelay(true));
                     let (acceptor, serving, stop) = (acceptor.clone(), serving.clone(), stop.clone());
-                    tokio::spawn(async move {
+                    task::spawn(async move {
                         let Some(acceptor) = acceptor else {
                             return connection(stream, place, serving, |_| {}, stop).await;
                         };
@@ -213,7 +214,7 @@ impl EtcdListener {
                 while let Some((stream, place)) = connections.next().await {
                     let (acceptor, serving, stop) = (acceptor.clone(), serving.clone(), stop.clone());
                     let client = client.clone();
-                    tokio::spawn(async move {
+                    task::spawn(async move {
                         let Some(acceptor) = acceptor else {
                             return connection(stream, place, serving, |_| {}, stop).await;
                         };
@@ -261,7 +262,7 @@ pub(crate) async fn serve_socket(listener: UnixListener, service: EtcdRequestHan
             origins: ListenerOrigins::default(),
             traffic: Arc::default(),
         };
-        tokio::spawn(connection(stream, place, serving, know, stop.clone()));
+        task::spawn(connection(stream, place, serving, know, stop.clone()));
     }
 }
 

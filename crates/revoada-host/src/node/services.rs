@@ -16,6 +16,7 @@ use revoada_mesh::identity;
 use revoada_mesh::keyspace::RaftKeyspace;
 use revoada_mesh::membership::{Gossip, GossipConfig, NodeFacts};
 use revoada_mesh::transport::{NodeProtocol, NodeTransport};
+use revoada_net::task::{self, SpawnBoxed};
 use revoada_node::joining::directory::StoredDirectory;
 use revoada_node::member::{
     ClusterMember, LooksForRoom, MemberOptions, MemberSurroundings, OpenedMember, ResourceUsage, RunsPrograms,
@@ -192,7 +193,7 @@ impl NodeServices {
         };
         let directory = member_options.directory.clone();
         // From disk, off the runtime: a large state takes a while.
-        let mut found = tokio::task::spawn_blocking(move || OpenedMember::open(member_options))
+        let mut found = task::spawn_blocking(move || OpenedMember::open(member_options))
             .await
             .map_err(|error| BootError::Backend(error.into()))?
             .map_err(BootError::Consensus)?;
@@ -405,24 +406,24 @@ impl NodeServices {
         let listeners = CancellationToken::new();
         let evicted = transport.evicted();
         let mut tasks = JoinSet::new();
-        tasks.spawn(
+        tasks.spawn_boxed(
             listeners
                 .clone()
                 .run_until_cancelled_owned(transport.serve(listener, handlers))
                 .map_unit(),
         );
         routes = routes.merge(https::routes(https_keeper.clone(), admin.clone()));
-        tasks.spawn(https_keeper.keep());
+        tasks.spawn_boxed(https_keeper.keep());
         if let Some(jobs) = &mut jobs {
-            tasks.spawn(jobs.run(listeners.clone()));
+            tasks.spawn_boxed(jobs.run(listeners.clone()));
         }
         if let Some(content) = &content {
-            tasks.spawn(content.run(listeners.clone()));
+            tasks.spawn_boxed(content.run(listeners.clone()));
         }
         let page = PageSlot::default();
         let entrance = kubernetes::KubernetesEntrance::default();
         if let Some(https) = https {
-            tasks.spawn(https.serve(
+            tasks.spawn_boxed(https.serve(
                 slot.clone(),
                 page.clone(),
                 access.clone(),
@@ -447,11 +448,11 @@ impl NodeServices {
             let counts = listeners
                 .clone()
                 .run_until_cancelled_owned(group.clone().count_leaders());
-            tasks.spawn(counts.map_unit());
+            tasks.spawn_boxed(counts.map_unit());
             let probes = listeners
                 .clone()
                 .run_until_cancelled_owned(group.clone().probe_members());
-            tasks.spawn(probes.map_unit());
+            tasks.spawn_boxed(probes.map_unit());
             let clients = group.counters.clients.clone();
             let served = options.faces.serve_etcd(EtcdApiContext {
                 bounds,
@@ -463,7 +464,7 @@ impl NodeServices {
                 stopping: stopping_seen.clone(),
             });
             for listener in etcd {
-                tasks.spawn(listener.serve(served.clone(), clients.clone(), listeners.clone()));
+                tasks.spawn_boxed(listener.serve(served.clone(), clients.clone(), listeners.clone()));
             }
             if let Some(settings) = kubernetes {
                 let surroundings = KubernetesSurroundings {
@@ -496,22 +497,22 @@ impl NodeServices {
             });
             let word = as_member.word(config.folder.clone());
             let (consensus, told) = (member.consensus().clone(), removed.clone());
-            tasks.spawn(async move {
+            tasks.spawn_boxed(async move {
                 roster::keep(word, me, consensus).await;
                 told.cancel();
             });
         }
-        tasks.spawn(addresses::watch(addresses, member.clone()));
-        tasks.spawn(login_secret::keep(member.consensus().clone(), options.entropy.clone()));
+        tasks.spawn_boxed(addresses::watch(addresses, member.clone()));
+        tasks.spawn_boxed(login_secret::keep(member.consensus().clone(), options.entropy.clone()));
         for task in doing {
-            tasks.spawn(task);
+            tasks.spawn_boxed(task);
         }
         if let Some(standing) = backups {
-            tasks.spawn(backup::keep(standing, store.clone(), options.clock_ms.clone()));
+            tasks.spawn_boxed(backup::keep(standing, store.clone(), options.clock_ms.clone()));
         }
-        tasks.spawn(start_log::joins(config.name.clone(), admin.clone()));
-        tasks.spawn(access.keep());
-        tasks.spawn(rollout.task);
+        tasks.spawn_boxed(start_log::joins(config.name.clone(), admin.clone()));
+        tasks.spawn_boxed(access.keep());
+        tasks.spawn_boxed(rollout.task);
         let parts = ApiContext {
             backends,
             admin: admin.clone(),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use revoada_core::declaration::{ClusterDeclaration, DeclarationFinding, FaceSpec};
 use revoada_core::error::{ErrorChain, causes};
 use revoada_core::payloads::{ProgramSeen, ProgramState};
+use revoada_net::task;
 use revoada_node::joining::directory::StoredDirectory;
 use revoada_node::member::{DeclarationCheck, RunsPrograms};
 
@@ -33,7 +34,7 @@ pub(super) fn check(options: &NodeOptions, running: &ClusterDeclaration) -> Decl
     Arc::new(move |next| {
         let (folder, running) = (folder.clone(), running.clone());
         Box::pin(async move {
-            let checked = tokio::task::spawn_blocking(move || check_files(&folder, &running, &next)).await;
+            let checked = task::spawn_blocking(move || check_files(&folder, &running, &next)).await;
             checked.unwrap_or_else(|error| Err(error.to_string()))
         })
     })
@@ -103,7 +104,7 @@ impl AlternateStarts {
             options.config.folder.join(StoredDirectory::FILE),
         );
         let why = ErrorChain(error).to_string();
-        let turned = tokio::task::spawn_blocking(move || StoredDirectory::open(files, path)?.turn(why));
+        let turned = task::spawn_blocking(move || StoredDirectory::open(files, path)?.turn(why));
         let has_turned = matches!(turned.await, Ok(Ok(true)));
         self.is_tried = has_turned && !had_failed;
         if self.is_tried {
@@ -117,7 +118,7 @@ impl AlternateStarts {
     pub async fn succeeded(&mut self, directory: &Arc<StoredDirectory>) {
         if std::mem::take(self).have_both_failed {
             let directory = directory.clone();
-            let forgotten = tokio::task::spawn_blocking(move || directory.retry()).await;
+            let forgotten = task::spawn_blocking(move || directory.retry()).await;
             if let Ok(Err(error)) = forgotten {
                 tracing::warn!(%error, "cannot store that the declaration is tried again");
             }
@@ -142,7 +143,7 @@ pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: RunsProgr
                     "the changed declaration does not work here, and this node goes back"
                 );
                 let directory = directory.clone();
-                tokio::task::spawn_blocking(move || directory.refuse(why)).await
+                task::spawn_blocking(move || directory.refuse(why)).await
             }
             // A node whose role has changed does not start it again.
             Some(ComponentWait::UntilStarted) if looks < LOOKS_MAX => {
@@ -158,7 +159,7 @@ pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: RunsProgr
             }
             Some(ComponentWait::UntilStarted) | None => {
                 let directory = directory.clone();
-                tokio::task::spawn_blocking(move || directory.accept().map(|()| false)).await
+                task::spawn_blocking(move || directory.accept().map(|()| false)).await
             }
         };
         match noted {

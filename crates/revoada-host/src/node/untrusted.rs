@@ -19,6 +19,7 @@ use revoada_core::genesis::Genesis;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::identity;
 use revoada_mesh::transport::{NodeProtocol, NodeTransport};
+use revoada_net::task::SpawnBoxed;
 use revoada_node::generation;
 use revoada_node::tasks::panicked;
 use revoada_node::untrusted::{UntrustedEnd, UntrustedMembership, UntrustedNode, UntrustedOptions};
@@ -103,18 +104,18 @@ pub(super) async fn run(
         let (upstreams, links) = (upstreams(options, &genesis), (node.clone(), transport.clone()));
         let started = NodeJobs::start_untrusted(config, genesis.digest(), &region, &address, upstreams, links).await?;
         #[cfg(all(feature = "content", feature = "jobs"))]
-        tasks.spawn(crate::content::forward_registry(
+        tasks.spawn_boxed(crate::content::forward_registry(
             options,
             genesis.digest(),
             started.service(),
             stop.clone(),
         ));
         handlers.insert(NodeProtocol::Work, started.handler());
-        tasks.spawn(crate::rollout::follow_untrusted(options, &genesis, &started));
-        tasks.spawn(jobs.insert(started).run(stop.clone()));
+        tasks.spawn_boxed(crate::rollout::follow_untrusted(options, &genesis, &started));
+        tasks.spawn_boxed(jobs.insert(started).run(stop.clone()));
     }
-    tasks.spawn(transport.clone().serve(listener, handlers));
-    tasks.spawn(addresses::watch_untrusted(
+    tasks.spawn_boxed(transport.clone().serve(listener, handlers));
+    tasks.spawn_boxed(addresses::watch_untrusted(
         seeds,
         address,
         node.clone(),

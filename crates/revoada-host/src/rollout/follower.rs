@@ -13,6 +13,7 @@ use futures::FutureExt as _;
 use revoada_content::{BlobInfo, BlobStream, ContentError};
 use revoada_core::payloads::ProgramState;
 use revoada_net::backoff::Backoff;
+use revoada_net::task;
 use revoada_node::member::RunsPrograms;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -175,7 +176,7 @@ impl RolloutFollower {
     async fn tidy(&self) {
         let (folder, choice) = (self.folder.clone(), self.choice.clone());
         // It logs its own failures.
-        drop(tokio::task::spawn_blocking(move || folder.tidy(choice.as_ref())).await);
+        drop(task::spawn_blocking(move || folder.tidy(choice.as_ref())).await);
     }
 
     async fn prepare(&mut self, release: SignedRelease, feature_level: u32) -> io::Result<()> {
@@ -201,7 +202,7 @@ impl RolloutFollower {
             feature_level,
         };
         if let Some(offered) = &mut self.offered {
-            let task = tokio::spawn(async move { preparation.run().await });
+            let task = task::spawn(async move { preparation.run().await });
             offered.preparation = Some(AbortOnDropHandle::new(task));
         }
         Ok(())

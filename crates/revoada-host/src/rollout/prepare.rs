@@ -15,6 +15,7 @@ use revoada_content::BlobInfo;
 use revoada_core::error::ErrorChain;
 use revoada_net::backoff::Backoff;
 use revoada_net::durable_file::{DurableFile, FileReaders};
+use revoada_net::task;
 use revoada_node::VERSION;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::timeout;
@@ -29,7 +30,7 @@ use super::signature::verify_release;
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 /// The preparation of one node for one rollout.

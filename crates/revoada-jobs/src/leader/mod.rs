@@ -26,6 +26,7 @@ use revoada_core::keyspace::Revision;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::{EntropySource, WallClock};
 use revoada_net::backoff::Backoff;
+use revoada_net::task;
 use revoada_nomad::{JobsUnavailable, NomadApi, WorkFailure};
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
@@ -176,7 +177,7 @@ impl TermLoop {
         let mut seed = [0; 32];
         (settings.entropy)(&mut seed).map_err(|error| StoreError::unavailable_because("no random bytes", error))?;
         let (restored, now_ns) = (storage.restored(&view), settings.now_ns());
-        let loaded = blocking(move || {
+        let loaded = task::blocking(move || {
             let mut state = WorkStorage::load(&view, seed)?;
             state.take_over(now_ns);
             let changes = state.take_changes();
@@ -264,7 +265,7 @@ impl TermLoop {
             std::mem::take(batch),
         );
         // Off the runtime: a large plan must not delay Raft's heartbeats.
-        let (reassigned, executed) = blocking(move || {
+        let (reassigned, executed) = task::blocking(move || {
             let executed = ExecutedBatch::of(state, commands, now_ns, COMMIT_BYTES_MAX);
             (executed.state.reassigned_since(&before), executed)
         })
@@ -310,18 +311,5 @@ impl TermLoop {
         }
         tokio::time::sleep(COMMIT_PAUSE).await;
         true
-    }
-}
-
-/// Runs work on another thread. Its panic is this task's.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work)
-        .await
-        .map_err(tokio::task::JoinError::try_into_panic)
-    {
-        Ok(result) => result,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime shuts down.
-        Err(Err(_)) => std::future::pending().await,
     }
 }

@@ -25,6 +25,7 @@ use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig
 use revoada_attest::{Digest, NodeId};
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
+use revoada_net::task;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -130,7 +131,7 @@ impl Gossip {
             .map_err(|error| GossipError(format!("{error:#}")))?;
         let (sender, view) = watch::channel(GossipView::<Tokio>::new());
         let chitchat = Arc::new(chitchat);
-        let watcher = tokio::spawn(look(chitchat.clone(), config, (book, routes), sender));
+        let watcher = task::spawn(look(chitchat.clone(), config, (book, routes), sender));
         Ok(Self {
             chitchat,
             view,

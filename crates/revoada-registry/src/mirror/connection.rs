@@ -15,12 +15,11 @@ use hyper::client::conn::http1::SendRequest;
 use hyper::header::{CONTENT_LENGTH, HOST, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
 use revoada_core::error::ErrorChain;
-use revoada_net::http_client;
 use revoada_net::outbound_url::{absolute_url, leads_to_loopback, may_serve_metadata};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
+use revoada_net::{dial, http_client, task};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -28,7 +27,7 @@ use tokio_util::either::Either;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::failure::UpstreamError;
-use super::limits::{ADDRESS_HEAD_START, ADDRESSES_MAX, CONNECT_TIME_MAX, LONG_WAIT};
+use super::limits::{CONNECT_TIME_MAX, LONG_WAIT};
 
 /// A URL of upstream, of its token server or of its CDN.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -178,7 +177,7 @@ impl UpstreamConnector {
                 trust: ServerTrust::System,
                 rules: TlsRules::default(),
             };
-            let config = tokio::task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await;
+            let config = task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await;
             let config = config.map_err(|error| UpstreamError::down(&error))?;
             config.map_err(|error| UpstreamError::Unusable(format!("{} in SSL_CERT_FILE", ErrorChain(&error))))
         };
@@ -204,7 +203,7 @@ async fn open(
         );
         return Err(UpstreamError::Unusable(reason));
     }
-    let socket = connect(found).await.map_err(unreachable)?;
+    let socket = dial::connect(found).await.map_err(unreachable)?;
     let is_local = leads_to_loopback(socket.peer_addr().map_err(unreachable)?.ip());
     let stream = match tls {
         Some(tls) => {
@@ -217,26 +216,6 @@ async fn open(
     };
     let sender = http_client::open(stream, end.cancelled_owned()).await;
     Ok((sender.map_err(|error| UpstreamError::down(&error))?, is_local))
-}
-
-/// Connects to the address that answers first, in turns of IPv4 and IPv6: many machines have a broken route for one of them.
-async fn connect(mut addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let first = addresses.first().ok_or_else(|| io::Error::other("it has no address"))?;
-    let is_ipv6 = first.is_ipv6();
-    if let Some(other) = addresses.iter().position(|address| address.is_ipv6() != is_ipv6) {
-        addresses.swap(1, other);
-    }
-    let attempts = addresses
-        .into_iter()
-        .take(ADDRESSES_MAX)
-        .zip(0..)
-        .map(|(address, turn): (_, u32)| {
-            Box::pin(async move {
-                tokio::time::sleep(ADDRESS_HEAD_START * turn).await;
-                TcpStream::connect(address).await
-            })
-        });
-    Ok(futures::future::select_ok(attempts).await?.0)
 }
 
 fn handshake_failed(authority: &str, error: &io::Error) -> UpstreamError {

@@ -4,10 +4,6 @@ use std::time::Duration;
 
 /// The longest time for the name lookup, the connection and its TLS handshake.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// The head start of each address of a host over the next one (RFC 8305).
-pub const ADDRESS_HEAD_START: Duration = Duration::from_millis(250);
-/// The most addresses of a host that are tried.
-pub const ADDRESSES_MAX: usize = 8;
 /// The longest wait for one answer of upstream if the cluster could answer in its place.
 pub const SHORT_WAIT: Duration = Duration::from_secs(5);
 /// The longest wait for any other answer, and for the next bytes of a blob.

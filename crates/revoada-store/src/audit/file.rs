@@ -173,7 +173,7 @@ impl AuditFile {
     }
 }
 
-/// Makes the file's name durable.
+/// Makes the file's name durable. `revoada_net::durable_file` would bring TLS and HTTP into this crate.
 pub(super) fn sync_folder(path: &Path) -> std::io::Result<()> {
     let folder = path
         .parent()

@@ -20,6 +20,7 @@ use parking_lot::RwLock;
 use revoada_core::declaration::BackendKind;
 use revoada_core::resource::{KindSelector, ResourceRef};
 use revoada_host::BackendFailure;
+use revoada_net::task;
 use revoada_store::{
     ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, HealthCheck, ListRequest, ReadOptions,
     ResourcePage, RestoreResult, SnapshotResult, StoreBackend, StoreError, StoredResource, WatchRequest, WatchStream,
@@ -82,7 +83,7 @@ impl<B: StoreBackend + 'static> MachineBackend<B> {
         Ok(Self {
             kind,
             state,
-            waits: Some(tokio::spawn(waiting).abort_handle()),
+            waits: Some(task::spawn(waiting).abort_handle()),
         })
     }
 

@@ -24,6 +24,7 @@ use revoada_bridges::kube::{KubeApiServerBackend, KubeConfig};
 use revoada_bridges::nomad::{NomadConfig, NomadHttpBackend};
 use revoada_core::declaration::{BackendConfig, BackendSpec, ClusterDeclaration, FaceSpec};
 use revoada_host::{BackendFailure, BackendPlace, Backends, OpenedBackend};
+use revoada_net::task;
 use revoada_store::{FolderBackend, FolderConfig};
 use tokio::sync::Mutex;
 
@@ -107,7 +108,7 @@ async fn open(
         }
         BackendConfig::Folder { path: given } => {
             let config = FolderConfig { path: path(given) };
-            let opened = tokio::task::spawn_blocking(move || FolderBackend::open(&config)).await??;
+            let opened = task::spawn_blocking(move || FolderBackend::open(&config)).await??;
             OpenedBackend::plain(Arc::new(opened))
         }
         #[cfg(feature = "kubernetes")]

@@ -15,6 +15,7 @@ use revoada_core::access::{AccessSubject, AccessVerb};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::{APPLY_CONTENT_BYTES_MAX, APPLY_DOCUMENTS_MAX};
 use revoada_core::resource::{ContentBudget, Resource, ResourceFormat, ResourceRef};
+use revoada_net::task;
 use revoada_store::access::CallerBackend;
 use revoada_store::versions::ResourceVersions;
 use revoada_store::{
@@ -289,7 +290,7 @@ async fn away_if<T: Send + 'static>(
     if !long {
         return work();
     }
-    tokio::task::spawn_blocking(work).await.map_err(|error| {
+    task::spawn_blocking(work).await.map_err(|error| {
         Failure::because(
             ErrorKind::Unavailable,
             "nothing was changed: the task of this request failed",

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use revoada::node::RunningNode;
 use revoada_net::backoff::Backoff;
+use revoada_net::task;
 use revoada_store::admin::QuorumState;
 
 /// The pauses between the looks at the cluster.
@@ -23,7 +24,7 @@ const START_AFTER_QUORUM: Duration = Duration::from_secs(2);
 pub fn release_when_ready(node: &RunningNode) {
     // The task must not keep the services of a stopped node alive.
     let (admin, mut pauses) = (Arc::downgrade(&node.admin), QUORUM_LOOKS);
-    tokio::spawn(async move {
+    task::spawn(async move {
         while let Some(admin) = admin.upgrade() {
             let status = admin.status().await;
             drop(admin);

@@ -10,6 +10,7 @@ use revoada::node::backup::{Backup, BackupBackoff, BackupError, BackupFolder, ma
 use revoada::system;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
+use revoada_net::task;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -143,7 +144,7 @@ async fn once(context: &CommandContext, arguments: &BackupArguments, keep: usize
         })?;
     }
     let keeping = folder.clone();
-    let made = tokio::task::spawn_blocking(move || {
+    let made = task::spawn_blocking(move || {
         let backup = unfinished.finish(taken_ms)?;
         let deleted = match keep {
             usize::MAX => Ok(Vec::new()),

@@ -14,6 +14,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
 use revoada_mesh::identity::{self, load_or_create};
 use revoada_net::durable_file::FileReaders;
+use revoada_net::task;
 use serde_json::json;
 
 use super::init::{MachineArguments, NODE_PORT, tell_about_reboots};
@@ -341,8 +342,7 @@ pub async fn contacts(given: &[String]) -> Result<Vec<SocketAddr>, CliError> {
             Err(_) if address.contains(':') => address.clone(),
             Err(_) => format!("{address}:{NODE_PORT}"),
         };
-        let resolved =
-            tokio::task::spawn_blocking(move || with_port.to_socket_addrs().map(Iterator::collect::<Vec<_>>));
+        let resolved = task::spawn_blocking(move || with_port.to_socket_addrs().map(Iterator::collect::<Vec<_>>));
         let failed = |error: &io::Error| {
             CliError::because(
                 ErrorKind::Invalid,

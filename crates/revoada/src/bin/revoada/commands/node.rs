@@ -14,6 +14,7 @@ use revoada::{Bridges, NativeFaces, system};
 use revoada_core::FeatureLevel;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_mesh::failpoints;
+use revoada_net::task;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -136,7 +137,7 @@ async fn serve(mut config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcom
         |error: std::io::Error| CliError::because(ErrorKind::Unavailable, "cannot listen for signals", &error);
     let mut interrupt = signal(SignalKind::interrupt()).map_err(no_signals)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(no_signals)?;
-    tokio::spawn(async move {
+    task::spawn(async move {
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}

@@ -9,6 +9,7 @@ use futures::stream;
 use indicatif::{ProgressBar, ProgressStyle};
 use revoada::client::message::{GetResource, ListResources};
 use revoada::client::{ClientError, Endpoint};
+use revoada_net::task;
 use tokio::time::Instant;
 
 use super::report::{BenchCounters, BenchReport};
@@ -79,10 +80,10 @@ pub async fn run(plan: &BenchPlan, endpoint: &Endpoint) -> Result<BenchReport, C
             // With a rate, clients begin one after another, so that requests come evenly.
             let share = f64::from(number) / f64::from(plan.clients);
             let first = began + plan.interval.map_or(Duration::ZERO, |interval| interval.mul_f64(share));
-            tokio::spawn(client(Arc::clone(&shared), Arc::clone(connection), first))
+            task::spawn(client(Arc::clone(&shared), Arc::clone(connection), first))
         })
         .collect();
-    let progress = tokio::spawn(show(progress_bar(plan), plan.total.is_some(), counts.clone(), began));
+    let progress = task::spawn(show(progress_bar(plan), plan.total.is_some(), counts.clone(), began));
     for client in clients {
         if let Err(error) = client.await {
             tracing::warn!(%error, "a client of the benchmark has failed");

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use revoada::client::message::{LineType, WatchLine, WatchResources};
 use revoada::client::{Client, ClientError, Endpoint};
+use revoada_net::task;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -34,7 +35,7 @@ pub async fn run(plan: &BenchPlan, endpoint: &Endpoint) -> Result<BenchReport, C
     let mut watchers = Vec::new();
     for _ in 0..plan.clients {
         let (ready, is_ready) = oneshot::channel();
-        watchers.push(tokio::spawn(watch(
+        watchers.push(task::spawn(watch(
             client.clone(),
             Arc::clone(&sent),
             counts.clone(),
@@ -51,7 +52,7 @@ pub async fn run(plan: &BenchPlan, endpoint: &Endpoint) -> Result<BenchReport, C
     );
     let began = Instant::now();
     let bar = super::load::progress_bar(plan);
-    let bar = tokio::spawn(super::load::show(bar, plan.total.is_some(), counts.clone(), began));
+    let bar = task::spawn(super::load::show(bar, plan.total.is_some(), counts.clone(), began));
     let mut due = began;
     let seed = began_seed();
     for number in 0..plan.total.unwrap_or(u64::MAX) {

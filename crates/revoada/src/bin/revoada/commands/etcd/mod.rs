@@ -16,6 +16,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use revoada::{ETCD_VERSION, system};
+use revoada_net::task;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -100,7 +101,7 @@ async fn serve(
     let mut interrupt = signal(SignalKind::interrupt()).map_err(signals)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(signals)?;
     let asked = stop.clone();
-    let heard = tokio::spawn(async move {
+    let heard = task::spawn(async move {
         let signal = tokio::select! {
             _ = interrupt.recv() => rustix::process::Signal::INT,
             _ = terminate.recv() => rustix::process::Signal::TERM,

@@ -18,6 +18,7 @@ use revoada_attest::NodeKey;
 use revoada_core::genesis::Genesis;
 use revoada_core::topology::{AsAsked, TopologyStrategy};
 use revoada_mesh::identity::{self, KeyFileError};
+use revoada_net::task;
 use tokio_util::sync::CancellationToken;
 
 use super::flags::FlagError;
@@ -124,7 +125,7 @@ pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Res
     );
     let removed = CancellationToken::new();
     let asking = ask_standing(pins.clone(), key.clone(), introductions.clone(), removed.clone());
-    let asking = tokio::spawn(stop.clone().run_until_cancelled_owned(asking));
+    let asking = task::spawn(stop.clone().run_until_cancelled_owned(asking));
     let Some((options, ready)) = stop
         .run_until_cancelled(options(settings, pins, port, introductions, clients))
         .await
@@ -132,7 +133,7 @@ pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Res
         return Ok(MemberExit::Asked);
     };
     let served = stop.child_token();
-    let announcing = tokio::spawn(announce(settings.clone(), ready, served.clone()));
+    let announcing = task::spawn(announce(settings.clone(), ready, served.clone()));
     let node = node::ClusterNode::prepare(options)?;
     let ends = CancellationToken::new();
     let until = async {

@@ -10,6 +10,7 @@ use std::path::Path;
 use revoada_bridges::etcd::{EtcdSnapshotSummary, FileError, SnapshotFile};
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::FIRST_REVISION;
+use revoada_net::task;
 
 use super::progress::MigrationProgress;
 use super::{KeyMigrationPlan, KeyMigrationResult, MigrateArguments, left_behind, must_know};
@@ -123,7 +124,7 @@ fn unusable(path: &Path, error: &FileError) -> CliError {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, FileError> + Send + 'static,
 ) -> Result<T, FileError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = task::spawn_blocking(work).await;
     done.unwrap_or_else(|error| {
         let source = std::io::Error::other(error);
         Err(FileError::Read { at: 0, source })
