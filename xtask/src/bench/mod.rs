@@ -3,6 +3,7 @@
 //! Each part starts a cluster of its own below the target folder, on the disk that is built on: a temporary folder may
 //! be memory, where a sync costs nothing. Figures of parts that were not measured this time stay as they are.
 
+mod build;
 mod costs;
 pub mod etcd;
 mod kubernetes;
@@ -11,10 +12,10 @@ mod results;
 
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
-use std::{fs, thread};
+use std::thread;
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::cli::{CommandLineCluster, number};
@@ -62,7 +63,7 @@ const PARTS: &[(&str, BenchmarkPart)] = &[
     ("steady", steady),
     ("kubernetes", kubernetes::measure),
     ("simulation", simulation),
-    ("build", clean_build),
+    ("build", build::measure),
 ];
 
 /// The write and read loads, the same for revoada and for etcd.
@@ -325,27 +326,6 @@ fn simulation(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
         PromisedBound::AtLeast(20.0),
         number(&told, &["seeds"])? / number(&told, &["seconds"])?,
         format!("cargo xtask sim {}", arguments.join(" ")),
-    )])
-}
-
-fn clean_build(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
-    let target = bench.base.join("clean-build");
-    if target.exists() {
-        fs::remove_dir_all(&target).with_context(|| format!("cannot remove {}", target.display()))?;
-    }
-    let began = Instant::now();
-    let built = cargo::release_binary(&target)?;
-    let took = began.elapsed();
-    fs::remove_dir_all(&target).with_context(|| format!("cannot remove {}", target.display()))?;
-    if built.is_none() {
-        bail!("the clean build failed");
-    }
-    let command = "CARGO_TARGET_DIR=EMPTY cargo build --release -p revoada";
-    Ok(vec![BenchmarkRow::new(
-        "a clean release build, min",
-        PromisedBound::AtMost(8.0),
-        took.as_secs_f64() / 60.0,
-        command,
     )])
 }
 
