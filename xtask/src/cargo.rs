@@ -51,7 +51,10 @@ pub fn command(target: &Path, arguments: &[&str]) -> Command {
     command.args(arguments).env("CARGO_TARGET_DIR", target);
     if in_ci() {
         // Nobody edits or debugs a clone of CI. A panic still names its line.
+        // Each unit of a crate compiles its own copies of inline functions, and two crates at a time keep all cores busy.
+        let units = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         command
+            .env("CARGO_PROFILE_DEV_CODEGEN_UNITS", units.to_string())
             .env("CARGO_INCREMENTAL", "0")
             .env("CARGO_PROFILE_DEV_DEBUG", "false");
     }

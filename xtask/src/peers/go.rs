@@ -51,13 +51,14 @@ impl GoModule {
                 module.display()
             );
         }
-        let flags = self.says.map(|says| says.flags(module)).transpose()?;
+        let version = self.says.map(|says| says.flags(module)).transpose()?;
+        let flags = format!("-w {}", version.unwrap_or_default());
         for (at, (name, package)) in names.iter().zip(self.packages).enumerate() {
-            let mut words = match (self.tests, &flags) {
-                (None, None) => vec!["build"],
-                (None, Some(flags)) => vec!["build", "-ldflags", flags],
-                (Some(tag), _) => vec!["test", "-c", "-tags", tag],
+            let mut words = match self.tests {
+                None => vec!["build"],
+                Some(tag) => vec!["test", "-c", "-tags", tag],
             };
+            words.extend(["-ldflags", &flags]);
             if let Some(pin) = self.pins.get(at) {
                 words.extend(["-modfile", pin]);
             }
@@ -91,7 +92,8 @@ fn compile(module: &Path, bin: &Path, name: &str, verb: &[&str], package: &str) 
     let part = bin.join(format!(".{name}.part"));
     let status = Command::new("go")
         .args(verb)
-        .args(["-trimpath", "-o"])
+        // Nobody debugs a peer, and its panics name their lines without DWARF.
+        .args(["-gcflags=all=-dwarf=false", "-trimpath", "-o"])
         .arg(&part)
         .arg(package)
         .current_dir(module)

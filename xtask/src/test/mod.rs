@@ -110,10 +110,7 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
     let peers = side_by_side(
         &mut report,
         |report| real_peers(report, plan),
-        |report| {
-            step(report, "clippy", || Ok(passed(tidy::lints(&target)?)))?;
-            suites::compile(report, &target)
-        },
+        |report| suites::compile(report, &target),
     )?;
     let release = match length {
         TestRunLength::Usual => None,
@@ -136,26 +133,15 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
     Ok(report.passed(cargo::in_ci()))
 }
 
-/// Runs the tests of CI, in two lanes where they mostly wait.
+/// Runs the tests of CI. Most of them wait much, and the steps that only compute take the time that they leave.
 fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
-    side_by_side(
-        report,
-        |report| {
-            suites.units(report)?;
-            suites.integration(report)
-        },
-        |report| suites.simulation(report),
-    )?;
     suites.alone(report)?;
     side_by_side(
         report,
+        |report| waiting_steps(report, suites),
         |report| {
-            suites.bridges(report, BridgedSystem::Machine)?;
-            etcds_own_tests(report, suites)
-        },
-        |report| {
-            suites.bridges(report, BridgedSystem::Server)?;
-            as_a_user(report, suites)
+            suites.simulation(report)?;
+            clippy(report, suites)
         },
     )?;
     let left_out = LONG_STEPS.map(|name| NotRun::new(name, "long: cargo xtask test --long"));
@@ -163,8 +149,26 @@ fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     Ok(())
 }
 
+/// Runs the steps of CI that start processes and wait for them, in two lanes where one leaves the processors idle.
+fn waiting_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
+    suites.units(report)?;
+    suites.integration(report)?;
+    side_by_side(
+        report,
+        |report| {
+            suites.bridges(report, BridgedSystem::Machine)?;
+            as_a_user(report, suites)
+        },
+        |report| {
+            suites.bridges(report, BridgedSystem::Server)?;
+            etcds_own_tests(report, suites)
+        },
+    )
+}
+
 /// Runs all tests, and the long ones. Many of those measure times, so each has the machine for itself.
 fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
+    clippy(report, suites)?;
     suites.units(report)?;
     suites.simulation(report)?;
     suites.integration(report)?;
@@ -183,6 +187,14 @@ fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     step(report, "long runs", || Ok(passed(long::run(binary)?)))?;
     step(report, "Kubernetes' own tests", || {
         Ok(passed(kubernetes_suite::run(binary, &[])?))
+    })
+}
+
+/// Runs clippy in the time that other steps leave.
+fn clippy(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
+    step(report, "clippy", || {
+        let status = lanes::in_spare_time(&tidy::clippy(&suites.target)).status();
+        Ok(passed(status.context("cargo clippy does not start")?.success()))
     })
 }
 

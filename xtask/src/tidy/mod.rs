@@ -16,6 +16,7 @@ mod words;
 use std::fmt;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result};
 
@@ -70,7 +71,10 @@ pub fn run() -> Result<bool> {
     let target = cargo::target()?;
     let findings = check()?;
     let formatted = formatting(&target)?;
-    let linted = lints(&target)?;
+    let linted = clippy(&target)
+        .status()
+        .context("cargo clippy does not start")?
+        .success();
     let tidy = findings && formatted && linted;
     if tidy {
         println!("tidy");
@@ -120,8 +124,8 @@ pub fn formatting(target: &Path) -> Result<bool> {
     Ok(status.success())
 }
 
-/// Clippy on everything, warnings denied.
-pub fn lints(target: &Path) -> Result<bool> {
+/// Returns the command that runs clippy on everything, with warnings denied.
+pub fn clippy(target: &Path) -> Command {
     let arguments = [
         "clippy",
         "--workspace",
@@ -131,10 +135,8 @@ pub fn lints(target: &Path) -> Result<bool> {
         "--deny",
         "warnings",
     ];
-    let status = cargo::command(target, &arguments)
-        .status()
-        .context("cargo clippy does not start")?;
-    Ok(status.success())
+    // In a folder of its own, it does not hold the lock that `cargo test` waits for.
+    cargo::command(&target.join("clippy"), &arguments)
 }
 
 #[cfg(test)]
