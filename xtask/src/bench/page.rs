@@ -97,7 +97,8 @@ $ cargo xtask bench --quick drills      # tries one part, and changes nothing
 Without arguments, the command measures everything and writes this page.
 
 All nodes and their clients share one machine. A figure in bold misses its goal. [benchmarks.json](benchmarks.json) has each
-figure's day and exact command, and many more figures that have no goal.
+figure's day and exact command, and many more figures that have no goal. Figures of different days may come from different
+machines.
 
 "#;
 const OWN_HEAD: &str = "\
