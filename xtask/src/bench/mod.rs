@@ -8,6 +8,7 @@ mod costs;
 pub mod etcd;
 mod kubernetes;
 mod page;
+mod process;
 mod results;
 
 use std::path::PathBuf;

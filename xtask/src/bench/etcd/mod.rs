@@ -8,7 +8,6 @@ mod cases;
 mod growth;
 mod kill;
 mod load;
-mod process;
 mod ratio;
 mod sides;
 
@@ -19,7 +18,7 @@ use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
 use super::page::PromisedBound;
-use super::results;
+use super::{process, results};
 use crate::{cargo, peers};
 use cases::CASES;
 pub use ratio::{MeasuredCase, RatioLine};
