@@ -1,7 +1,4 @@
 //! Connections that the node opens to addresses from a job file, for artifacts and checks.
-//!
-//! The node resolves a name once, checks each address, and connects to one of those. Rejected: a check of the name, which a
-//! name server can answer differently a moment later.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +8,7 @@ use axum::body::Body;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use revoada_core::error::ErrorChain;
-use revoada_net::outbound_url::{leads_to_loopback, may_serve_metadata};
+use revoada_net::outbound_url::{self, OutboundHostError};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
 use revoada_net::{dial, http_client, task};
 use rustls::pki_types::ServerName;
@@ -27,28 +24,17 @@ pub(crate) const HEADERS_MAX: usize = 100;
 /// The longest time for a connection to a host.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Returns the addresses of a host. It fails with [`io::ErrorKind::PermissionDenied`] if one is link-local, or is a loopback
-/// address without `allows_loopback`: the services there trust their callers, and no container reaches them.
+/// Returns the addresses of a host. An address that [`outbound_url::resolve`] refuses gives [`io::ErrorKind::PermissionDenied`].
 pub(crate) async fn resolve(host: &str, port: u16, allows_loopback: bool) -> io::Result<Vec<SocketAddr>> {
-    let found: Vec<SocketAddr> = tokio::net::lookup_host((host.trim_matches(['[', ']']), port))
-        .await?
-        .collect();
-    if !allows_loopback && found.iter().any(|address| leads_to_loopback(address.ip())) {
-        let reason = format!(
+    let denied = |reason| io::Error::new(io::ErrorKind::PermissionDenied, reason);
+    let found = outbound_url::resolve(host, port, allows_loopback).await;
+    found.map_err(|error| match error {
+        OutboundHostError::Lookup(error) => error,
+        OutboundHostError::Loopback(_) => denied(format!(
             "{host} leads to the node's loopback address; name 127.0.0.1 in the source, which needs the permission for host access"
-        );
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
-    }
-    match found.iter().find(|address| may_serve_metadata(address.ip())) {
-        Some(address) => {
-            let reason = format!(
-                "{} is a link-local address or a metadata service, which jobs may not use",
-                address.ip()
-            );
-            Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
-        }
-        None => Ok(found),
-    }
+        )),
+        OutboundHostError::Metadata(_) => denied(format!("{error}, which jobs may not use")),
+    })
 }
 
 /// Connects to the first address of a host that answers.

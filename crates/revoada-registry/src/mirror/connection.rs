@@ -1,10 +1,9 @@
 //! One request to upstream, or to a host that upstream names.
 //!
-//! The node resolves a name once, checks each address, and connects to one of those. Each request has its own connection.
-//! Rejected: kept connections. Pulls are minutes apart, and one that a router has forgotten looks like an upstream that hangs.
+//! Each request has its own connection. Rejected: kept connections. Pulls are minutes apart, and one that a router has
+//! forgotten looks like an upstream that hangs.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use hyper::client::conn::http1::SendRequest;
 use hyper::header::{CONTENT_LENGTH, HOST, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
 use revoada_core::error::ErrorChain;
-use revoada_net::outbound_url::{absolute_url, leads_to_loopback, may_serve_metadata};
+use revoada_net::outbound_url::{OutboundHostError, absolute_url, leads_to_loopback, resolve};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
 use revoada_net::{dial, http_client, task};
 use rustls::ClientConfig;
@@ -77,11 +76,6 @@ impl UpstreamUrl {
         let (host, port) = parts.unwrap_or((&self.authority, if self.has_tls { 443 } else { 80 }));
         (host.trim_matches(['[', ']']), port)
     }
-}
-
-/// Returns true if the mirror may connect to an address. Services on loopback and link-local addresses trust their callers.
-fn is_allowed(address: IpAddr, allows_loopback: bool) -> bool {
-    !may_serve_metadata(address) && (allows_loopback || !leads_to_loopback(address))
 }
 
 /// An answer whose body is not read yet. Dropping it closes its connection.
@@ -194,15 +188,14 @@ async fn open(
 ) -> Result<(SendRequest<Empty<Bytes>>, bool), UpstreamError> {
     let (host, port) = url.host_and_port();
     let unreachable = |error: io::Error| UpstreamError::Down(format!("cannot connect to {}: {error}", url.authority));
-    let found = tokio::net::lookup_host((host, port)).await.map_err(unreachable)?;
-    let found: Vec<SocketAddr> = found.collect();
-    if let Some(address) = found.iter().find(|address| !is_allowed(address.ip(), allows_loopback)) {
-        let reason = format!(
-            "{host} leads to {}, a local address that the mirror does not call",
-            address.ip()
-        );
-        return Err(UpstreamError::Unusable(reason));
-    }
+    let found = resolve(host, port, allows_loopback)
+        .await
+        .map_err(|error| match error {
+            OutboundHostError::Lookup(error) => unreachable(error),
+            OutboundHostError::Loopback(address) | OutboundHostError::Metadata(address) => UpstreamError::Unusable(
+                format!("{host} leads to {address}, a local address that the mirror does not call"),
+            ),
+        })?;
     let socket = dial::connect(found).await.map_err(unreachable)?;
     let is_local = leads_to_loopback(socket.peer_addr().map_err(unreachable)?.ip());
     let stream = match tls {
@@ -242,26 +235,6 @@ mod tests {
             has_tls: true,
             authority: "hub.test".to_owned(),
             target: "/v2/a/blobs/x?y".to_owned(),
-        }
-    }
-
-    #[test]
-    fn only_a_local_upstream_leads_to_loopback_and_none_to_a_metadata_service() {
-        let decide = |address: &str| [false, true].map(|is_local| is_allowed(address.parse().unwrap(), is_local));
-        for address in ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1", "0.0.0.0", "::"] {
-            assert_eq!(decide(address), [false, true], "{address}");
-        }
-        for address in [
-            "169.254.0.1",
-            "::ffff:169.254.7.7",
-            "fe80::1",
-            "fd00:ec2::254",
-            "100.100.100.200",
-        ] {
-            assert_eq!(decide(address), [false, false], "{address}");
-        }
-        for address in ["192.0.2.1", "10.0.0.1", "fd00::1", "2001:db8::1"] {
-            assert_eq!(decide(address), [true, true], "{address}");
         }
     }
 
