@@ -1,12 +1,11 @@
 //! Upgrades an HTTP connection to another protocol.
 
 use http_body_util::{BodyExt as _, Limited};
-use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, HeaderValue};
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use revoada_net::task;
+use revoada_net::http_client;
 
 use super::error::ClientError;
 use super::http::{Client, SentBody, empty};
@@ -37,14 +36,12 @@ pub(super) async fn upgrade_with(
 ) -> Result<TokioIo<Upgraded>, ClientError> {
     let mut stream = client.transport().connect().await?;
     let signature = client.transport().sign(&mut stream).await?;
-    let (mut sender, connection) = http1::handshake::<_, SentBody>(TokioIo::new(stream))
+    let mut sender = http_client::open::<_, SentBody>(stream, std::future::pending())
         .await
         .map_err(|error| ClientError::Connect {
             endpoint: client.endpoint().to_string(),
             source: error.into(),
         })?;
-    // Unlike the connections of `http_client`, this one outlives HTTP.
-    task::spawn(connection.with_upgrades());
     let mut request = Request::builder()
         .method(Method::GET)
         .uri(path)

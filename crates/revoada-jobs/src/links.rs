@@ -23,7 +23,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_mesh::transport::{FramedStream, NodeConnection, NodeProtocol, NodeTransport};
-use revoada_net::task;
+use revoada_net::http_client::{Http2Settings, open_http2};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -33,6 +33,12 @@ use crate::limits::{
 };
 use crate::message::{path, reroot};
 use crate::roster::WorkRoster;
+
+const CLIENT_SETTINGS: Http2Settings = Http2Settings {
+    ping: PING_AFTER,
+    stream_window_bytes: STREAM_WINDOW_BYTES,
+    connection_window_bytes: CONNECTION_WINDOW_BYTES,
+};
 
 /// Answers the request of a node, which may be this one.
 pub type WorkHandler = Arc<dyn Fn(NodeId, Request) -> BoxFuture<'static, Response> + Send + Sync>;
@@ -140,16 +146,8 @@ impl WorkLinks {
             .transport
             .connect(address, Some(to), NodeProtocol::Work, CONNECT_WAIT_MAX);
         let NodeConnection { frames, held, .. } = Box::pin(connected).await.map_err(io::Error::other)?;
-        let (sender, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .keep_alive_interval(PING_AFTER)
-            .keep_alive_timeout(PING_AFTER)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .handshake(self.bytes_of(Box::new(frames), Box::pin(async move { held.ended().await })))
-            .await
-            .map_err(io::Error::other)?;
-        task::spawn(connection);
+        let stream = self.bytes_of(Box::new(frames), Box::pin(async move { held.ended().await }));
+        let sender = open_http2(stream, CLIENT_SETTINGS).await.map_err(io::Error::other)?;
         Ok(slot.insert(sender).clone())
     }
 
@@ -177,7 +175,7 @@ impl WorkLinks {
             .initial_stream_window_size(STREAM_WINDOW_BYTES / divisor)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES / divisor)
             .serve_connection(
-                self.bytes_of(Box::new(frames), Box::pin(std::future::pending())),
+                TokioIo::new(self.bytes_of(Box::new(frames), Box::pin(std::future::pending()))),
                 service,
             );
         if let Err(error) = served.await {
@@ -185,16 +183,16 @@ impl WorkLinks {
         }
     }
 
-    fn bytes_of(&self, mut frames: Box<dyn FramedStream>, ended: BoxFuture<'static, ()>) -> TokioIo<FrameBytes> {
+    fn bytes_of(&self, mut frames: Box<dyn FramedStream>, ended: BoxFuture<'static, ()>) -> FrameBytes {
         frames.allow(FRAME_BYTES_MAX);
         let stopped = Box::pin(self.stop.clone().cancelled_owned());
-        TokioIo::new(FrameBytes {
+        FrameBytes {
             frames,
             unread: BytesMut::new(),
             ended: Some(Box::pin(async move {
                 futures::future::select(ended, stopped).await;
             })),
-        })
+        }
     }
 }
 

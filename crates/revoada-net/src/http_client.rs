@@ -1,10 +1,10 @@
-//! HTTP/1.1 as a client: one exchange on a stream, or connections that are kept for the next request.
+//! HTTP as a client: one exchange on a stream, HTTP/1.1 connections that are kept for the next request, and HTTP/2.
 //!
 //! A caller has to know one thing of a request that failed: if any of it was sent. hyper returns a request of which
 //! nothing was written; it goes out again on a new connection if the old one had only been closed while it was idle, and
 //! otherwise it counts as not sent. So does a request that the server refused to read to its end. Everything
 //! else may have happened. Rejected: a client library with a pool, which retries by its own rules and does not say what
-//! it did.
+//! it did. Only the Kubernetes bridge has such a pool, below the library `kube`.
 
 use std::error::Error;
 use std::future::Future;
@@ -15,9 +15,10 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
+use hyper::client::conn::http2;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -94,7 +95,8 @@ where
     }
 }
 
-/// Starts HTTP/1.1 on a stream. A task drives the connection until its sender is dropped, or until `end`.
+/// Starts HTTP/1.1 on a stream. A task drives the connection until its sender is dropped, until `end`, or until an
+/// answer upgrades it to another protocol: then `hyper::upgrade::on` returns the stream.
 ///
 /// # Errors
 /// The handshake failed.
@@ -106,16 +108,50 @@ where
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     task::spawn(async move {
         tokio::select! {
-            ended = connection => {
-                if let Err(error) = ended {
-                    // Whoever waits for an answer gets the error too; this only says when the connection was idle.
-                    tracing::debug!(%error, "an HTTP connection ended");
-                }
-            }
+            ended = connection.with_upgrades() => log_end(ended),
             () = end => {}
         }
     });
     Ok(sender)
+}
+
+/// The settings of an HTTP/2 connection.
+#[derive(Debug, Clone, Copy)]
+pub struct Http2Settings {
+    /// The silence after which a connection with open requests is pinged, and the time limit for the answer.
+    pub ping: Duration,
+    /// The flow-control window of each answer.
+    pub stream_window_bytes: u32,
+    /// The flow-control window of all answers together.
+    pub connection_window_bytes: u32,
+}
+
+/// Starts HTTP/2 on a stream. A task drives the connection until all clones of its sender and all answers are dropped.
+///
+/// # Errors
+/// The handshake failed.
+pub async fn open_http2<S, B>(stream: S, settings: Http2Settings) -> hyper::Result<http2::SendRequest<B>>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    B: Body<Data: Send, Error: Into<HttpCause>> + Unpin + Send + 'static,
+{
+    let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .keep_alive_interval(settings.ping)
+        .keep_alive_timeout(settings.ping)
+        .initial_stream_window_size(settings.stream_window_bytes)
+        .initial_connection_window_size(settings.connection_window_bytes)
+        .handshake(TokioIo::new(stream))
+        .await?;
+    task::spawn(async move { log_end(connection.await) });
+    Ok(sender)
+}
+
+/// Logs the error of a connection. Whoever waits for an answer gets it too, so this only helps with idle connections.
+fn log_end(ended: hyper::Result<()>) {
+    if let Err(error) = ended {
+        tracing::debug!(%error, "an HTTP connection ended");
+    }
 }
 
 /// The head of an answer. Its body comes over the same connection.

@@ -2,7 +2,8 @@
 //!
 //! A server reads its certificate again when the file has changed, as etcd does, so that a renewal needs no restart. If
 //! the new file is not valid, the log says so, and the old certificate stays in use. Rejected: a configuration beside each
-//! caller; two of them disagreed about a file without a certificate.
+//! caller; two of them disagreed about a file without a certificate. Nodes use no certificates between each other:
+//! `revoada_mesh::transport` sets up TLS with raw public keys.
 
 mod certificate;
 mod provider;

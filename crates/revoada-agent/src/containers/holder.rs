@@ -156,6 +156,7 @@ pub(super) fn serve(path: &Path) -> io::Result<()> {
     std::fs::set_permissions(path, Permissions::from_mode(0o666))?;
     let holder = Arc::new(NetworkHolder::default());
     let shared = Arc::clone(&holder);
+    // This process has no async runtime, which `revoada_net::listener` needs: each allocation would pay for one.
     std::thread::Builder::new().spawn(move || {
         for stream in listener.incoming() {
             let holder = Arc::clone(&shared);

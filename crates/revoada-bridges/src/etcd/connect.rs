@@ -9,8 +9,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper::header::HeaderValue;
 use hyper::{Request, Response, Uri};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use revoada_net::task;
+use revoada_net::http_client::{Http2Settings, open_http2};
 use revoada_net::tls::{ClientTls, TlsError};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -21,10 +20,12 @@ use tower::Service;
 
 /// Time limit for connecting.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// Interval of pings on an idle connection, and the time limit for their answers.
-const PING: Duration = Duration::from_secs(10);
-/// Flow-control window of each response, and of the whole connection, in bytes.
-const WINDOW_BYTES: u32 = 8 << 20;
+/// One response may fill the whole window of its connection.
+const HTTP2: Http2Settings = Http2Settings {
+    ping: Duration::from_secs(10),
+    stream_window_bytes: 8 << 20,
+    connection_window_bytes: 8 << 20,
+};
 
 /// Error of connecting.
 #[derive(Debug, thiserror::Error)]
@@ -153,20 +154,7 @@ impl EtcdChannel {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let origin = origin.parse()?;
-        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .initial_stream_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(WINDOW_BYTES)
-            .keep_alive_interval(PING)
-            .keep_alive_timeout(PING)
-            .handshake(TokioIo::new(stream))
-            .await?;
-        task::spawn(async move {
-            if let Err(error) = connection.await {
-                // Callers get the error of their own call.
-                tracing::debug!(%error, "a connection to an etcd broke");
-            }
-        });
+        let sender = open_http2(stream, HTTP2).await?;
         Ok(Self {
             sender,
             origin,
