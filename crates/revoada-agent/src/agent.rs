@@ -370,7 +370,7 @@ impl NodeAgent {
 
     /// Sends a signal such as `SIGHUP` to a task, or to all that run.
     pub(crate) async fn signal(&self, id: WorkId, task: Option<&str>, signal: &str) -> Result<(), String> {
-        self.known(id)?.signal(task, &signals::parse(signal)?.1)
+        self.known(id)?.signal(task, &signals::parse(signal)?.name)
     }
 
     /// Returns the last results of an allocation's checks.

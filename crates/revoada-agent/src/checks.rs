@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use self::probe::ProbeOutcome;
 use self::services::OfferedCheck;
 use crate::encoding::since_epoch;
-use crate::subprocess;
+use crate::subprocess::{self, ProgramExit};
 use crate::task::{RunningTask, TaskContext};
 
 /// Time after a task's start in which a check that has not passed yet is repeated quickly.
@@ -290,12 +290,8 @@ pub(crate) async fn keep(
     }
 }
 
-/// Runs a program inside a task, and returns its exit code and the start of its output.
-pub(crate) async fn run_script(
-    task: &RunningTask,
-    command: &[String],
-    limit: Duration,
-) -> Result<(i32, String), String> {
+/// Runs a program inside a task.
+pub(crate) async fn run_script(task: &RunningTask, command: &[String], limit: Duration) -> Result<ProgramExit, String> {
     let run = async {
         let line = task.driver.exec(task, command, false).await?;
         subprocess::output(&line).await.map_err(|error| error.to_string())

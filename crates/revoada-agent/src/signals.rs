@@ -37,14 +37,24 @@ const NAMES: [(&str, Signal); 31] = [
     ("SYS", Signal::SYS),
 ];
 
-/// Returns the signal with a name such as `SIGHUP` or `hup`, or with a number, and its usual name.
-pub(crate) fn parse(text: &str) -> Result<(Signal, String), String> {
+/// A signal that a user has named.
+pub(crate) struct NamedSignal {
+    pub number: Signal,
+    /// The usual spelling, such as `SIGHUP`.
+    pub name: String,
+}
+
+/// Returns the signal with a name such as `SIGHUP` or `hup`, or with a number.
+pub(crate) fn parse(text: &str) -> Result<NamedSignal, String> {
     let upper = text.to_ascii_uppercase();
     let short = upper.strip_prefix("SIG").unwrap_or(&upper);
     let mut names = NAMES.iter();
     let found = names.find(|(name, signal)| *name == short || text.parse() == Ok(signal.as_raw()));
     found
-        .map(|(name, signal)| (*signal, format!("SIG{name}")))
+        .map(|(name, signal)| NamedSignal {
+            number: *signal,
+            name: format!("SIG{name}"),
+        })
         .ok_or_else(|| format!("invalid signal {text:?}: use a name such as SIGHUP or SIGTERM"))
 }
 
@@ -55,7 +65,8 @@ mod tests {
     #[test]
     fn a_signal_has_several_spellings() {
         for text in ["SIGHUP", "sighup", "HUP", "1"] {
-            assert_eq!(parse(text), Ok((Signal::HUP, "SIGHUP".to_owned())));
+            let signal = parse(text).unwrap();
+            assert_eq!((signal.number, &*signal.name), (Signal::HUP, "SIGHUP"));
         }
         for text in ["", "SIG", "0", "-9", "SIGHUP "] {
             assert!(parse(text).is_err(), "{text}");

@@ -106,8 +106,16 @@ pub(crate) fn output_pipe() -> io::Result<(pipe::Receiver, OwnedFd)> {
     Ok((pipe::Receiver::from_owned_fd(reader.into())?, writer.into()))
 }
 
-/// Runs a command without input, and returns its exit code and the start of both its outputs.
-pub(crate) async fn output(line: &CommandLine) -> io::Result<(i32, String)> {
+/// The result of a program that has exited.
+#[derive(Debug)]
+pub(crate) struct ProgramExit {
+    pub code: i32,
+    /// The start of its output and error output, in the order in which it wrote them.
+    pub output: String,
+}
+
+/// Runs a command without input.
+pub(crate) async fn output(line: &CommandLine) -> io::Result<ProgramExit> {
     let (mut reader, writer) = output_pipe()?;
     let mut program = SessionLeader::start(line, [Stdio::null(), writer.try_clone()?.into(), writer.into()], false)?;
     let mut kept = Vec::new();
@@ -127,5 +135,6 @@ pub(crate) async fn output(line: &CommandLine) -> io::Result<(i32, String)> {
             }
         }
     };
-    Ok((code, String::from_utf8_lossy(&kept).into_owned()))
+    let output = String::from_utf8_lossy(&kept).into_owned();
+    Ok(ProgramExit { code, output })
 }

@@ -21,7 +21,7 @@ use revoada_store::admin::{
 use serde::Serialize;
 
 use super::error::ClientError;
-use super::http::{Client, OutgoingRequest, whole};
+use super::http::{BufferedAnswer, Client, OutgoingRequest, whole};
 use super::message::{
     AppliedDocuments, ApplyDocuments, CREATE_REVISION_HEADER, ChainHeads, DeleteResource, DeletedResource, Done,
     GetResource, GotResource, ListResources, ListedKinds, ListedResources, Members, REVISION_HEADER, RecoverRequest,
@@ -42,7 +42,7 @@ impl Client {
         let request = self.read("/v1/health");
         let timeout = request.timeout;
         let answered = self.send(request).await?;
-        let (status, _, bytes) = self.whole(answered, false, timeout).await?;
+        let BufferedAnswer { status, bytes, .. } = self.whole(answered, false, timeout).await?;
         match status {
             StatusCode::OK => self.parse(&bytes, false),
             StatusCode::SERVICE_UNAVAILABLE => {

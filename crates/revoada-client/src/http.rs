@@ -66,6 +66,13 @@ struct HttpClientState {
     connections: KeptConnections<SentBody>,
 }
 
+/// An answer that was read to its end.
+pub(super) struct BufferedAnswer {
+    pub status: StatusCode,
+    pub headers: HeaderMap,
+    pub bytes: Bytes,
+}
+
 /// A request that is to be sent.
 pub(super) struct OutgoingRequest {
     pub method: Method,
@@ -163,7 +170,7 @@ impl Client {
         Box::pin(async move {
             let (mutation, timeout) = (request.mutation, request.timeout);
             let answered = self.send(request).await?;
-            let (status, headers, bytes) = self.whole(answered, mutation, timeout).await?;
+            let BufferedAnswer { status, headers, bytes } = self.whole(answered, mutation, timeout).await?;
             if status.is_success() {
                 Ok((headers, bytes))
             } else {
@@ -180,7 +187,7 @@ impl Client {
             if answered.response.status().is_success() {
                 return Ok(answered.response);
             }
-            let (status, _, bytes) = self.whole(answered, mutation, timeout).await?;
+            let BufferedAnswer { status, bytes, .. } = self.whole(answered, mutation, timeout).await?;
             Err(self.refused(status, &bytes, mutation))
         })
     }
@@ -235,7 +242,7 @@ impl Client {
         answered: AnswerHead<SentBody>,
         mutation: bool,
         timeout: Duration,
-    ) -> Result<(StatusCode, HeaderMap, Bytes), ClientError> {
+    ) -> Result<BufferedAnswer, ClientError> {
         let AnswerHead {
             response,
             connection,
@@ -245,7 +252,11 @@ impl Client {
         match tokio::time::timeout_at(deadline, Limited::new(body, ANSWER_BYTES_MAX).collect()).await {
             Ok(Ok(body)) => {
                 self.shared.connections.keep(connection);
-                Ok((head.status, head.headers, body.to_bytes()))
+                Ok(BufferedAnswer {
+                    status: head.status,
+                    headers: head.headers,
+                    bytes: body.to_bytes(),
+                })
             }
             Ok(Err(source)) => Err(self.no_answer(mutation, source)),
             Err(_) => Err(self.too_late(mutation, timeout)),

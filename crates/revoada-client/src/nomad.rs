@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use super::error::ClientError;
 use super::failure::{Failure, FailureBody};
-use super::http::{Client, OutgoingRequest, whole};
+use super::http::{BufferedAnswer, Client, OutgoingRequest, whole};
 use super::path::PathBuilder;
 use super::upgrade::upgrade_with;
 
@@ -149,7 +149,7 @@ impl Client {
     pub async fn nomad(&self, request: &NomadRequest) -> Result<NomadReply, ClientError> {
         let (mutation, timeout) = (request.mutation, self.options().answer_timeout);
         let answered = self.send(self.outgoing(request)).await?;
-        let (status, headers, bytes) = self.whole(answered, mutation, timeout).await?;
+        let BufferedAnswer { status, headers, bytes } = self.whole(answered, mutation, timeout).await?;
         if !status.is_success() {
             return Err(refusal(status, &headers, &bytes));
         }
@@ -170,7 +170,8 @@ impl Client {
     pub async fn nomad_frames(&self, request: &NomadRequest) -> Result<NomadFrames, ClientError> {
         let answered = self.send(self.outgoing(request)).await?;
         if !answered.response.status().is_success() {
-            let (status, headers, bytes) = self.whole(answered, false, self.options().answer_timeout).await?;
+            let BufferedAnswer { status, headers, bytes } =
+                self.whole(answered, false, self.options().answer_timeout).await?;
             return Err(refusal(status, &headers, &bytes));
         }
         Ok(NomadFrames {

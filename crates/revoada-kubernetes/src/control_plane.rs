@@ -244,14 +244,14 @@ impl KubernetesHost {
                 "kubernetes.scheduler",
             ),
         };
-        let (declared, read) = flags::declared(&self.genesis.declaration().face().spec, name);
+        let declared = flags::declared(&self.genesis.declaration().face().spec, name);
         let own = ["ca.crt", "accounts.pub", "accounts.key"].map(|file| self.folder.join(flags::KEYS).join(file));
         let programs = self.programs.clone();
         ComponentLaunch {
             name,
             find: Arc::new(move || find(programs.as_deref(), name)),
-            arguments: arguments.into_iter().chain(declared).collect(),
-            reads: own.into_iter().chain(read).collect(),
+            arguments: arguments.into_iter().chain(declared.arguments).collect(),
+            reads: own.into_iter().chain(declared.reads).collect(),
             folder: self.folder.clone(),
             log: self.folder.join(format!("{name}.log")),
             environment: &[],

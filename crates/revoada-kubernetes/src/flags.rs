@@ -264,19 +264,26 @@ pub(super) fn scheduler(place: &KubernetesAddresses, election_timeout: Duration)
     client("scheduler", place.scheduler, election_timeout)
 }
 
-/// Returns the flags that the declaration adds for a component, and the files that they name. The component restarts
-/// when those change.
-pub(super) fn declared(face: &FaceSpec, program: &str) -> (Vec<String>, Vec<PathBuf>) {
+/// The flags that a declaration adds for a component.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct DeclaredFlags {
+    pub arguments: Vec<String>,
+    /// The files that they name. The component restarts when those change.
+    pub reads: Vec<PathBuf>,
+}
+
+/// Returns the declared flags of a component.
+pub(super) fn declared(face: &FaceSpec, program: &str) -> DeclaredFlags {
     let FaceSpec::Kubernetes { flags, .. } = face else {
-        return Default::default();
+        return DeclaredFlags::default();
     };
     let flags = || flags.get(program).into_iter().flatten();
     let is_read = |(flag, value): &(&String, &String)| {
         (flag.ends_with("-file") || flag.ends_with("-config")) && value.starts_with('/')
     };
-    let given = flags().map(|(flag, value)| format!("--{flag}={value}")).collect();
-    let read = flags().filter(is_read).map(|(_, value)| PathBuf::from(value)).collect();
-    (given, read)
+    let arguments = flags().map(|(flag, value)| format!("--{flag}={value}")).collect();
+    let reads = flags().filter(is_read).map(|(_, value)| PathBuf::from(value)).collect();
+    DeclaredFlags { arguments, reads }
 }
 
 /// Returns the flags that controller manager and scheduler have in common: both use the local endpoint of the API, and
@@ -370,13 +377,13 @@ mod tests {
             let given = given.map(|(flag, value)| (flag.to_owned(), value.to_owned()));
             flags.insert("kube-apiserver".to_owned(), given.into());
         }
-        let (flags, reads) = declared(&face, "kube-apiserver");
+        let DeclaredFlags { arguments, reads } = declared(&face, "kube-apiserver");
         assert_eq!(
-            flags,
+            arguments,
             ["--audit-log-path=/var/log/a", "--audit-policy-file=/etc/p", "--v=4"]
         );
         assert_eq!(reads, [PathBuf::from("/etc/p")]);
-        assert_eq!(declared(&face, "kube-scheduler"), Default::default());
+        assert_eq!(declared(&face, "kube-scheduler"), DeclaredFlags::default());
     }
 
     #[test]

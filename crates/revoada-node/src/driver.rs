@@ -25,7 +25,7 @@ use revoada_core::policy::{
 };
 use revoada_core::roles::{MemberLiveness, NodeLocation, RoleNote};
 use revoada_mesh::addresses::OwnAddress;
-use revoada_mesh::consensus::{Consensus, ProposeError, RaftView};
+use revoada_mesh::consensus::{Consensus, ExpiredLeases, ProposeError, RaftView};
 use revoada_mesh::failpoints::{self, Point};
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::{GossipView, NodeFacts};
@@ -699,7 +699,7 @@ impl<R: Runtime> Driver<R> {
 
     /// Returns the operation that revokes expired leases, if there are any.
     fn expired(&self, keyspace: &revoada_core::keyspace::KeyspaceView) -> Option<KeyspaceOperation> {
-        let (ids, now_ms) = self
+        let ExpiredLeases { ids, now_ms } = self
             .consensus
             .expired_leases(keyspace, limits::LEASES_ENDED_PER_TICK_MAX);
         let ends = ids.iter().filter_map(|id| keyspace.lease(*id));

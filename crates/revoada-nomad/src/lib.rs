@@ -39,4 +39,4 @@ mod variables;
 
 pub use cluster::{JobsCluster, JobsMember, JobsUnavailable, WorkFailure};
 pub use routes::NomadApi;
-pub use variables::reader_with_host_options;
+pub use variables::{PrivilegedReader, reader_with_host_options};

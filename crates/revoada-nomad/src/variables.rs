@@ -80,8 +80,17 @@ fn live_versions(state: &WorkState, job: &JobRecord) -> BTreeSet<u64> {
     numbers
 }
 
-/// Returns a job with host options that reads the variable, and those options.
-pub fn reader_with_host_options(state: &WorkState, variable: &NamespacedName) -> Option<(NamespacedName, Vec<String>)> {
+/// A job that reads a variable and reaches the host.
+#[derive(Debug)]
+pub struct PrivilegedReader {
+    /// The job.
+    pub job: NamespacedName,
+    /// Its options that reach the host.
+    pub options: Vec<String>,
+}
+
+/// Returns a job with host options that reads the variable.
+pub fn reader_with_host_options(state: &WorkState, variable: &NamespacedName) -> Option<PrivilegedReader> {
     let jobs = state.range::<JobRecord>(NamespacedName::new(&variable.namespace, "")..);
     let mut jobs = jobs.take_while(|job| job.key.namespace == variable.namespace);
     jobs.find_map(|job| {
@@ -89,7 +98,11 @@ pub fn reader_with_host_options(state: &WorkState, variable: &NamespacedName) ->
         let versions = versions.filter_map(|number| state.get::<JobVersion>(&(job.key.clone(), number)));
         let readers = versions.filter(|version| reads(&version.job, &variable.name));
         let mut options = readers.map(|version| revoada_jobspec::host_options(&version.job));
-        Some((job.key.clone(), options.find(|options| !options.is_empty())?))
+        let options = options.find(|options| !options.is_empty())?;
+        Some(PrivilegedReader {
+            job: job.key.clone(),
+            options,
+        })
     })
 }
 
@@ -165,7 +178,7 @@ async fn require_harmless_readers<'a>(
     let versions = call.server.versions.write().await;
     let (state, variable) = (call.newest().await?, variable.clone());
     let find = move || Ok(reader_with_host_options(&state, &variable));
-    if let Some((job, options)) = call.server.offload(Box::new(find)).await? {
+    if let Some(PrivilegedReader { job, options }) = call.server.offload(Box::new(find)).await? {
         let checked = call.require_host_access(&job, &options).await;
         checked.map_err(|mut refusal| {
             refusal.text.push_str(". The job's templates can read this variable");

@@ -56,7 +56,8 @@ impl TaskRunner {
         SupervisorTerms {
             abandon_at_ms: 0,
             lease: board.lease,
-            stop_signal: signals::parse(&spec.kill_signal).map_or_else(|_| spec.kill_signal.clone(), |(_, name)| name),
+            stop_signal: signals::parse(&spec.kill_signal)
+                .map_or_else(|_| spec.kill_signal.clone(), |signal| signal.name),
             kill_timeout_ms: spec.kill_timeout / 1_000_000,
             logs: LogRotation {
                 files: if logs.disabled { 0 } else { logs.max_files.max(1) },

@@ -250,7 +250,7 @@ impl TaskRunner {
         }
         let names: std::collections::BTreeSet<_> = with_mode("signal").map(|each| &each.change_signal).collect();
         for name in names {
-            let mut sent = signals::parse(name).map(|(_, name)| name);
+            let mut sent = signals::parse(name).map(|signal| signal.name);
             self.of.change(&mut |board| {
                 let ask = |name: String| {
                     board
@@ -274,10 +274,10 @@ impl TaskRunner {
             ))
             .await;
             let outcome = match &result {
-                Ok((code, _)) => format!("ran script {:?} on change. Exit code: {code}", script.command),
+                Ok(exit) => format!("ran script {:?} on change. Exit code: {}", script.command, exit.code),
                 Err(reason) => format!("failed to run script {:?} on change: {reason}", script.command),
             };
-            let has_worked = matches!(result, Ok((0, _)));
+            let has_worked = result.is_ok_and(|exit| exit.code == 0);
             let kind = if has_worked {
                 "Task hook message"
             } else {

@@ -13,7 +13,8 @@ use super::ArtifactError;
 use super::limits::{DOWNLOAD_BYTES_MAX, ENTRIES_MAX, MEASURE_EVERY, SILENCE_MAX};
 use super::source::ArtifactSource;
 use crate::driver::CommandLine;
-use crate::{outbound, subprocess};
+use crate::outbound;
+use crate::subprocess::{self, ProgramExit};
 
 /// Checks out a repository in `folder`, which is empty.
 pub(super) async fn check_out(
@@ -134,8 +135,8 @@ async fn run(command: &CommandLine, folder: &Path) -> Result<(), ArtifactError> 
         error = oversized => return Err(error),
     };
     match ended.map_err(|error| ArtifactError::failed(format!("git must be installed on the node: {error}")))? {
-        (0, _) => Ok(()),
-        (code, output) => Err(ArtifactError::failed(format!(
+        ProgramExit { code: 0, .. } => Ok(()),
+        ProgramExit { code, output } => Err(ArtifactError::failed(format!(
             "git exited with {code}: {}",
             output.trim()
         ))),

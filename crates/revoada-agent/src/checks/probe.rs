@@ -67,13 +67,13 @@ impl CheckProbe {
     async fn script(&self, limit: Duration) -> Result<ProbeOutcome, String> {
         let task = self.task.as_ref().ok_or("the task of the script is not running")?;
         let command = [std::slice::from_ref(&self.check.command), &self.check.args].concat();
-        let (code, output) = run_script(task, &command, limit).await?;
-        let status = match code {
+        let exit = run_script(task, &command, limit).await?;
+        let status = match exit.code {
             0 => CheckStatus::Success,
             1 => CheckStatus::Warning,
             _ => CheckStatus::Failure,
         };
-        Ok(ProbeOutcome::new(status, output, 0))
+        Ok(ProbeOutcome::new(status, exit.output, 0))
     }
 
     async fn over_network(&self) -> io::Result<ProbeOutcome> {

@@ -120,10 +120,10 @@ async fn a_script_has_limits_of_time_and_output() {
     let (task, shell) = (sample.running(1), |script: &str| {
         ["sh".into(), "-c".into(), script.to_owned()]
     });
-    let (code, output) = run_script(&task, &shell("yes | head -c 200000; exit 3"), PATIENCE)
+    let exit = run_script(&task, &shell("yes | head -c 200000; exit 3"), PATIENCE)
         .await
         .unwrap();
-    assert_eq!((code, output.len()), (3, 1_024));
+    assert_eq!((exit.code, exit.output.len()), (3, 1_024));
     let late = run_script(&task, &shell("sleep 60"), Duration::from_millis(20)).await;
     assert_eq!(late.unwrap_err(), "the script did not end within 20ms");
 }

@@ -179,7 +179,7 @@ impl ProcessDriver {
                 env: self.environment(task, self.surroundings(task)?.user.as_ref()),
                 folder: Some(task.folder.clone()),
             },
-            stop_signal: signals::parse(signal.unwrap_or("SIGINT"))?.1,
+            stop_signal: signals::parse(signal.unwrap_or("SIGINT"))?.name,
             container: None,
         })
     }

@@ -269,8 +269,8 @@ impl TaskSupervisor {
                 .iter_mut()
                 .for_each(|text| *text = text.replace("{signal}", name));
             self.ask_engine(&command);
-        } else if let (Some(leader), Ok((signal, _))) = (self.leader, signals::parse(name)) {
-            let _ = process::kill_process(leader, signal);
+        } else if let (Some(leader), Ok(signal)) = (self.leader, signals::parse(name)) {
+            let _ = process::kill_process(leader, signal.number);
         }
     }
 

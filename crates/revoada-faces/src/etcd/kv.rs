@@ -11,7 +11,7 @@ use revoada_store::{Consistency, KeyspaceError};
 use tonic::{Request, Response, Status};
 
 use super::auth::{EtcdCaller, EtcdCredentials, NeededPermission};
-use super::txn::ResponseShape;
+use super::txn::{ConvertedRequest, ResponseShape};
 use super::{EtcdFace, learner, mismatched, refusal, refused, txn, version_of};
 
 impl EtcdFace {
@@ -66,7 +66,7 @@ impl Kv for EtcdFace {
         if !request.serializable && self.group.is_asked_learner() {
             return Err(learner::refusal());
         }
-        let (query, shape) = txn::range(&request)?;
+        let ConvertedRequest { op: query, shape } = txn::range(&request)?;
         let view = self.view(consistency(request.serializable)).await?;
         // The state that answers has the users that judge, so no node shows entries by permissions of another time.
         let caller = self.caller_in(&view, &credentials)?;
@@ -91,7 +91,7 @@ impl Kv for EtcdFace {
             needs.extend(self.lease_needs(request.lease as u64, true));
         }
         let bytes = txn::put_bytes(&request);
-        let (op, shape) = txn::put(request)?;
+        let ConvertedRequest { op, shape } = txn::put(request)?;
         self.room_for(&caller, bytes).await?;
         let (revision, result) = self.one(&credentials, caller, &needs, op).await?;
         match (result, shape) {
@@ -137,7 +137,7 @@ impl Kv for EtcdFace {
             }
         }
         let bytes = txn::txn_bytes(&request);
-        let (txn, shape) = txn::txn(request, self.options.txn_ops_max)?;
+        let ConvertedRequest { op: txn, shape } = txn::txn(request, self.options.txn_ops_max)?;
         let (revision, answer) = if txn::only_reads(&txn) {
             caller.may(&needs)?;
             // It changes nothing, so execute it on a copy, which is free, instead of through the log.

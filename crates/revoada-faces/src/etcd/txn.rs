@@ -134,8 +134,16 @@ pub fn require_key(key: &[u8]) -> Result<(), refusal::EtcdApiError> {
     }
 }
 
-/// Converts a range request to a query, and the shape of its response.
-pub fn range(request: &RangeRequest) -> Result<(RangeQuery, RangeShape), Status> {
+/// A request in the keyspace's terms.
+pub struct ConvertedRequest<O, S = ResponseShape> {
+    /// The part that the keyspace executes.
+    pub op: O,
+    /// The part that applies to the keyspace's result.
+    pub shape: S,
+}
+
+/// Checks a range request and converts it.
+pub fn range(request: &RangeRequest) -> Result<ConvertedRequest<RangeQuery, RangeShape>, Status> {
     require_key(&request.key)?;
     let (Ok(order), Ok(target)) = (
         SortOrder::try_from(request.sort_order),
@@ -172,11 +180,11 @@ pub fn range(request: &RangeRequest) -> Result<(RangeQuery, RangeShape), Status>
         sort,
         strip_values: request.keys_only && by_value,
     };
-    Ok((query, shape))
+    Ok(ConvertedRequest { op: query, shape })
 }
 
 /// Checks a put and converts it.
-pub fn put(request: PutRequest) -> Result<(TxnOp, ResponseShape), Status> {
+pub fn put(request: PutRequest) -> Result<ConvertedRequest<TxnOp>, Status> {
     require_key(&request.key)?;
     if request.ignore_value && !request.value.is_empty() {
         return Err(refusal::VALUE_PROVIDED.into());
@@ -194,7 +202,8 @@ pub fn put(request: PutRequest) -> Result<(TxnOp, ResponseShape), Status> {
         same_prefix_bytes: 0,
         previous: request.prev_kv,
     };
-    Ok((op, ResponseShape::Put { key: request.key }))
+    let shape = ResponseShape::Put { key: request.key };
+    Ok(ConvertedRequest { op, shape })
 }
 
 /// Checks a deletion and converts it.
@@ -208,7 +217,7 @@ pub fn delete(request: &DeleteRangeRequest) -> Result<TxnOp, Status> {
 
 /// Checks a transaction and converts it. Each of its lists has at most `ops_max` items, and those of nested
 /// transactions share what the outer lists leave (etcd: `checkTxnRequest`).
-pub fn txn(request: TxnRequest, ops_max: usize) -> Result<(Txn, ResponseShape), Status> {
+pub fn txn(request: TxnRequest, ops_max: usize) -> Result<ConvertedRequest<Txn>, Status> {
     let longest = request
         .compare
         .len()
@@ -230,7 +239,7 @@ pub fn txn(request: TxnRequest, ops_max: usize) -> Result<(Txn, ResponseShape), 
         then: then_shapes,
         otherwise: otherwise_shapes,
     };
-    Ok((txn, shape))
+    Ok(ConvertedRequest { op: txn, shape })
 }
 
 fn ops(requests: Vec<RequestOp>, ops_max: usize) -> Result<(Vec<TxnOp>, Vec<ResponseShape>), Status> {
@@ -240,14 +249,14 @@ fn ops(requests: Vec<RequestOp>, ops_max: usize) -> Result<(Vec<TxnOp>, Vec<Resp
         // etcd's error for an operation without a kind (`checkRequestOp`).
         let (op, shape) = match request.request.ok_or(refusal::KEY_NOT_FOUND)? {
             Request::RequestRange(request) => {
-                let (query, shape) = range(&request)?;
-                (TxnOp::Range(query), ResponseShape::Range(shape))
+                let ConvertedRequest { op, shape } = range(&request)?;
+                (TxnOp::Range(op), ResponseShape::Range(shape))
             }
-            Request::RequestPut(request) => put(request)?,
+            Request::RequestPut(request) => put(request).map(|put| (put.op, put.shape))?,
             Request::RequestDeleteRange(request) => (delete(&request)?, ResponseShape::Delete),
             Request::RequestTxn(request) => {
-                let (nested, shape) = txn(request, ops_max)?;
-                (TxnOp::Txn(Box::new(nested)), shape)
+                let nested = txn(request, ops_max)?;
+                (TxnOp::Txn(Box::new(nested.op)), nested.shape)
             }
         };
         ops.push(op);

@@ -285,12 +285,12 @@ impl TermState {
                 .is_none_or(|known| known.items != secrets)
         {
             // The allocations of earlier versions render the new values, too.
-            if !has_host_access && let Some((reader, options)) = reader_with_host_options(&state, &variable) {
+            if !has_host_access && let Some(reader) = reader_with_host_options(&state, &variable) {
                 let why = format!(
                     "the job {:?} reaches the host ({}) and would read the new secrets, and {author:?} has no host access: \
                      delete the resource first",
-                    reader.name,
-                    options.join("; ")
+                    reader.job.name,
+                    reader.options.join("; ")
                 );
                 return Err(WorkRefused::Conflict(why).into());
             }

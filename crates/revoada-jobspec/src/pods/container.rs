@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::environment::{PodEnvironment, literal};
+use super::environment::{PodEnvironment, SplitEnvironment, literal};
 use super::reader::{PodReader, is_label, scalar, seconds_ns};
 use crate::admission::{is_zero, items, text};
 use crate::duration::SECOND_NS;
@@ -41,7 +41,7 @@ impl PodReader<'_> {
             self.refuse(path, format_args!("needs an image, and a name that is a DNS label"));
         }
         let environment = self.environment(container, path);
-        let (env, secrets) = self.split_environment(&environment, path);
+        let SplitEnvironment { env, secrets } = self.split_environment(&environment, path);
         let mut mounts = self.mounts(container, path);
         mounts.templates.extend(secrets);
         let mut config = json!({

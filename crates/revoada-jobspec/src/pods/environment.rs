@@ -24,6 +24,14 @@ pub(super) enum PodTextPart {
 /// The variables of a container.
 pub(super) type PodEnvironment = BTreeMap<String, Vec<PodTextPart>>;
 
+/// The variables of a container, as its task receives them.
+pub(super) struct SplitEnvironment {
+    /// The task's `env`: the variables without secrets.
+    pub env: Value,
+    /// The template with the other variables, if there are any.
+    pub secrets: Option<Value>,
+}
+
 /// Returns parts without secrets as text for the node's replacement of `${…}`.
 pub(super) fn interpolated(parts: &[PodTextPart]) -> String {
     let (mut result, mut pending) = (String::new(), String::new());
@@ -178,8 +186,8 @@ impl PodReader<'_> {
         )
     }
 
-    /// Returns a task's `env`, and the template with the variables that have secrets.
-    pub(super) fn split_environment(&mut self, environment: &PodEnvironment, path: &str) -> (Value, Option<Value>) {
+    /// Separates the variables that have secrets from the others.
+    pub(super) fn split_environment(&mut self, environment: &PodEnvironment, path: &str) -> SplitEnvironment {
         let (mut plain, mut lines) = (Map::new(), String::new());
         for (name, parts) in environment {
             if !has_secret(parts) {
@@ -211,6 +219,9 @@ impl PodReader<'_> {
                 "Envvars": true, "ChangeMode": "noop",
             })
         });
-        (plain.into(), template)
+        SplitEnvironment {
+            env: plain.into(),
+            secrets: template,
+        }
     }
 }

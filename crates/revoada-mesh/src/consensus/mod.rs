@@ -89,6 +89,7 @@ pub use machine::AppliedProgress;
 pub use propose::ProposeError;
 pub use queues::QueueLength;
 pub use read::LinearizableReadError;
+pub use renewals::ExpiredLeases;
 pub use seats::VoterSeat;
 
 /// The longest time that a node waits for its leader before it stands for election, and a leader's lease, in

@@ -33,6 +33,15 @@ use crate::runtime::Runtime;
 /// expire this much later. It has to be the same on all nodes.
 const CONFIRMATION_MS: u64 = 20;
 
+/// Leases that the leader has found expired.
+#[derive(Debug)]
+pub struct ExpiredLeases {
+    /// The leases.
+    pub ids: Vec<LeaseId>,
+    /// The leader's time of the check.
+    pub now_ms: u64,
+}
+
 /// Renewed leases whose renewal is not committed yet.
 #[derive(Debug, Default)]
 pub(super) struct UncommittedRenewals {
@@ -186,8 +195,8 @@ impl<R: Runtime> Consensus<R> {
         self.renewals.leases.lock().restarted_in = term;
     }
 
-    /// Returns up to `count_max` leases that have expired by the clock of this node, which must lead, and that time.
-    pub fn expired_leases(&self, keyspace: &KeyspaceView, count_max: usize) -> (Vec<LeaseId>, u64) {
+    /// Returns up to `count_max` leases that have expired by the clock of this node, which must lead.
+    pub fn expired_leases(&self, keyspace: &KeyspaceView, count_max: usize) -> ExpiredLeases {
         let renewals = self.renewals.leases.lock();
         let now_ms = self.own_time_ms();
         let renewed = renewals.waiting.len() + renewals.leaving.len();
@@ -196,7 +205,7 @@ impl<R: Runtime> Consensus<R> {
         let mut expired = keyspace.leases_over(over_ms, count_max.saturating_add(renewed));
         expired.retain(|id| !renewals.contains(*id));
         expired.truncate(count_max);
-        (expired, now_ms)
+        ExpiredLeases { ids: expired, now_ms }
     }
 }
 

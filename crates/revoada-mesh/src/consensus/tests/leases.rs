@@ -23,7 +23,7 @@ fn expires_at_ms(node: &Running) -> u64 {
 }
 
 fn expired(node: &Running) -> Vec<u64> {
-    node.read(|state| node.expired_leases(state.keyspace(), 10).0)
+    node.read(|state| node.expired_leases(state.keyspace(), 10).ids)
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::flags::FlagError;
 use super::notify;
-use super::settings::EtcdServerSettings;
+use super::settings::{EtcdServerSettings, MemberTlsSettings};
 use super::urls::EtcdUrl;
 use super::wal::{self, WalFolderError};
 
@@ -97,7 +97,7 @@ pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Res
         let mut seed = [0; 32];
         system::entropy(&mut seed).map(|()| seed)
     })?;
-    let (server, client) = settings.peer_tls()?;
+    let MemberTlsSettings { server, client } = settings.peer_tls()?;
     let tls = PeerTls {
         server: server
             .map(|tls| tls.config(&[b"http/1.1"]))

@@ -34,6 +34,14 @@ const REQUEST_RESOURCES: usize = 200;
 /// The resources of one side, by address.
 pub type ResourcesByAddress = BTreeMap<ResourceRef, Resource>;
 
+/// The content of one side.
+pub struct SideContent {
+    /// The resources that were applied through revoada.
+    pub resources: ResourcesByAddress,
+    /// The number of keys of etcd clients beside them.
+    pub etcd_keys: u64,
+}
+
 /// The address of a resource at one side, and the effect of the write there.
 pub type ApplyOutcome = (ResourceRef, ApplyAction);
 
@@ -227,7 +235,7 @@ impl<'a> MigrationSide<'a> {
     }
 
     /// Reads all resources that were applied through revoada, and counts the keys of etcd clients beside them.
-    pub async fn resources(&self) -> Result<(ResourcesByAddress, u64), CliError> {
+    pub async fn content(&self) -> Result<SideContent, CliError> {
         let unreadable = |error: &io::Error| CliError::file("cannot write a temporary copy", error);
         let mut spool = tempfile::tempfile().map_err(|error| unreadable(&error))?;
         match &self.held {
@@ -438,13 +446,13 @@ pub fn is_ours(path: &Path) -> Result<bool, CliError> {
     Ok(!matches!(SnapshotReader::open(file), Err(SnapshotError::NotASnapshot)))
 }
 
-async fn decode(source: &mut (dyn Read + Send)) -> Result<(ResourcesByAddress, u64), StoreError> {
+async fn decode(source: &mut (dyn Read + Send)) -> Result<SideContent, StoreError> {
     let whole = read_snapshot(source).await?;
-    let (mut resources, mut keys) = (ResourcesByAddress::new(), 0);
+    let (mut resources, mut etcd_keys) = (ResourcesByAddress::new(), 0);
     for (key, value) in &whole.restore.entries {
         // Keys beside resources are those of etcd's clients.
         let Some(reference) = parse_key(key) else {
-            keys += 1;
+            etcd_keys += 1;
             continue;
         };
         let resource = stored::decode(value, &reference);
@@ -452,7 +460,7 @@ async fn decode(source: &mut (dyn Read + Send)) -> Result<(ResourcesByAddress, u
             .map_err(|damage| StoreError::invalid_because(format_args!("{reference} cannot be read"), damage))?;
         resources.insert(reference, resource);
     }
-    Ok((resources, keys))
+    Ok(SideContent { resources, etcd_keys })
 }
 
 /// Returns the user for the login to an etcd, and a temporary file with the password that only this user can read.

@@ -19,7 +19,7 @@ use revoada_store::ApplyAction;
 use serde::Serialize;
 
 use super::MigrateArguments;
-use super::place::{ApplyOutcome, MigrationPace, MigrationPlace, MigrationSide, ResourcesByAddress};
+use super::place::{ApplyOutcome, MigrationPace, MigrationPlace, MigrationSide, ResourcesByAddress, SideContent};
 use super::progress::MigrationProgress;
 use crate::commands::confirm::confirm;
 use crate::connect::CommandContext;
@@ -111,7 +111,10 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, from: &
     }
     let is_etcd = matches!(source, MigrationPlace::Etcd { .. });
     let source = MigrationSide::open(context, arguments, &source, from, false).await?;
-    let (wanted, keys_not_taken) = source.resources().await?;
+    let SideContent {
+        resources: wanted,
+        etcd_keys: keys_not_taken,
+    } = source.content().await?;
     if wanted.is_empty() {
         let error = CliError::new(
             ErrorKind::NotFound,
@@ -132,7 +135,7 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, from: &
         overwritten,
         only_there,
         refused,
-    } = compare(&target, &wanted, &target.resources().await?.0).await?;
+    } = compare(&target, &wanted, &target.content().await?.resources).await?;
     let plan = ResourceMigrationPlan {
         from: source.name.clone(),
         to: target.name.clone(),
@@ -176,7 +179,12 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, from: &
     }
     target.finish(!copied.is_empty()).await?;
     // Both sides are read again: others may have written meanwhile, and a write counts only once it can be read.
-    let compared = compare(&target, &source.resources().await?.0, &target.resources().await?.0).await?;
+    let compared = compare(
+        &target,
+        &source.content().await?.resources,
+        &target.content().await?.resources,
+    )
+    .await?;
     let diff = ResourceDifference {
         missing: compared.new,
         different: [compared.changed, compared.overwritten].concat(),

@@ -240,11 +240,11 @@ impl EtcdServerSettings {
         Ok(listeners)
     }
 
-    /// Returns the TLS settings for connections between members: as a server, and as a client.
+    /// Returns the TLS settings for connections between members.
     ///
     /// # Errors
     /// [`BootError`] says which certificate is missing.
-    pub fn peer_tls(&self) -> Result<(Option<ServerTls>, Option<ClientTls>), BootError> {
+    pub fn peer_tls(&self) -> Result<MemberTlsSettings, BootError> {
         let secure = self.listen_peers.iter().find(|url| url.secure);
         let server = secure
             .map(|url| self.peer_tls.server(&self.data_dir, url))
@@ -252,8 +252,14 @@ impl EtcdServerSettings {
         let mut all = self.group.iter().flat_map(|group| group.members.values()).flatten();
         let calls = secure.is_some() || all.any(|url| url.starts_with("https://"));
         let client = calls.then(|| self.peer_tls.client(&self.data_dir)).transpose()?;
-        Ok((server, client))
+        Ok(MemberTlsSettings { server, client })
     }
+}
+
+/// The TLS settings between members; none for a side that uses no TLS.
+pub struct MemberTlsSettings {
+    pub server: Option<ServerTls>,
+    pub client: Option<ClientTls>,
 }
 
 /// Parses `NAME=URL,…`, where a name may occur more than once.
@@ -433,7 +439,7 @@ mod tests {
             "--initial-advertise-peer-urls=https://localhost:1",
             &data_dir,
         ]);
-        let (server, client) = made.unwrap().peer_tls().unwrap();
+        let MemberTlsSettings { server, client } = made.unwrap().peer_tls().unwrap();
         assert_eq!(server.unwrap().client_ca, None);
         assert_eq!(client.unwrap().trust, ServerTrust::Anyone);
     }
@@ -468,7 +474,7 @@ mod tests {
             listener.rules.allowed_names,
             AllowedNames::Hostnames(names(&["a", "b"]))
         );
-        let (server, client) = limited.peer_tls().unwrap();
+        let MemberTlsSettings { server, client } = limited.peer_tls().unwrap();
         for rules in [server.unwrap().rules, client.unwrap().rules] {
             assert_eq!(rules.allowed_names, AllowedNames::CommonNames(names(&["c", "d"])));
         }
