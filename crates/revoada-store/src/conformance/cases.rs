@@ -426,23 +426,25 @@ async fn watch_from_the_start(backend: &TestedBackend<'_>) -> CaseResult {
     let one = apply_expecting(backend, backend.config("a", "1"), ApplyAction::Created).await?;
     let two = apply_expecting(backend, backend.config("b", "1"), ApplyAction::Created).await?;
     let mut watch = ok("watch", backend.watch(WatchRequest::of(backend.kind())).await)?;
-    backend.ensure_told("first", &mut watch, "added a", one).await?;
-    backend.ensure_told("then", &mut watch, "added b", two).await?;
-    backend.ensure_told("then", &mut watch, "bookmark -", two).await?;
+    backend.ensure_event("first", &mut watch, "added a", one).await?;
+    backend.ensure_event("then", &mut watch, "added b", two).await?;
+    backend.ensure_event("then", &mut watch, "bookmark -", two).await?;
 
     let three = apply_expecting(backend, backend.config("b", "2"), ApplyAction::Updated).await?;
     apply_expecting(backend, backend.config("b", "2"), ApplyAction::Unchanged).await?;
     let four = ok("delete", backend.delete(&backend.reference("a"), None).await)?.revision;
     let five = apply_expecting(backend, backend.config("c", "1"), ApplyAction::Created).await?;
-    backend.ensure_told("a change", &mut watch, "modified b", three).await?;
+    backend
+        .ensure_event("a change", &mut watch, "modified b", three)
+        .await?;
     match next(&mut watch).await? {
         WatchEvent::Deleted { revision, last } => {
             backend.ensure_numbers("a deletion", revision, four)?;
             backend.ensure_is("a deletion", &last.resource, &backend.config("a", "1"))?;
         }
-        other => return Err(format!("a deletion was told as {other:?}")),
+        other => return Err(format!("a deletion was reported as {other:?}")),
     }
-    backend.ensure_told("a creation", &mut watch, "added c", five).await
+    backend.ensure_event("a creation", &mut watch, "added c", five).await
 }
 
 async fn watch_resumed(backend: &TestedBackend<'_>) -> CaseResult {
@@ -451,10 +453,10 @@ async fn watch_resumed(backend: &TestedBackend<'_>) -> CaseResult {
     let three = ok("delete", backend.delete(&backend.reference("a"), None).await)?.revision;
     let kind = backend.kind();
     let mut watch = ok("watch", backend.watch(WatchRequest::of(kind.clone()).after(one)).await)?;
-    backend.ensure_told("first", &mut watch, "modified a", two).await?;
-    backend.ensure_told("then", &mut watch, "deleted a", three).await?;
+    backend.ensure_event("first", &mut watch, "modified a", two).await?;
+    backend.ensure_event("then", &mut watch, "deleted a", three).await?;
     let four = apply_expecting(backend, backend.config("a", "3"), ApplyAction::Created).await?;
-    backend.ensure_told("then", &mut watch, "added a", four).await?;
+    backend.ensure_event("then", &mut watch, "added a", four).await?;
     let future = backend
         .watch(WatchRequest::of(kind).after(four + 1_000))
         .await
@@ -478,10 +480,10 @@ async fn watch_by_labels(backend: &TestedBackend<'_>) -> CaseResult {
     let out = apply(backend, backend.labelled("a", "2", "back")).await?.revision;
     ok("delete", backend.delete(&backend.reference("a"), None).await)?;
     let last = apply(backend, backend.labelled("z", "1", "front")).await?.revision;
-    backend.ensure_told("coming in", &mut watch, "added a", into).await?;
-    backend.ensure_told("inside", &mut watch, "modified a", inside).await?;
-    backend.ensure_told("going out", &mut watch, "deleted a", out).await?;
-    backend.ensure_told("another", &mut watch, "added z", last).await
+    backend.ensure_event("coming in", &mut watch, "added a", into).await?;
+    backend.ensure_event("inside", &mut watch, "modified a", inside).await?;
+    backend.ensure_event("going out", &mut watch, "deleted a", out).await?;
+    backend.ensure_event("another", &mut watch, "added z", last).await
 }
 
 async fn revisions_grow(backend: &TestedBackend<'_>) -> CaseResult {
@@ -591,7 +593,7 @@ async fn restore_resets(backend: &TestedBackend<'_>) -> CaseResult {
             WatchEvent::Reset { revision } => {
                 ensure(revision >= restored.revision, || format!("a reset at {revision}"))?;
             }
-            other => return Err(format!("a restore was told as {other:?}")),
+            other => return Err(format!("a restore was reported as {other:?}")),
         }
         let after = futures::StreamExt::next(watch).await;
         ensure(after.is_none(), || format!("{after:?} came behind a reset"))?;

@@ -99,24 +99,24 @@ impl TestedBackend<'_> {
         })
     }
 
-    /// Checks that the next event is `told` (`added NAME`, `bookmark -`, …) at this revision. If the system changes
+    /// Checks that the next event is `expected` (`added NAME`, `bookmark -`, …) at this revision. If the system changes
     /// resources by itself, those events are skipped.
-    pub(super) async fn ensure_told(
+    pub(super) async fn ensure_event(
         &self,
         what: &str,
         watch: &mut WatchStream,
-        told: &str,
+        expected: &str,
         revision: u64,
     ) -> CaseResult {
         loop {
             let event = next(watch).await?;
             let name = event.object().map_or("-", |got| &got.resource.reference.name);
             let line = format!("{} {name}", event.name());
-            let is_it = line == told && event.revision() >= revision;
+            let is_it = line == expected && event.revision() >= revision;
             if !self.dialect.quiet && !is_it && matches!(event, WatchEvent::Modified(_)) {
                 continue;
             }
-            ensure_eq(what, line, told.to_owned())?;
+            ensure_eq(what, line, expected.to_owned())?;
             return self.ensure_numbers(what, event.revision(), revision);
         }
     }

@@ -107,6 +107,6 @@ pub(super) async fn next(watch: &mut WatchStream) -> Result<WatchEvent, String> 
     match tokio::time::timeout(EVENT_PATIENCE, watch.next()).await {
         Ok(Some(event)) => ok("a watch", event),
         Ok(None) => Err("a watch ended without a reset".to_owned()),
-        Err(_) => Err(format!("a watch told nothing for {EVENT_PATIENCE:?}")),
+        Err(_) => Err(format!("a watch reported nothing for {EVENT_PATIENCE:?}")),
     }
 }

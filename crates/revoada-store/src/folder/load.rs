@@ -235,7 +235,7 @@ fn folders(folder: &FolderHandle, path: &Path) -> Result<Vec<(String, FolderHand
                 ));
             }
             FileType::RegularFile => {
-                tracing::warn!(file = %inner.display(), "the file is in the place of a folder and is ignored");
+                tracing::warn!(file = %inner.display(), "the file is ignored, because a folder is expected at its path");
             }
             _ => return Err(OpenFolderError::NotPlain { path: inner }),
         }

@@ -27,7 +27,7 @@ use FieldTreatment::{Free, Harmless, Refused, Used};
 
 const ONE_MACHINE: &str = "there is one machine to run on";
 const NO_ACCOUNTS: &str = "there are no service accounts, and no token is mounted";
-const MESSAGES: &str = "the end of a container is told by its exit code; its last words are in its log";
+const MESSAGES: &str = "a container reports only its exit code; its last output is in its log";
 const NO_OTHERS: &str = "nobody else here waits for it or takes it away";
 const ENGINE_SECURITY: &str = "leave it to the engine's own configuration";
 const ONLY_SIMPLE_VOLUMES: &str = "use hostPath, emptyDir, configMap or secret";
@@ -245,7 +245,7 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("C.readinessProbe", Used),
     (
         "C.resizePolicy",
-        Harmless("a container with other resources is started anew"),
+        Harmless("a container restarts when its resources change"),
     ),
     ("C.resources", Used),
     (
