@@ -4,7 +4,6 @@
 //! So the table contains only results from real systems, and an outdated column fails the test of its backend.
 //! Rejected: one test that writes the whole table. It would need every system at once.
 
-use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{Read as _, Seek as _, Write as _};
 
@@ -45,7 +44,7 @@ impl ConformanceReport {
                 .and_then(|()| page.write_all(text.as_bytes()));
             written.expect("the page can be written");
         } else {
-            assert_eq!(there, found, "with {WRITE}=1 this test writes its column anew");
+            assert_eq!(there, found, "with {WRITE}=1 this test rewrites its column");
         }
     }
 }
@@ -56,8 +55,6 @@ struct CapabilityColumn {
     name: String,
     /// The cells below it, in the order of the rows.
     cells: Vec<String>,
-    /// The lines about the cases that do not run for it.
-    left_out: Vec<String>,
 }
 
 impl CapabilityColumn {
@@ -73,14 +70,7 @@ impl CapabilityColumn {
         let all = report.passed.len() + report.failed.len() + report.not_run.len();
         cells.push(format!("{} of {all}", report.passed.len()));
         let name = format!("`{}`", report.backend);
-        let left_out = report.not_run.iter();
-        Self {
-            left_out: left_out
-                .map(|(case, missing)| format!("- {name}: {case} ({missing})"))
-                .collect(),
-            name,
-            cells,
-        }
+        Self { name, cells }
     }
 }
 
@@ -98,11 +88,6 @@ fn with_column(table: &str, report: &ConformanceReport) -> String {
         .map(|(nth, name)| CapabilityColumn {
             name: (*name).to_owned(),
             cells: rows.iter().skip(2).map(|row| row[nth + 1].to_owned()).collect(),
-            left_out: table
-                .lines()
-                .filter(|line| line.starts_with(&format!("- {name}: ")))
-                .map(str::to_owned)
-                .collect(),
         })
         .collect();
     let new = CapabilityColumn::of(report);
@@ -123,14 +108,6 @@ fn render(columns: &[CapabilityColumn]) -> String {
             .iter()
             .map(|column| column.cells.get(nth).map_or("", |cell| cell));
         table.push_str(&row(name, cells.collect()));
-    }
-    let left_out: Vec<&String> = columns.iter().flat_map(|column| &column.left_out).collect();
-    if !left_out.is_empty() {
-        table.push_str("\nCases that are not asked of it, with what it lacks:\n\n");
-        for line in left_out {
-            // Writing to a string cannot fail.
-            writeln!(table, "{line}").unwrap_or_default();
-        }
     }
     table.push('\n');
     table
@@ -162,10 +139,9 @@ mod tests {
             both.contains("| watch | ✓ | ✓ |\n| resume a watch after a revision | ✓ | – |\n"),
             "{both}"
         );
-        assert!(both.contains("| 1 of 1 | 1 of 2 |\n\nCases"), "{both}");
-        assert!(both.ends_with("\n- `some`: it does more (leases)\n\n"), "{both}");
+        assert!(both.ends_with("| 1 of 1 | 1 of 2 |\n\n"), "{both}");
         assert_eq!(with_column(&both, &all), both);
         let grown = report("some", Capabilities::of(&Capability::ALL), &[]);
-        assert!(!with_column(&both, &grown).contains("Cases that are not asked"));
+        assert!(with_column(&both, &grown).ends_with("| 1 of 1 | 1 of 1 |\n\n"));
     }
 }
