@@ -329,6 +329,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_upgraded_connection_carries_the_other_protocol() {
+        let (here, mut there) = tokio::io::duplex(1024);
+        tokio::spawn(async move {
+            assert_ne!(there.read(&mut [0; 1024]).await.unwrap(), 0);
+            let answer = b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\nhello";
+            there.write_all(answer).await.unwrap();
+        });
+        let mut sender = open(here, std::future::pending()).await.unwrap();
+        let answer = sender.send_request(request()).await.unwrap();
+        let mut upgraded = TokioIo::new(hyper::upgrade::on(answer).await.unwrap());
+        let mut received = String::new();
+        upgraded.read_to_string(&mut received).await.unwrap();
+        assert_eq!(received, "hello");
+    }
+
+    #[tokio::test]
     async fn a_kept_connection_that_was_closed_costs_no_request() {
         let connections = KeptConnections::new(1);
         let opened = AtomicUsize::new(0);
