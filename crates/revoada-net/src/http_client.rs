@@ -147,7 +147,7 @@ where
     Ok(sender)
 }
 
-/// Logs the error of a connection. Whoever waits for an answer gets it too, so this only helps with idle connections.
+/// Logs the error of a connection. A waiting caller receives it too, so this only helps with idle connections.
 fn log_end(ended: hyper::Result<()>) {
     if let Err(error) = ended {
         tracing::debug!(%error, "an HTTP connection ended");

@@ -270,6 +270,7 @@ impl TaskSupervisor {
                 .for_each(|text| *text = text.replace("{signal}", name));
             self.ask_engine(&command);
         } else if let (Some(leader), Ok(signal)) = (self.leader, signals::parse(name)) {
+            // The task may have exited just now; the supervisor reports that exit.
             let _ = process::kill_process(leader, signal.number);
         }
     }
