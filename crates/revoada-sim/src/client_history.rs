@@ -271,3 +271,23 @@ impl<'a> KeyHistory<'a> {
 fn bytes(value: &str) -> Bytes {
     Bytes::copy_from_slice(value.as_bytes())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oracle_judges_histories_of_real_clients() {
+        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/histories");
+        let mut judged = 0;
+        for file in std::fs::read_dir(folder).unwrap() {
+            let file = file.unwrap().path();
+            let history = parse(&std::fs::read_to_string(&file).unwrap()).unwrap();
+            let verdict = check(&history);
+            let name = file.file_stem().unwrap().to_string_lossy().into_owned();
+            assert_eq!(verdict.is_ok(), name.starts_with("good-"), "{name}: {verdict:?}");
+            judged += 1;
+        }
+        assert!(judged >= 20);
+    }
+}

@@ -61,6 +61,3 @@ pub mod untrusted;
 pub mod wire;
 #[cfg(feature = "clusters")]
 pub mod workload;
-
-#[cfg(all(test, feature = "clusters"))]
-mod tests;

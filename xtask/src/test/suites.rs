@@ -26,7 +26,7 @@ const TESTS_ALONE: [&str; 4] = [
 ];
 
 /// The targets of the simulation. They run on virtual time, so a busy machine changes no result.
-const SIMULATION_TARGETS: [&str; 2] = ["joins", "seeds"];
+const SIMULATION_TARGETS: [&str; 3] = ["bootstrap", "joins", "seeds"];
 
 /// Number of tests of real processes that run at the same time. They mostly wait, but many clusters on two cores would
 /// measure each other.

@@ -1,32 +1,26 @@
+//! Scripted faults in the first seconds of a simulated cluster.
+//!
+//! Keep tests that start a cluster out of `src/`: the binary of the unit tests would compile the whole node a second time.
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::executor::{SimInstant, SimRuntime};
 use openraft_rt::{AsyncRuntime, Instant as _};
 use revoada_attest::NodeKey;
 use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
 use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_core::keyspace::{KeyspaceOperation, Txn, TxnOp};
+use revoada_sim::cluster::{SimCluster, name_of};
+use revoada_sim::disk::DiskFaults;
+use revoada_sim::executor::{SimInstant, SimRuntime};
+use revoada_sim::pace::ClusterPace;
+use revoada_sim::runtime::SimNodeRuntime;
 use revoada_store::Keyspace;
-
-use crate::cluster::{SimCluster, name_of};
-use crate::disk::DiskFaults;
-use crate::pace::ClusterPace;
-use crate::runtime::SimNodeRuntime;
 
 #[test]
 fn five_nodes_form_write_lose_their_leader_and_are_whole_again() {
-    if std::env::var_os("SIM_LOG").is_some() {
-        tracing_subscriber::fmt()
-            .with_max_level(tracing::Level::DEBUG)
-            .without_time()
-            .with_writer(std::io::stderr)
-            .init();
-    }
     let cluster = five(7);
-    let mut runtime = SimRuntime::with_seed(7);
-    let held = cluster.clone();
-    runtime.block_on(async move {
+    SimRuntime::with_seed(7).block_on(async move {
         for place in 0..5 {
             cluster.start(place);
         }
@@ -60,10 +54,6 @@ fn five_nodes_form_write_lose_their_leader_and_are_whole_again() {
         cluster.running(next).unwrap().keyspace.execute(put(99)).await.unwrap();
         cluster.end_all();
     });
-    for line in held.trace.last(100) {
-        println!("{line}");
-    }
-    println!("{:?}", held.trace.digest());
 }
 
 fn five(seed: u64) -> Arc<SimCluster> {
@@ -235,19 +225,4 @@ fn a_cluster_is_born_without_the_founder_that_led_and_lost_its_disk_before_it_se
             cluster.end_all();
         });
     }
-}
-
-#[test]
-fn the_oracle_judges_histories_of_real_clients() {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/histories");
-    let mut judged = 0;
-    for file in std::fs::read_dir(folder).unwrap() {
-        let file = file.unwrap().path();
-        let told = crate::client_history::parse(&std::fs::read_to_string(&file).unwrap()).unwrap();
-        let verdict = crate::client_history::check(&told);
-        let name = file.file_stem().unwrap().to_string_lossy().into_owned();
-        assert_eq!(verdict.is_ok(), name.starts_with("good-"), "{name}: {verdict:?}");
-        judged += 1;
-    }
-    assert!(judged >= 20);
 }
