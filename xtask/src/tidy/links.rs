@@ -1,4 +1,4 @@
-//! Finds links between pages of the repository whose target does not exist.
+//! Finds links and source paths in the pages of the repository whose target does not exist.
 //!
 //! Links to other sites are not followed: a check that needs the network fails for reasons that nobody here can repair.
 
@@ -14,6 +14,13 @@ pub fn check(files: &[SourceFile], exists: impl Fn(&str) -> bool) -> Vec<TidyFin
             fenced ^= line.trim_start().starts_with("```");
             if fenced {
                 continue;
+            }
+            for path in source_paths(line).filter(|path| !exists(path)) {
+                findings.push(TidyFinding::at(
+                    &*file.path,
+                    index + 1,
+                    format!("the path {path} does not exist"),
+                ));
             }
             for target in targets(line) {
                 let broken = match target.split_once('#') {
@@ -44,6 +51,12 @@ fn targets(line: &str) -> Vec<&str> {
     links
         .filter(|target| !target.is_empty() && !target.contains("://") && !target.starts_with("mailto:"))
         .collect()
+}
+
+/// Returns the code spans in `line` that name a file or folder of a crate from the root.
+fn source_paths(line: &str) -> impl Iterator<Item = &str> {
+    let spans = line.split('`').skip(1).step_by(2);
+    spans.filter(|span| span.starts_with("crates/") && !span.contains(['*', ' ']))
 }
 
 fn resolve(page: &str, target: &str) -> String {
@@ -84,7 +97,7 @@ mod tests {
             path: "docs/a.md".to_owned(),
             text: text.to_owned(),
         }];
-        let found: Vec<String> = check(&files, |path| path == "docs/b.md" || path == "README.md")
+        let found: Vec<String> = check(&files, |path| ["docs/b.md", "README.md", "crates/a"].contains(&path))
             .into_iter()
             .map(|finding| finding.what)
             .collect();
@@ -104,5 +117,11 @@ mod tests {
     fn links_without_a_target_are_found() {
         check_text("[c](c.md)", &["the target of the link c.md does not exist"]);
         check_text("# One\n[h](#two)", &["the target of the link #two does not exist"]);
+    }
+
+    #[test]
+    fn a_source_path_that_has_moved_is_found() {
+        check_text("`crates/a`, `crates/*/src`, crates/c and `b.rs`", &[]);
+        check_text("| `crates/a` | `crates/b` |", &["the path crates/b does not exist"]);
     }
 }
