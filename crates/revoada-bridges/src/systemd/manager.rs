@@ -418,9 +418,40 @@ mod tests {
     use std::os::unix::net::UnixListener;
     use std::sync::mpsc::{Receiver, channel};
 
+    use super::super::signals::SignalEvent;
     use super::*;
 
-    /// Answers like a bus on which systemd is `:1.1`, and returns the names of the called methods.
+    /// Encodes the bus's signal that systemd's name has gone from one owner to another.
+    fn owner_changed(old: &str, new: &str) -> Vec<u8> {
+        let add_string = |bytes: &mut Vec<u8>, text: &str| {
+            bytes.resize(bytes.len().next_multiple_of(4), 0);
+            bytes.extend((text.len() as u32).to_le_bytes());
+            bytes.extend(text.bytes().chain([0]));
+        };
+        let (mut fields, mut body) = (b"\x08\x01g\0\x03sss\0".to_vec(), Vec::new());
+        for (code, kind, text) in [
+            (1, b'o', "/org/freedesktop/DBus"),
+            (2, b's', BUS),
+            (3, b's', "NameOwnerChanged"),
+            (7, b's', BUS),
+        ] {
+            fields.resize(fields.len().next_multiple_of(8), 0);
+            fields.extend([code, 1, kind, 0]);
+            add_string(&mut fields, text);
+        }
+        [NAME, old, new].iter().for_each(|text| add_string(&mut body, text));
+        let mut signal = vec![b'l', 4, 1, 1];
+        signal.extend(
+            [body.len(), 1, fields.len()]
+                .map(|number| (number as u32).to_le_bytes())
+                .concat(),
+        );
+        fields.resize(fields.len().next_multiple_of(8), 0);
+        [signal, fields, body].concat()
+    }
+
+    /// Answers like a bus on which systemd arrives as `:1.1` just before its name is looked up, and leaves after a reload.
+    /// Returns the names of the called methods.
     fn bus(listener: UnixListener) -> Receiver<&'static str> {
         let (called, calls) = channel();
         std::thread::spawn(move || {
@@ -441,7 +472,7 @@ mod tests {
                 let number = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().unwrap());
                 let mut rest = vec![0; number(12).next_multiple_of(8) as usize + number(4) as usize];
                 input.read_exact(&mut rest).unwrap();
-                let names = ["Hello", "AddMatch", "GetNameOwner", "Subscribe"];
+                let names = ["Hello", "AddMatch", "GetNameOwner", "Subscribe", "Reload"];
                 let is_in = |name: &&&str| rest.windows(name.len()).any(|part| part == name.as_bytes());
                 let name = names.iter().find(is_in).unwrap();
                 called.send(*name).unwrap();
@@ -461,7 +492,12 @@ mod tests {
                     answer.extend(text);
                     answer.push(0);
                 }
-                output.write_all(&answer).unwrap();
+                let sent = match *name {
+                    "GetNameOwner" => [owner_changed("", ":1.1"), answer].concat(),
+                    "Reload" => [answer, owner_changed(":1.1", "")].concat(),
+                    _ => answer,
+                };
+                output.write_all(&sent).unwrap();
             }
         });
         calls
@@ -476,5 +512,19 @@ mod tests {
         let _connected = SystemdClient::connect(&SystemdBus::At(address)).await.unwrap();
         let calls: Vec<_> = calls.try_iter().collect();
         assert_eq!(calls, ["Hello", "AddMatch", "AddMatch", "GetNameOwner", "Subscribe"]);
+    }
+
+    #[tokio::test]
+    async fn the_connection_ends_when_systemd_leaves_the_bus_and_not_when_it_arrives() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("bus");
+        let _calls = bus(UnixListener::bind(&path).unwrap());
+        let address = format!("unix:path={}", path.display());
+        let manager = SystemdClient::connect(&SystemdBus::At(address)).await.unwrap();
+        let mut signals = manager.signals();
+        manager.reload().await.unwrap();
+        let event = tokio::time::timeout(SYSTEMD_ANSWER_MAX, signals.next()).await.unwrap();
+        assert!(matches!(event, SignalEvent::Signal(SystemdSignal::Ended(_))));
+        assert!(manager.is_lost());
     }
 }

@@ -297,7 +297,10 @@ impl SignalListener {
         let why = loop {
             let message = tokio::select! {
                 message = self.messages.next() => message,
-                _ = self.owners.next() => break "systemd left the bus".to_owned(),
+                change = self.owners.next() => match change {
+                    Some(Ok(change)) if self.is_about_earlier_owner(&change) => continue,
+                    _ => break "systemd left the bus".to_owned(),
+                },
             };
             match message {
                 Some(Ok(message)) => self.hand_on(&message),
@@ -308,6 +311,12 @@ impl SignalListener {
         self.jobs.close();
         // There may be no subscribers.
         let _ = self.signals.send(SystemdSignal::Ended(why.into()));
+    }
+
+    /// Returns true for a change that happened before the owner was read: at boot, the arrival of systemd itself.
+    fn is_about_earlier_owner(&self, change: &Message) -> bool {
+        let names = change.body().deserialize::<(String, String, String)>();
+        names.is_ok_and(|(_name, old, _new)| old != self.owner.as_str())
     }
 
     fn hand_on(&self, message: &Message) {
