@@ -86,7 +86,12 @@ const KUBERNETES_CLIENTS: &str = "kubernetes-clients";
 /// The name by which etcd's load generator is requested. Only benchmarks need it.
 pub const ETCD_BENCHMARK: &str = "etcd-benchmark";
 /// The peers that only long tests need.
-const FOR_LONG_TESTS: [&str; 3] = [KUBERNETES_SUITE_NAME, KUBERNETES_CLIENTS, "containerd"];
+const FOR_LONG_TESTS: [&str; 4] = [
+    KUBERNETES_SUITE_NAME,
+    KUBERNETES_CLIENTS,
+    "containerd",
+    "etcd-client-rs",
+];
 
 /// etcd's end-to-end tests, as a program.
 pub const ETCD_SUITE: &str = "etcd-e2e.test";

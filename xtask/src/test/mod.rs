@@ -149,9 +149,9 @@ fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     Ok(())
 }
 
-/// Runs the steps of CI that start processes and wait for them, in two lanes where one leaves the processors idle.
+/// Runs the steps of CI that wait much, in several lanes where one leaves the processors idle. The two lanes of bridges
+/// keep most of two processors busy, so the unit tests start after them.
 fn waiting_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
-    suites.units(report)?;
     suites.integration(report)?;
     side_by_side(
         report,
@@ -161,7 +161,11 @@ fn waiting_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()>
         },
         |report| {
             suites.bridges(report, BridgedSystem::Server)?;
-            etcds_own_tests(report, suites)
+            side_by_side(
+                report,
+                |report| suites.units(report),
+                |report| etcds_own_tests(report, suites),
+            )
         },
     )
 }

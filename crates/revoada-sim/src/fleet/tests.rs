@@ -177,6 +177,7 @@ fn the_shape_is_back_once_faults_stop_whatever_failed() {
 }
 
 #[test]
+#[ignore = "long: five simulated days of 1,000 nodes"]
 fn a_thousand_nodes_keep_their_shape() {
     for (topology, days) in [("cluster-3m-nw", 2), ("mesh-all-peers", 2)] {
         let options = Options {

@@ -53,6 +53,7 @@ impl Peak {
 }
 
 #[tokio::test]
+#[ignore = "long: writes 700 MB"]
 async fn a_slow_follower_is_waited_for_and_fills_nobodys_memory() {
     let mut cluster = TestCluster::prepare_as("quorum-3m", 3, |draft| {
         // One leader is looked at from beginning to end, and keeps its place also where the machine is busy.

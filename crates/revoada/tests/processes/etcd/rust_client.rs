@@ -26,6 +26,7 @@ async fn run(cluster: &TestCluster, program: &Path, scenario: &str) -> Vec<Value
 }
 
 #[tokio::test]
+#[ignore = "long: needs REVOADA_PEERS"]
 async fn everything_that_the_rust_crate_etcd_client_asks_is_answered() {
     let program = match peer("etcd-client-rs", "etcd-client-rs") {
         Ok(program) => program,
