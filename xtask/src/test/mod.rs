@@ -150,7 +150,7 @@ fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
 }
 
 /// Runs the steps of CI that wait much, in several lanes where one leaves the processors idle. The two lanes of bridges
-/// keep most of two processors busy, so the unit tests start after them.
+/// keep most of two processors busy, so the unit tests wait until the lane of servers has ended.
 fn waiting_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     suites.integration(report)?;
     side_by_side(
