@@ -35,7 +35,8 @@ usage: cargo xtask COMMAND; docs, sim, faults, soak, package and peers explain m
                        runs the commands of the manual, or writes the reference of the declaration
   bench [--quick] [PART]…
                        measures the release binary, and updates docs/benchmarks.md unless --quick shortens everything;
-                       parts: writes five drills resources costs steady kubernetes build; without any, all and etcd
+                       parts: writes five drills resources costs steady kubernetes simulation build;
+                       without any, all and etcd
   bench etcd [--rounds N] [--only NAME]… [--quick] [-o json]
                        compares three nodes with three of etcd, side by side; NAME: the beginning of a case, as put-256
   sim [--seeds N] [--from S] [--scenario NAME] [--minutes M] [--nodes N] [-o json]

@@ -66,12 +66,22 @@ impl TestRunPlan {
 
     /// Returns the peers to build before the tests. The long steps build their own, and all of them take an hour.
     fn peers(&self) -> (BTreeSet<&'static str>, PeerVersions) {
-        let is_long_step = |name: &String| LONG_STEPS.contains(&name.as_str());
         match self.length {
-            _ if !self.only.is_empty() && self.only.iter().all(is_long_step) => (BTreeSet::new(), PeerVersions::Any),
+            _ if self.is_limited_to(&LONG_STEPS) => (BTreeSet::new(), PeerVersions::Any),
             TestRunLength::Usual => (peers::usual_names(), PeerVersions::Any),
             TestRunLength::Long => (peers::names(), PeerVersions::Pinned),
         }
+    }
+
+    /// Returns true if a wanted step starts the release build.
+    fn needs_release(&self) -> bool {
+        self.length == TestRunLength::Long && !self.is_limited_to(&[PLANTED_BUGS, PACKAGES])
+    }
+
+    /// Returns true if the user asked for nothing but these steps or their parts.
+    fn is_limited_to(&self, steps: &[&str]) -> bool {
+        let is_among = |name: &String| steps.iter().any(|step| name.starts_with(step));
+        !self.only.is_empty() && self.only.iter().all(is_among)
     }
 }
 
@@ -84,10 +94,19 @@ pub const PEERS: &str = "REVOADA_PEERS";
 /// The step that runs the commands of the manual that need the repository.
 const MANUAL_IN_CLONE: &str = "the manual in a clone";
 
+/// The step that looks for planted bugs with the simulation.
+const PLANTED_BUGS: &str = "planted bugs";
+
+/// The prefix of the steps that build and install the packages.
+const PACKAGES: &str = "packages";
+
+/// The step that runs etcd's end-to-end tests.
+const ETCDS_OWN_TESTS: &str = "etcd's own tests";
+
 /// The steps that only a long run has, besides its long tests.
 const LONG_STEPS: [&str; 5] = [
-    "planted bugs",
-    "packages",
+    PLANTED_BUGS,
+    PACKAGES,
     MANUAL_IN_CLONE,
     "long runs",
     "Kubernetes' own tests",
@@ -112,9 +131,9 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
         |report| real_peers(report, plan),
         |report| suites::compile(report, &target),
     )?;
-    let release = match length {
-        TestRunLength::Usual => None,
-        TestRunLength::Long => release_build(&mut report, &target)?,
+    let release = match plan.needs_release() {
+        true => release_build(&mut report, &target)?,
+        false => None,
     };
     let suites = CargoSuites {
         length,
@@ -208,7 +227,7 @@ fn release_build(report: &mut TestRunReport, target: &Path) -> Result<Option<Pat
         return Ok(Some(given.into()));
     }
     let mut release = None;
-    step(report, report::RELEASE_BUILD, || {
+    needed_step(report, "release build", || {
         release = cargo::release_binary(target)?;
         Ok(passed(release.is_some()))
     })?;
@@ -248,17 +267,20 @@ fn manual_step(report: &mut TestRunReport, name: &str, check: impl FnOnce() -> R
 /// etcd's own end-to-end tests with revoada in its place: some of every kind, or all. Without the peers they are not run,
 /// which the report says.
 fn etcds_own_tests(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
+    if !report.wants(ETCDS_OWN_TESTS) {
+        return Ok(());
+    }
     let Some(program) = program(suites) else { return Ok(()) };
     if let Err(error) = peers::build(&["etcd", "etcd-e2e"]) {
         let reason = format!("needs a toolchain of Go and its modules: {error:#}");
-        report.not_run.push(NotRun::new("etcd's own tests", reason));
+        report.not_run.push(NotRun::new(ETCDS_OWN_TESTS, reason));
         return Ok(());
     }
     let names = match suites.length {
         TestRunLength::Usual => etcd_suite::USUAL,
         TestRunLength::Long => &[],
     };
-    step(report, "etcd's own tests", || {
+    step(report, ETCDS_OWN_TESTS, || {
         let outcome = etcd_suite::run(&program, names)?;
         let summary = outcome.summary();
         Ok(if outcome.failed.is_empty() {
@@ -274,7 +296,7 @@ fn etcds_own_tests(report: &mut TestRunReport, suites: &CargoSuites) -> Result<(
 fn real_peers(report: &mut TestRunReport, plan: &TestRunPlan) -> Result<Option<PathBuf>> {
     let (names, versions) = plan.peers();
     let (mut folder, mut missing) = (None, Vec::new());
-    step(report, report::PEERS_STEP, || {
+    needed_step(report, "peers", || {
         tools::install();
         let mut said = Vec::new();
         for name in names {
@@ -324,11 +346,20 @@ fn passed(passed: bool) -> Result<String, String> {
     }
 }
 
-/// Runs one step if it is wanted, with a line before and after it. An error of the step itself ends the whole run.
+/// Runs one step if the user asked for it.
 fn step(report: &mut TestRunReport, name: &str, run: impl FnOnce() -> Result<Result<String, String>>) -> Result<()> {
-    if !report.wants(name) {
-        return Ok(());
+    match report.wants(name) {
+        true => needed_step(report, name, run),
+        false => Ok(()),
     }
+}
+
+/// Runs one step in any case, with a line before and after it. An error of the step itself ends the whole run.
+fn needed_step(
+    report: &mut TestRunReport,
+    name: &str,
+    run: impl FnOnce() -> Result<Result<String, String>>,
+) -> Result<()> {
     println!("==> {name}");
     let began = Instant::now();
     let outcome = run().with_context(|| format!("in the step {name}"))?;
@@ -357,5 +388,15 @@ mod tests {
             peers::names()
         );
         assert_eq!(peers(&["--long"]), peers::names());
+    }
+
+    #[test]
+    fn steps_of_packages_wait_for_no_peers_and_no_release_build() {
+        for name in [PACKAGES, "packages: the .deb"] {
+            let plan = TestRunPlan::parse(&["--long", "--only", name]).unwrap();
+            assert!(plan.peers().0.is_empty() && !plan.needs_release(), "{name}");
+        }
+        let both = TestRunPlan::parse(&["--long", "--only", PACKAGES, "--only", "long runs"]);
+        assert!(both.unwrap().needs_release());
     }
 }

@@ -58,13 +58,6 @@ impl NotRun {
     }
 }
 
-/// The step that finds the peers.
-pub const PEERS_STEP: &str = "peers";
-/// The step that builds the program for a long run.
-pub const RELEASE_BUILD: &str = "release build";
-/// Steps that run although they are not named, because others need their results.
-const ALWAYS: [&str; 2] = [PEERS_STEP, RELEASE_BUILD];
-
 /// All of a run.
 #[derive(Default)]
 pub struct TestRunReport {
@@ -91,21 +84,23 @@ impl TestRunReport {
         self.outcomes.extend(lane.outcomes);
     }
 
-    /// Returns true if a step has to run.
+    /// Returns true if the user asked for a step.
     pub fn wants(&self, step: &str) -> bool {
-        self.only.is_empty() || ALWAYS.contains(&step) || self.is_named(step)
+        self.only.is_empty() || self.only.iter().any(|part| step.contains(part))
     }
 
-    fn is_named(&self, step: &str) -> bool {
-        self.only.iter().any(|part| step.contains(part))
+    /// Returns the values of `--only` for which no step ran.
+    fn unmatched(&self) -> impl Iterator<Item = &String> {
+        let is_matched = |part: &str| self.steps.iter().any(|step| step.name.contains(part));
+        self.only.iter().filter(move |part| !is_matched(part))
     }
 
-    /// Returns true if every step passed and at least one test ran, or one of the steps that alone are wanted. With `strict`,
-    /// also only if nothing was left out that could have run.
+    /// Returns true if every step passed and at least one test ran, or a step for each `--only`. With `strict`, also only
+    /// if nothing was left out that could have run.
     pub fn passed(&self, strict: bool) -> bool {
         let any = match self.only.is_empty() {
             true => self.outcomes.passed() > 0,
-            false => self.steps.iter().any(|step| self.is_named(&step.name)),
+            false => self.unmatched().next().is_none(),
         };
         let ran = self.steps.iter().all(|step| step.outcome.is_ok()) && any;
         ran && (!strict || self.left_out().iter().all(NotRun::is_excused))
@@ -144,11 +139,15 @@ impl TestRunReport {
         println!("\n{} passed, {} failed", self.outcomes.passed(), self.outcomes.failed());
     }
 
-    /// Returns the steps that failed, and then the output of each failed test and command.
+    /// Returns the steps that are missing or failed, and then the output of each failed test and command.
     fn failures(&self) -> Vec<String> {
         let failed = |step: &TestRunStep| Some(format!("{}: {}", step.name, step.outcome.as_ref().err()?));
         let steps = self.steps.iter().filter_map(failed);
-        steps.chain(self.outcomes.failures.iter().cloned()).collect()
+        let unmatched = self.unmatched().map(|part| {
+            format!("--only {part:?}: no step with this in its name ran; check the spelling, or add --long")
+        });
+        let tests = self.outcomes.failures.iter().cloned();
+        unmatched.chain(steps).chain(tests).collect()
     }
 
     /// Returns the ten slowest parts, the slowest first. A step with tests counts as its test programs, and the rest of it
@@ -234,13 +233,14 @@ mod tests {
     }
 
     #[test]
-    fn a_run_of_some_steps_needs_one_of_them() {
+    fn a_run_of_some_steps_needs_each_of_them() {
         let mut some = report(Ok("passed".to_owned()), "long: all");
         some.only = vec!["x".to_owned()];
-        assert!(some.wants("max") && some.wants(PEERS_STEP) && some.wants(RELEASE_BUILD) && !some.wants("clippy"));
+        assert!(some.wants("max") && !some.wants("clippy"));
         assert!(some.passed(false));
-        some.steps[0].name = PEERS_STEP.to_owned();
-        assert!(!some.passed(false), "no name contains it");
+        some.only.push("clipy".to_owned());
+        assert!(!some.passed(false));
+        assert!(some.failures()[0].starts_with("--only \"clipy\": no step"));
     }
 
     #[test]

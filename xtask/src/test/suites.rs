@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 
 use super::output::{self, TestOutcomes};
 use super::report::{NotRun, OUT_OF_TIME, TestRunReport};
-use super::{BINARY, PEERS, TestRunLength, lanes, passed, step};
+use super::{BINARY, PEERS, PLANTED_BUGS, TestRunLength, lanes, passed, step};
 use crate::cargo;
 
 /// Names a file to which a test that cannot run appends `NAME<TAB>REASON`, before it returns.
@@ -134,7 +134,7 @@ impl CargoSuites {
     /// Runs the simulation with one bug after the other in it, for which every crate is built once more.
     pub fn planted_bugs(&self, report: &mut TestRunReport) -> Result<()> {
         let arguments = ["--features", "revoada-sim/planted", "--test", "planted"];
-        suite(report, "planted bugs", lanes::in_spare_time(&self.command(&arguments)))
+        suite(report, PLANTED_BUGS, lanes::in_spare_time(&self.command(&arguments)))
     }
 
     fn command(&self, arguments: &[&str]) -> Command {

@@ -15,10 +15,18 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::report::{NotRun, TestRunReport};
-use super::{step, tools};
+use super::{needed_step, step, tools};
 use crate::package::{self, Architecture, BuiltPackages};
 
-/// Programs that this step needs, and the Debian packages that bring them.
+// The names of the steps share a prefix, so that `--only packages` runs them all.
+const BUILD: &str = "packages: build";
+const DEB: &str = "packages: the .deb";
+const IMAGE: &str = "packages: the image";
+const INSTALL: &str = "packages: cargo install";
+const LIBRARY: &str = "packages: the library";
+const CRATES: &str = "packages: the crates";
+
+/// Programs that these steps need, and the Debian packages that bring them.
 const TOOLS: [(&str, &str); 3] = [
     ("musl-gcc", "musl-tools"),
     ("debootstrap", "debootstrap"),
@@ -27,24 +35,33 @@ const TOOLS: [(&str, &str); 3] = [
 
 /// Runs all of it, building to `target`. What cannot run here is reported with the reason.
 pub fn check(report: &mut TestRunReport, target: &Path) -> Result<()> {
+    if [BUILD, DEB, IMAGE].iter().any(|name| report.wants(name)) {
+        built_packages(report, target)?;
+    }
+    step(report, INSTALL, || judged(sources::install(target)))?;
+    step(report, LIBRARY, || judged(sources::library(target)))?;
+    step(report, CRATES, || judged(sources::crates(target)))
+}
+
+/// Builds the packages, and installs those whose steps are wanted.
+fn built_packages(report: &mut TestRunReport, target: &Path) -> Result<()> {
     tools::install_missing(&TOOLS);
-    if let Some(built) = packages(report, target)? {
+    let Some(built) = packages(report, target)? else {
+        return Ok(());
+    };
+    if report.wants(DEB) {
         match machine::reason_not_to_boot() {
-            Some(reason) => report.not_run.push(NotRun::new("the .deb on two machines", reason)),
-            None => step(report, "the .deb on two machines", || {
-                judged(cluster::check(&built.deb, target))
-            })?,
-        }
-        match image::reason_not_to_run() {
-            Some(reason) => report.not_run.push(NotRun::new("the image in podman", reason)),
-            None => step(report, "the image in podman", || {
-                judged(image::one_container(&built.image, target))
-            })?,
+            Some(reason) => report.not_run.push(NotRun::new(DEB, reason)),
+            None => step(report, DEB, || judged(cluster::check(&built.deb, target)))?,
         }
     }
-    step(report, "cargo install --git", || judged(sources::install(target)))?;
-    step(report, "the library by git", || judged(sources::library(target)))?;
-    step(report, "cargo package", || judged(sources::crates(target)))
+    if report.wants(IMAGE) {
+        match image::reason_not_to_run() {
+            Some(reason) => report.not_run.push(NotRun::new(IMAGE, reason)),
+            None => step(report, IMAGE, || judged(image::one_container(&built.image, target)))?,
+        }
+    }
+    Ok(())
 }
 
 /// Makes an error one of the step, so that the run continues.
@@ -57,7 +74,7 @@ fn packages(report: &mut TestRunReport, target: &Path) -> Result<Option<BuiltPac
     let Some(architecture) = Architecture::of_machine() else {
         report
             .not_run
-            .push(NotRun::new("packages", "there are none for this processor"));
+            .push(NotRun::new(BUILD, "there are none for this processor"));
         return Ok(None);
     };
     // Where rustup manages the toolchain. Otherwise the next lines report what is missing.
@@ -65,11 +82,11 @@ fn packages(report: &mut TestRunReport, target: &Path) -> Result<Option<BuiltPac
         .args(["target", "add", &architecture.triple()])
         .status();
     if let Err(error) = architecture.check_toolchain() {
-        report.not_run.push(NotRun::new("packages", format!("{error:#}")));
+        report.not_run.push(NotRun::new(BUILD, format!("{error:#}")));
         return Ok(None);
     }
     let mut built = None;
-    step(report, "packages", || {
+    needed_step(report, BUILD, || {
         let packages = package::build(architecture, target, &target.join("package"));
         judged(packages.map(|packages| {
             built = Some(packages);
