@@ -73,7 +73,7 @@ impl TestRunPlan {
         }
     }
 
-    /// Returns true if a wanted step starts the release build.
+    /// Returns true for a long run, unless it is limited to steps that build their own programs.
     fn needs_release(&self) -> bool {
         self.length == TestRunLength::Long && !self.is_limited_to(&[PLANTED_BUGS, PACKAGES])
     }

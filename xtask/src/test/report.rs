@@ -95,8 +95,8 @@ impl TestRunReport {
         self.only.iter().filter(move |part| !is_matched(part))
     }
 
-    /// Returns true if every step passed and at least one test ran, or a step for each `--only`. With `strict`, also only
-    /// if nothing was left out that could have run.
+    /// Returns true if every step passed and at least one test ran, or a step for each `--only`. With `strict`, also
+    /// only if nothing was left out that could have run.
     pub fn passed(&self, strict: bool) -> bool {
         let any = match self.only.is_empty() {
             true => self.outcomes.passed() > 0,
@@ -144,7 +144,7 @@ impl TestRunReport {
         let failed = |step: &TestRunStep| Some(format!("{}: {}", step.name, step.outcome.as_ref().err()?));
         let steps = self.steps.iter().filter_map(failed);
         let unmatched = self.unmatched().map(|part| {
-            format!("--only {part:?}: no step with this in its name ran; check the spelling, or add --long")
+            format!("--only {part:?}: no step with this in its name ran; check the spelling, and \"what did not run\"")
         });
         let tests = self.outcomes.failures.iter().cloned();
         unmatched.chain(steps).chain(tests).collect()
