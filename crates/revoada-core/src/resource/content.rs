@@ -5,8 +5,6 @@
 //! so it needs no escaping, and no second copy of the document is made. Rejected: hashing canonical JSON (RFC 8785),
 //! which rounds every number through a double.
 
-use std::fmt::Write as _;
-
 use revoada_attest::Digest;
 use serde_json::map::Entry;
 use serde_json::{Map, Value};
@@ -95,21 +93,6 @@ impl CanonicalHasher {
         }
         self.piece.push(tag);
     }
-}
-
-/// Returns the size of a value as compact JSON, in bytes.
-pub(crate) fn json_bytes(value: &Value) -> usize {
-    struct Counter(usize);
-    impl std::fmt::Write for Counter {
-        fn write_str(&mut self, text: &str) -> std::fmt::Result {
-            self.0 += text.len();
-            Ok(())
-        }
-    }
-    let mut counter = Counter(0);
-    // Neither the counter nor a value fails.
-    let _counted = write!(counter, "{value}");
-    counter.0
 }
 
 /// Returns the type of a value for messages: "a list".

@@ -143,10 +143,10 @@ fn unnamed(document: &[u8], format: ResourceFormat, fault: ManifestFault) -> Man
 
 /// Returns the document with one meaning in every version.
 fn alike(document: Bytes, format: ResourceFormat, differences: Option<YamlDifferences>, content: &Value) -> Bytes {
-    let text = std::str::from_utf8(&document).unwrap_or_default();
+    let text = || std::str::from_utf8(&document).unwrap_or_default();
     let alike = match differences {
-        Some(differences) => differences.resolve(text, content),
-        None if format == ResourceFormat::Hcl => hcl::with_quoted_labels(text).map(Bytes::from),
+        Some(differences) => differences.resolve(text(), content),
+        None if format == ResourceFormat::Hcl => hcl::with_quoted_labels(text()).map(Bytes::from),
         None => None,
     };
     alike.unwrap_or(document)
@@ -214,7 +214,7 @@ fn written(content: Value, format: ResourceFormat) -> Result<Resource, ManifestR
 /// Builds a resource that can be stored: the limit of its size counts its content as compact JSON, as in Kubernetes. If
 /// `document` has more bytes than that, it is replaced by this JSON.
 fn fitted(content: Value, format: ResourceFormat, document: Bytes) -> Result<Resource, ManifestRefusal> {
-    let bytes = content::json_bytes(&content);
+    let bytes = json::written_bytes(&content);
     if bytes >= limits::DOCUMENT_BYTES_MAX {
         return Err(ManifestRefusal::TooLarge { bytes });
     }

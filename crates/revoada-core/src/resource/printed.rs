@@ -58,8 +58,7 @@ impl Resource {
 
     /// Inserts the namespace into a document in YAML, if it is written as most are.
     fn inserted(&self, content: &Value) -> Option<Self> {
-        let text = std::str::from_utf8(&self.document).ok();
-        let text = text.filter(|_| self.format == ResourceFormat::Yaml)?;
+        let text = yaml_text(&self.document, self.format)?;
         let at = match text.strip_prefix("metadata:") {
             Some(_) => 0,
             None => text.find("\nmetadata:")? + 1,
@@ -83,10 +82,13 @@ impl Resource {
 
 /// Returns a stored document as input with the same content; none if it is that already.
 pub(super) fn as_input(document: &[u8], format: ResourceFormat) -> Option<Bytes> {
-    let text = std::str::from_utf8(document)
-        .ok()
-        .filter(|_| format == ResourceFormat::Yaml)?;
+    let text = yaml_text(document, format)?;
     yaml_alike::printed(text.strip_prefix('\u{feff}').unwrap_or(text)).ok()?
+}
+
+/// Returns the text of a document in YAML; none for other formats, without reading them.
+fn yaml_text(document: &[u8], format: ResourceFormat) -> Option<&str> {
+    (format == ResourceFormat::Yaml).then(|| std::str::from_utf8(document).ok())?
 }
 
 #[cfg(test)]

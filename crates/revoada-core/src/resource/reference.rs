@@ -137,6 +137,9 @@ pub(crate) fn check_name(field: &'static str, name: &str) -> Result<(), Manifest
             bytes: name.len(),
         });
     }
+    if is_ordinary(name) {
+        return Ok(());
+    }
     let why = if name.contains('\0') {
         "contains NUL"
     } else if name.contains('/') {
@@ -152,6 +155,16 @@ pub(crate) fn check_name(field: &'static str, name: &str) -> Result<(), Manifest
         field,
         name: name.to_owned(),
         why,
+    })
+}
+
+/// Accepts most valid names in one pass: a request checks each of its names several times.
+fn is_ordinary(name: &str) -> bool {
+    let mut before = b'.';
+    name.bytes().all(|byte| {
+        let repeats_dot = byte == b'.' && before == b'.';
+        before = byte;
+        byte.is_ascii_graphic() && byte != b'/' && !repeats_dot
     })
 }
 

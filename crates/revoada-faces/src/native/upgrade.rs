@@ -68,16 +68,17 @@ struct CallerCalls {
 impl FramedCallHandler for CallerCalls {
     fn begin(&self, call: Call) -> BoxFuture<'static, Answer> {
         let resources = self.resources.clone();
-        async move {
-            let answer = match call {
-                Call::Ping => Ok(Answer::Pong),
-                Call::Apply(request) => resources.apply(request).await.map(Answer::Applied),
-                Call::Get(request) => resources.get(request).await.map(Answer::Got),
-                Call::Delete(request) => resources.delete(request).await.map(Answer::Deleted),
-                Call::List(request) => resources.list(request).await.map(Answer::Listed),
-            };
-            answer.unwrap_or_else(Answer::Failed)
+        // A future for each kind of call, so that none is as large as the largest.
+        match call {
+            Call::Ping => std::future::ready(Answer::Pong).boxed(),
+            Call::Apply(request) => async move { answer(resources.apply(request).await, Answer::Applied) }.boxed(),
+            Call::Get(request) => async move { answer(resources.get(request).await, Answer::Got) }.boxed(),
+            Call::Delete(request) => async move { answer(resources.delete(request).await, Answer::Deleted) }.boxed(),
+            Call::List(request) => async move { answer(resources.list(request).await, Answer::Listed) }.boxed(),
         }
-        .boxed()
     }
+}
+
+fn answer<T>(result: Result<T, Failure>, succeeded: fn(T) -> Answer) -> Answer {
+    result.map_or_else(Answer::Failed, succeeded)
 }

@@ -241,7 +241,8 @@ impl GuardedBackend {
     /// Reads a resource without a check.
     async fn read(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {
         match AccessKind::of(reference) {
-            Some(_) => self.read_object(reference, options).await,
+            // Boxed, because it would enlarge the future of every read.
+            Some(_) => Box::pin(self.read_object(reference, options)).await,
             None => self.inner.get(reference, options).await,
         }
     }

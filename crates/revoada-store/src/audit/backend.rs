@@ -108,22 +108,23 @@ impl<B: StoreBackend + ?Sized> AuditedBackend<B> {
     }
 
     /// Queues the line of a read. The log of changes takes only refusals.
-    async fn note<T>(
+    async fn note(
         &self,
         verb: &'static str,
         reference: impl FnOnce() -> Option<String>,
         revision: Option<u64>,
-        answer: Result<T, StoreError>,
-    ) -> Result<T, StoreError> {
+        error: Option<&StoreError>,
+    ) -> Result<(), StoreError> {
         if self.log.is_full() {
-            let line = self.line(verb, reference(), answer.as_ref().map(|_| "ok"));
-            self.log.record(line.at(revision)).await.map_err(unrecorded)?;
-        } else if let Err(error) = &answer
+            let line = self.line(verb, reference(), error.map_or(Ok("ok"), Err));
+            // Boxed, because it would enlarge the future of every read.
+            Box::pin(self.log.record(line.at(revision))).await.map_err(unrecorded)?;
+        } else if let Some(error) = error
             && is_refusal(error.kind())
         {
             self.log.offer_refusal(self.line(verb, reference(), Err(error)));
         }
-        answer
+        Ok(())
     }
 }
 
@@ -203,19 +204,23 @@ impl<B: StoreBackend + ?Sized> StoreBackend for AuditedBackend<B> {
     async fn get(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {
         let answer = self.backend.get(reference, options).await;
         let revision = answer.as_ref().ok().map(|got| got.revision);
-        self.note("get", || Some(reference.to_string()), revision, answer).await
+        self.note("get", || Some(reference.to_string()), revision, answer.as_ref().err())
+            .await?;
+        answer
     }
 
     async fn list(&self, request: ListRequest) -> Result<ResourcePage, StoreError> {
         let what = kinds(&request.kind, request.namespace.as_ref(), request.name.as_ref());
         let answer = self.backend.list(request).await;
         let revision = answer.as_ref().ok().map(|listing| listing.revision);
-        self.note("list", || what, revision, answer).await
+        self.note("list", || what, revision, answer.as_ref().err()).await?;
+        answer
     }
 
     async fn kinds(&self, read: ReadOptions) -> Result<BTreeSet<KindSelector>, StoreError> {
         let answer = self.backend.kinds(read).await;
-        self.note("list-kinds", || None, None, answer).await
+        self.note("list-kinds", || None, None, answer.as_ref().err()).await?;
+        answer
     }
 
     async fn delete(&self, reference: &ResourceRef, if_revision: Option<u64>) -> Result<DeleteResult, StoreError> {
@@ -240,14 +245,16 @@ impl<B: StoreBackend + ?Sized> StoreBackend for AuditedBackend<B> {
         let what = kinds(&request.kind, request.namespace.as_ref(), request.name.as_ref());
         let after = request.after;
         let answer = self.backend.watch(request).await;
-        self.note("watch", || what, after, answer).await
+        self.note("watch", || what, after, answer.as_ref().err()).await?;
+        answer
     }
 
     async fn snapshot(&self, sink: &mut (dyn io::Write + Send)) -> Result<SnapshotResult, StoreError> {
         let answer = self.backend.snapshot(sink).await;
         let revision = answer.as_ref().ok().map(|written| written.revision);
         if self.log.is_full() {
-            return self.note("snapshot", || None, revision, answer).await;
+            self.note("snapshot", || None, revision, answer.as_ref().err()).await?;
+            return answer;
         }
         let line = self.line("snapshot", None, answer.as_ref().map(|_| "ok"));
         self.settle(vec![line.at(revision)], answer).await

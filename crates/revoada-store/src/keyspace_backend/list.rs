@@ -196,7 +196,7 @@ impl ResourceScope {
         let Some(reference) = self.reference(&entry.key) else {
             return Ok(None);
         };
-        let got = got(reference, &entry.version)?;
+        let got = got(&reference, &entry.version)?;
         let selected = request
             .selector
             .as_ref()

@@ -245,8 +245,8 @@ fn conflict(reference: &ResourceRef, expected: u64, actual: Option<u64>) -> Stor
 }
 
 /// Decodes a stored resource.
-fn got(reference: ResourceRef, version: &KeyVersion) -> Result<StoredResource, StoreError> {
-    let resource = stored::decode(&version.value, &reference).map_err(|damage| {
+fn got(reference: &ResourceRef, version: &KeyVersion) -> Result<StoredResource, StoreError> {
+    let resource = stored::decode(&version.value, reference).map_err(|damage| {
         StoreError::unavailable_because(
             format_args!("the stored document of {reference} cannot be read"),
             damage,
@@ -344,7 +344,7 @@ impl<K: Keyspace + ?Sized + 'static> StoreBackend for KeyspaceBackend<K> {
         let version = version.ok_or_else(|| NotFound {
             reference: reference.clone(),
         })?;
-        got(reference.clone(), version)
+        got(reference, version)
     }
 
     async fn list(&self, request: ListRequest) -> Result<ResourcePage, StoreError> {

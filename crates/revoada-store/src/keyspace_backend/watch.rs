@@ -145,7 +145,7 @@ impl<K: Keyspace + ?Sized + 'static> ResourceWatch<K> {
             let Some(reference) = self.part.reference(&entry.key) else {
                 continue;
             };
-            let got = got(reference, &entry.version)?;
+            let got = got(&reference, &entry.version)?;
             if self.selects(&got) {
                 self.ready.push_back(WatchEvent::Added(got));
             }
@@ -189,7 +189,7 @@ impl<K: Keyspace + ?Sized + 'static> ResourceWatch<K> {
     /// selection or remove it.
     fn told_as(&self, reference: ResourceRef, event: &KeyspaceEvent) -> Result<Option<WatchEvent>, StoreError> {
         let selected = |version: Option<&KeyVersion>| -> Result<Option<StoredResource>, StoreError> {
-            let got = version.map(|version| got(reference.clone(), version)).transpose()?;
+            let got = version.map(|version| got(&reference, version)).transpose()?;
             Ok(got.filter(|got| self.selects(got)))
         };
         let (before, now) = match &event.kind {

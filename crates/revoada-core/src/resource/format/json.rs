@@ -42,6 +42,50 @@ pub(crate) fn write(content: &Value) -> Vec<u8> {
     content.to_string().into_bytes()
 }
 
+/// Returns the number of bytes that [`write`] makes of `content`.
+pub(crate) fn written_bytes(content: &Value) -> usize {
+    // The two brackets, and the commas between the parts.
+    let punctuation = |parts: usize| 2 + parts.saturating_sub(1);
+    match content {
+        Value::Null | Value::Bool(true) => 4,
+        Value::Bool(false) => 5,
+        Value::Number(number) => number.as_str().len(),
+        Value::String(text) => quoted_bytes(text),
+        Value::Array(items) => punctuation(items.len()) + items.iter().map(written_bytes).sum::<usize>(),
+        Value::Object(object) => {
+            let entry = |(key, value): (&String, _)| quoted_bytes(key) + 1 + written_bytes(value);
+            punctuation(object.len()) + object.iter().map(entry).sum::<usize>()
+        }
+    }
+}
+
+/// Returns the number of bytes of a string with its quotes and escapes.
+fn quoted_bytes(text: &str) -> usize {
+    let added = |byte: &u8| match byte {
+        b'"' | b'\\' | 0x08 | 0x0C | b'\n' | b'\r' | b'\t' => 1,
+        ..0x20 => 5,
+        _ => 0,
+    };
+    let rest = &text.as_bytes()[unescaped(text.as_bytes())..];
+    2 + text.len() + rest.iter().map(added).sum::<usize>()
+}
+
+/// Returns the number of leading bytes that stand for themselves in a string.
+///
+/// It tests eight bytes at once, because every read of a resource passes all its strings through here (Anderson, Bit
+/// Twiddling Hacks, "Determine if a word has a byte less than n").
+fn unescaped(bytes: &[u8]) -> usize {
+    let each = |byte: u8| u64::from_ne_bytes([byte; 8]);
+    let has_below = |word: u64, limit: u8| word.wrapping_sub(each(limit)) & !word & each(0x80) != 0;
+    let is_plain = |word: &&[u8; 8]| {
+        let word = u64::from_ne_bytes(**word);
+        !(has_below(word, 0x20) | has_below(word ^ each(b'"'), 1) | has_below(word ^ each(b'\\'), 1))
+    };
+    let whole = 8 * bytes.as_chunks().0.iter().take_while(is_plain).count();
+    let rest = bytes[whole..].iter();
+    whole + rest.take_while(|byte| !matches!(byte, ..0x20 | b'"' | b'\\')).count()
+}
+
 /// Returns the number of leading bytes that are white space.
 pub(crate) fn space(bytes: &[u8]) -> usize {
     bytes
@@ -187,10 +231,7 @@ impl JsonReader<'_> {
         self.at += 1;
         let mut string = String::new();
         loop {
-            let run = self.bytes[self.at..]
-                .iter()
-                .take_while(|&&byte| byte >= 0x20 && byte != b'"' && byte != b'\\')
-                .count();
+            let run = unescaped(&self.bytes[self.at..]);
             // The run begins and ends at ASCII bytes or at the end, so no character is split.
             string.push_str(&self.text[self.at..self.at + run]);
             self.at += run;
@@ -266,5 +307,30 @@ impl JsonReader<'_> {
             detail,
         }
         .at(start)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_byte_that_needs_an_escape_is_found_at_every_place() {
+        for (filler, byte) in (0..=u8::MAX).flat_map(|byte| [b' ', b'a', 0x80, 0xFF].map(|filler| (filler, byte))) {
+            let needs_escape = byte < 0x20 || byte == b'"' || byte == b'\\';
+            for at in 0..19 {
+                let mut bytes = [filler; 19];
+                bytes[at] = byte;
+                assert_eq!(unescaped(&bytes), if needs_escape { at } else { 19 }, "{bytes:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_size_of_every_escape_is_counted() {
+        for character in ('\0'..='\u{a0}').chain(['\u{2028}', '\u{1f426}']) {
+            let content = Value::from(format!("a long beginning {character}{character}"));
+            assert_eq!(written_bytes(&content), write(&content).len(), "{character:?}");
+        }
     }
 }

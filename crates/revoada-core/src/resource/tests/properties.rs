@@ -309,6 +309,12 @@ proptest! {
     }
 
     #[test]
+    fn the_size_as_json_is_known_without_writing_it(content in value()) {
+        use crate::resource::format::json::written_bytes;
+        prop_assert_eq!(written_bytes(&content), content.to_string().len());
+    }
+
+    #[test]
     fn any_bytes_are_read_or_refused(bytes in vec(any::<u8>(), 0..400)) {
         read_every_way(&bytes);
     }
