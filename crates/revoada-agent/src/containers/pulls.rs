@@ -33,8 +33,8 @@ const REGISTRY_LOOKS_MAX: usize = 4;
 /// Time between two of them.
 const REGISTRY_LOOK_EVERY: Duration = Duration::from_millis(700);
 
-/// The last pull of an image that succeeded, with the time of its start. A task holds the lock while it pulls.
-type PullTurn = tokio::sync::Mutex<Option<(Instant, PresentImage)>>;
+/// The last pull of an image that succeeded. A task holds the lock while it pulls.
+type PullTurn = tokio::sync::Mutex<Option<FinishedPull>>;
 
 /// The name of an image, and the credentials of the task that pulls it.
 type PullKey = (String, Option<String>);
@@ -43,6 +43,28 @@ type PullKey = (String, Option<String>);
 #[derive(Default)]
 pub(super) struct ImagePulls {
     turns: Mutex<BTreeMap<PullKey, Weak<PullTurn>>>,
+}
+
+/// A pull that has succeeded.
+struct FinishedPull {
+    began: Instant,
+    ended: Instant,
+    image: PresentImage,
+}
+
+/// A task's place among those that need the same image.
+struct PullTicket {
+    turn: Arc<PullTurn>,
+    asked: Instant,
+    /// The registry has to name the image after `asked`, because its tag may have moved.
+    needs_newest: bool,
+}
+
+impl PullTicket {
+    /// Returns true if another task's pull serves this one too.
+    fn accepts(&self, pull: &FinishedPull) -> bool {
+        self.asked < if self.needs_newest { pull.began } else { pull.ended }
+    }
 }
 
 /// The pull of one task.
@@ -79,8 +101,14 @@ impl ImagePulls {
         let (source, archive) = (&pull.source, options.text("load").map_err(invalid)?);
         // No registry has the images of `localhost`: they were built on this machine.
         let is_forced = source.name.registry != "localhost" && options.flag("force_pull").map_err(invalid)?;
-        let present = if is_forced { None } else { Box::pin(pull.find()).await? };
         let may_have_moved = source.in_cluster.is_some() && source.name.is_tag() && archive.is_none();
+        // Taken before the look for the image, so that the result of a pull that ends meanwhile is kept.
+        let ticket = PullTicket {
+            turn: self.turn(&pull),
+            asked,
+            needs_newest: is_forced || may_have_moved,
+        };
+        let present = if is_forced { None } else { Box::pin(pull.find()).await? };
         if let Some(present) = present
             .as_ref()
             .filter(|present| !may_have_moved || present.is_built_here)
@@ -95,7 +123,7 @@ impl ImagePulls {
             progress("Downloading image".to_owned());
         }
         tokio::select! {
-            result = Box::pin(self.pull_in_turn(&pull, asked, present, progress)) => result,
+            result = Box::pin(Self::pull_in_turn(&pull, ticket, present, progress)) => result,
             never = report(&pull.output, progress) => match never {},
             () = tokio::time::sleep(limit) => Err(recoverable(format!(
                 "Failed to pull `{name}` within {}; check the node's way to {}, or raise image_pull_timeout",
@@ -105,11 +133,10 @@ impl ImagePulls {
         }
     }
 
-    /// Pulls, unless a pull that began after `asked` has succeeded. Returns `present` if no registry can give a newer image.
+    /// Pulls, unless the ticket accepts another task's pull. Returns `present` if no registry can give a newer image.
     async fn pull_in_turn(
-        &self,
         pull: &TaskPull<'_>,
-        asked: Instant,
+        ticket: PullTicket,
         present: Option<PresentImage>,
         progress: TaskProgress<'_>,
     ) -> Result<PresentImage, TaskSetupError> {
@@ -118,7 +145,6 @@ impl ImagePulls {
             progress(format!("Using the image that this node has, which may be old: {why}"));
             Ok(present)
         };
-        let turn = self.turn(pull);
         let needs_registry = source.is_own() && present.is_none();
         let is_served = pull
             .is_served(if needs_registry { REGISTRY_LOOKS_MAX } else { 1 })
@@ -133,13 +159,16 @@ impl ImagePulls {
                 ))),
             };
         }
-        let mut last = turn.lock().await;
-        if let Some((_, image)) = last.as_ref().filter(|(began, _)| *began > asked) {
-            return Ok(image.clone());
+        let mut last = ticket.turn.lock().await;
+        if let Some(last) = last.as_ref().filter(|last| ticket.accepts(last)) {
+            return Ok(last.image.clone());
         }
         let began = Instant::now();
         let error = match pull.run(is_served).await? {
-            Ok(image) => return Ok(last.insert((began, image)).1.clone()),
+            Ok(image) => {
+                let ended = Instant::now();
+                return Ok(last.insert(FinishedPull { began, ended, image }).image.clone());
+            }
             Err(error) => error,
         };
         let may_stay = |present: &PresentImage| match PullRefusal::of(&error) {

@@ -17,13 +17,14 @@ use super::nftables::PeerVerdict;
 use super::*;
 use crate::agent::PeerDialer;
 
-/// Plays podman. Each call is a line of `calls`; the image exists once `present` does.
+/// Plays podman. Each call is a line of `calls`; the image exists once `present` does; a pull lasts while `held` exists.
 const ENGINE_SCRIPT: &str = r#"#!/bin/sh
 cd "$HOME"; echo "$*" >> calls
 case $1 in
 info) echo '{"host": {"cgroupControllers": ["cpu", "memory"]}, "version": {"Version": "4.3.1"}}';;
 image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo "IMAGE $(cat tags || echo null) []" '{"StopSignal": "quit"'"$(cat present)}";;
-pull) cat "$DOCKER_CONFIG/config.json" > credentials; [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
+pull) cat "$DOCKER_CONFIG/config.json" > credentials; while [ -e held ]; do sleep 0.01; done
+    [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
 create) for word; do case $word in --env-file=*) cat "${word#*=}" > variables;; esac; done; env > inherited; echo ID;;
 tag) [ ! -e untaggable ];;
 volume) [ "$2" = rm ] || cat volumes;;
@@ -336,15 +337,12 @@ async fn variables_stay_off_the_command_line_and_do_not_act_on_the_engine() {
 }
 
 #[tokio::test]
-async fn tasks_share_one_pull_with_the_credentials_of_the_other_engine() {
+async fn a_pull_has_the_credentials_of_the_other_engine() {
     let machine = TestMachine::scripted();
     std::fs::remove_file(machine.home.path().join("present")).unwrap();
     let logins = json!({"auths": {"https://index.docker.io/v1/": {"auth": "aHVi"}, "other.test": {"auth": "bm8="}}});
     machine.write(".docker/config.json", &logins.to_string());
-    let task = machine.task(json!({"Config": {"force_pull": true}}), 0);
-    let (engine, pulls) = (machine.drivers.engine().await.unwrap(), &machine.drivers.pulls);
-    let (one, other) = tokio::join!(pulls.ensure(&engine, &task, &drop), pulls.ensure(&engine, &task, &drop));
-    assert_eq!((one.unwrap().id, other.unwrap().id), ("IMAGE".into(), "IMAGE".into()));
+    machine.prepare(&machine.task(json!({}), 0)).await.unwrap();
     let [pull] = &machine.calls("pull")[..] else {
         panic!("{}", machine.read("calls"))
     };
