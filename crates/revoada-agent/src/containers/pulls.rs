@@ -49,6 +49,7 @@ pub(super) struct ImagePulls {
 struct FinishedPull {
     began: Instant,
     ended: Instant,
+    platform: Option<String>,
     image: PresentImage,
 }
 
@@ -58,12 +59,14 @@ struct PullTicket {
     asked: Instant,
     /// The registry has to name the image after `asked`, because its tag may have moved.
     needs_newest: bool,
+    platform: Option<String>,
 }
 
 impl PullTicket {
     /// Returns true if another task's pull serves this one too.
     fn accepts(&self, pull: &FinishedPull) -> bool {
-        self.asked < if self.needs_newest { pull.began } else { pull.ended }
+        let moment = if self.needs_newest { pull.began } else { pull.ended };
+        self.asked < moment && self.platform == pull.platform
     }
 }
 
@@ -107,6 +110,7 @@ impl ImagePulls {
             turn: self.turn(&pull),
             asked,
             needs_newest: is_forced || may_have_moved,
+            platform: platform(options).map_err(invalid)?,
         };
         let present = if is_forced { None } else { Box::pin(pull.find()).await? };
         if let Some(present) = present
@@ -166,8 +170,13 @@ impl ImagePulls {
         let began = Instant::now();
         let error = match pull.run(is_served).await? {
             Ok(image) => {
-                let ended = Instant::now();
-                return Ok(last.insert(FinishedPull { began, ended, image }).image.clone());
+                *last = Some(FinishedPull {
+                    began,
+                    ended: Instant::now(),
+                    platform: ticket.platform,
+                    image: image.clone(),
+                });
+                return Ok(image);
             }
             Err(error) => error,
         };

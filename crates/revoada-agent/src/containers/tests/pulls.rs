@@ -46,8 +46,8 @@ async fn start(machine: &TestMachine, config: Value) -> Result<TaskLaunch, TaskS
     machine.prepare(&machine.task(json!({"Config": config}), 0)).await
 }
 
-/// Returns the number of pulls for three tasks, of which two start while the first pulls.
-async fn pulls_of_three_tasks(machine: &TestMachine, config: Value) -> usize {
+/// Returns the number of pulls for a task, and for two with the options `later` that start while it pulls.
+async fn pulls_of_three_tasks(machine: &TestMachine, first: &Value, later: &Value) -> usize {
     let until = async |condition: &dyn Fn() -> bool| {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -55,19 +55,21 @@ async fn pulls_of_three_tasks(machine: &TestMachine, config: Value) -> usize {
     };
     std::fs::remove_file(machine.home.path().join("present")).unwrap();
     machine.write("held", "");
-    let task = machine.task(json!({"Config": config}), 0);
     let (engine, waiting) = (machine.drivers.engine().await.unwrap(), AtomicUsize::new(0));
     let note = |_| _ = waiting.fetch_add(1, Ordering::Relaxed);
-    let start = async || machine.drivers.pulls.ensure(&engine, &task, &note).await.unwrap().id;
+    let start = async |config: &Value| {
+        let task = machine.task(json!({"Config": config}), 0);
+        machine.drivers.pulls.ensure(&engine, &task, &note).await.unwrap().id
+    };
     let start_later = async || {
         until(&|| !machine.calls("pull").is_empty()).await;
-        start().await
+        start(later).await
     };
     let end_pull = async {
         until(&|| waiting.load(Ordering::Relaxed) >= 3).await;
         std::fs::remove_file(machine.home.path().join("held")).unwrap();
     };
-    let all = async { tokio::join!(start(), start_later(), start_later(), end_pull) };
+    let all = async { tokio::join!(start(first), start_later(), start_later(), end_pull) };
     let (first, second, third, ()) = tokio::time::timeout(Duration::from_secs(30), Box::pin(all))
         .await
         .unwrap();
@@ -76,17 +78,22 @@ async fn pulls_of_three_tasks(machine: &TestMachine, config: Value) -> usize {
 }
 
 #[tokio::test]
-async fn tasks_that_start_during_a_pull_use_its_image() {
-    assert_eq!(pulls_of_three_tasks(&TestMachine::scripted(), json!({})).await, 1);
+async fn tasks_that_start_during_a_pull_use_its_image_if_the_platform_is_the_same() {
+    let (usual, arm) = (json!({}), json!({"arch": "arm64"}));
+    assert_eq!(pulls_of_three_tasks(&TestMachine::scripted(), &usual, &usual).await, 1);
+    assert_eq!(pulls_of_three_tasks(&TestMachine::scripted(), &arm, &usual).await, 2);
 }
 
 #[tokio::test]
 async fn tasks_that_need_the_newest_image_share_the_next_pull() {
     let forced = json!({"force_pull": true});
-    assert_eq!(pulls_of_three_tasks(&TestMachine::scripted(), forced).await, 2);
+    assert_eq!(
+        pulls_of_three_tasks(&TestMachine::scripted(), &forced, &forced).await,
+        2
+    );
     let (machine, _, _server) = with_registry().await;
     let of_cluster = json!({"image": "localhost:5555/shop:1"});
-    assert_eq!(pulls_of_three_tasks(&machine, of_cluster).await, 2);
+    assert_eq!(pulls_of_three_tasks(&machine, &of_cluster, &of_cluster).await, 2);
 }
 
 #[tokio::test]
