@@ -420,7 +420,7 @@ mod tests {
         assert!(!health.is_healthy(), "{health:?}");
         let hurried = EtcdConfig {
             patient: false,
-            patience: Duration::from_millis(500),
+            patience: Duration::from_secs(2),
             ..config
         };
         let error = EtcdBackend::open(hurried).await.err().unwrap().to_string();

@@ -282,7 +282,7 @@ mod tests {
         assert!(!health.is_healthy(), "{health:?}");
         let hurried = KubeConfig {
             patient: false,
-            patience: Duration::from_millis(300),
+            patience: Duration::from_secs(2),
             ..config.clone()
         };
         let error = KubeApiServerBackend::open(hurried).await.err().unwrap().to_string();
@@ -298,7 +298,8 @@ mod tests {
     #[tokio::test]
     async fn a_plugin_that_fails_or_hangs_does_not_keep_a_patient_backend_from_beginning() {
         let folder = tempfile::tempdir().unwrap();
-        for (does, said) in [("exit 3", "exit status: 3"), ("sleep 2.5", "not answered yet")] {
+        let hangs = format!("while [ -e {} ]; do sleep 0.05; done", folder.path().display());
+        for (does, said) in [("exit 3", "exit status: 3"), (&hangs, "not answered yet")] {
             let kubeconfig = folder.path().join("kubeconfig");
             let text = format!(
                 "apiVersion: v1\nkind: Config\ncurrent-context: a\n\

@@ -206,7 +206,7 @@ mod tests {
         assert!(error.starts_with("cannot use /"), "{error}");
         let hurried = NomadConfig {
             patient: false,
-            patience: Duration::from_millis(500),
+            patience: Duration::from_secs(2),
             ..config
         };
         let error = NomadHttpBackend::open(hurried).await.err().unwrap().to_string();

@@ -47,6 +47,8 @@ impl Follower {
     }
 
     async fn counting_client(&self, on_their_way: OnTheirWay) -> RaftPeerClient<Tokio> {
+        // The client would allow the handshake less time than a busy machine may need.
+        self.peers.link(id(2), LinkLane::Replication, SOON).await.unwrap();
         let mut network = RaftPeerNetwork::new(id(1), self.peers.clone(), on_their_way, nobodys_seats());
         network.new_client(id(2), &RaftMember::default()).await
     }
