@@ -150,7 +150,7 @@ fn find(pid: &str, then: &str) -> io::Result<Option<OwnedFd>> {
     };
     // If the process is gone by now, so are its files in /proc. One that has exited keeps them until its parent has
     // waited for it.
-    let lives = birth(pid).is_ok_and(|birth| birth == then) && !has_ended(pid);
+    let lives = birth(pid).is_ok_and(|birth| birth == then) && !has_ended(&found);
     Ok(lives.then_some(found))
 }
 
@@ -158,22 +158,18 @@ fn find(pid: &str, then: &str) -> io::Result<Option<OwnedFd>> {
 /// its name and its arguments, this exists from the fork on, and never changes.
 fn birth(pid: Pid) -> io::Result<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-    let ticks = told_of(pid, 19)?;
-    Ok(format!("{}:{ticks}", boot.trim()))
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    // The name is the second field, in brackets, and may contain anything. `starttime` is the 22nd.
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let ticks = after_name.split_whitespace().nth(19);
+    Ok(format!("{}:{}", boot.trim(), ticks.ok_or(io::ErrorKind::InvalidData)?))
 }
 
-/// Returns true if a process has exited and is only waited for (proc(5), `state`).
-fn has_ended(pid: Pid) -> bool {
-    told_of(pid, 0).is_ok_and(|state| matches!(&*state, "Z" | "X"))
-}
-
-/// Returns a field of `/proc/PID/stat`, counted from the one after the name. That is the second of 52 fields, in
-/// brackets, and may contain anything.
-fn told_of(pid: Pid, word: usize) -> io::Result<String> {
-    let told = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    let after_name = told.rsplit(')').next().unwrap_or_default();
-    let word = after_name.split_whitespace().nth(word);
-    Ok(word.ok_or(io::ErrorKind::InvalidData)?.to_owned())
+/// Returns true if the process of a pidfd has exited, also after its parent has waited for it.
+fn has_ended(process: &OwnedFd) -> bool {
+    let mut polled = [PollFd::new(process, PollFlags::IN)];
+    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
+    poll(&mut polled, Some(&now)).is_ok_and(|ready| ready > 0)
 }
 
 impl DetachedProcess {
@@ -198,9 +194,7 @@ impl DetachedProcess {
 
     /// Returns true if it has exited.
     pub fn has_ended(&self) -> bool {
-        let mut polled = [PollFd::new(self.process.get_ref(), PollFlags::IN)];
-        let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-        poll(&mut polled, Some(&now)).is_ok_and(|ready| ready > 0)
+        has_ended(self.process.get_ref())
     }
 
     /// Kills it, and does not wait for its end.
@@ -346,6 +340,20 @@ mod tests {
         home.start().await.ended().await;
         drop(stop);
         other.join().unwrap();
+    }
+
+    #[test]
+    fn a_process_has_ended_before_and_after_its_parent_waits_for_it() {
+        let mut child = std::process::Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+        let pid = Pid::from_child(&child);
+        let look = |birth: &str| find(&pid.to_string(), birth).unwrap();
+        let birth = birth(pid).unwrap();
+        let process = look(&birth).unwrap();
+        child.kill().unwrap();
+        rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&process, PollFlags::IN)], None)).unwrap();
+        assert!(look(&birth).is_none());
+        child.wait().unwrap();
+        assert!(has_ended(&process));
     }
 
     #[test]
