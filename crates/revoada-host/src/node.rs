@@ -19,6 +19,7 @@ use parking_lot::RwLock;
 use revoada_core::topology::TopologyStrategy;
 use revoada_mesh::keyspace::{EntropySource, WallClock};
 use revoada_mesh::log::RaftLogOptions;
+use revoada_net::locked_file::LockedFile;
 use revoada_store::{ClusterAdmin, StoreBackend};
 use tokio_util::sync::CancellationToken;
 
@@ -90,7 +91,7 @@ pub struct ClusterNode {
     options: NodeOptions,
     control: tokio::net::UnixListener,
     /// Held for the node's whole life: the folder is ours.
-    _lock: fs::File,
+    _lock: LockedFile,
 }
 
 impl ClusterNode {

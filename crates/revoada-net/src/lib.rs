@@ -9,6 +9,7 @@ pub mod durable_file;
 pub mod handshake;
 pub mod http_client;
 pub mod listener;
+pub mod locked_file;
 pub mod outbound_url;
 pub mod ssh;
 pub mod task;

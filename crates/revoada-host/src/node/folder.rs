@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io::{self, Read, Seek, Write};
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use revoada_attest::NodeKey;
 use revoada_core::genesis::Genesis;
 use revoada_core::topology::TopologyStrategy;
 use revoada_net::durable_file::{self, FileReaders};
+use revoada_net::locked_file::{LockRefusal, LockedFile};
 use revoada_node::untrusted::UntrustedMembership;
 
 use super::REMOVED_FILE;
@@ -107,36 +108,22 @@ pub(super) fn close_to_others(folder: &Path) -> Result<(), BootError> {
     fs::set_permissions(folder, fs::Permissions::from_mode(0o700)).map_err(failed)
 }
 
-pub(super) fn lock(folder: &Path) -> Result<fs::File, BootError> {
+pub(super) fn lock(folder: &Path) -> Result<LockedFile, BootError> {
     let path = folder.join("node.pid");
     let failed = |source| BootError::Folder {
         verb: "lock",
         path: path.clone(),
         source,
     };
-    let mut file = fs::OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(&path)
-        .map_err(failed)?;
-    match file.try_lock() {
-        Ok(()) => {}
-        Err(fs::TryLockError::WouldBlock) => {
-            let mut owner = String::new();
-            // Only the lock counts. The process id is a help for the operator.
-            file.read_to_string(&mut owner).unwrap_or_default();
-            return Err(BootError::Owned {
-                path: folder.to_owned(),
-                owner: owner.trim().to_owned(),
-            });
-        }
-        Err(fs::TryLockError::Error(source)) => return Err(failed(source)),
-    }
-    file.set_len(0).and_then(|()| file.rewind()).map_err(failed)?;
-    writeln!(file, "{}", std::process::id()).map_err(failed)?;
-    Ok(file)
+    let lock = LockedFile::open(&path).map_err(|refusal| match refusal {
+        LockRefusal::Held { owner } => BootError::Owned {
+            path: folder.to_owned(),
+            owner,
+        },
+        LockRefusal::Failed(source) => failed(source),
+    })?;
+    lock.write_owner(&std::process::id().to_string()).map_err(failed)?;
+    Ok(lock)
 }
 
 pub(super) fn read_genesis(config: &NodeConfig, own: &[Arc<dyn TopologyStrategy>]) -> Result<Genesis, BootError> {

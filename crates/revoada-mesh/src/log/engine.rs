@@ -10,13 +10,14 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use revoada_core::limits::{LOG_ENTRY_BYTES_MAX, LOG_METADATA_BYTES_MAX};
+use revoada_net::locked_file::LockedFile;
 
 use super::disk::LogFolder;
 use super::driven::DrivenLog;
 use super::error::{LogFailed, LogOpenError, LogRequestRefused};
 use super::format::record_bytes;
 use super::index::PayloadCache;
-use super::lock::FolderLock;
+use super::lock::lock_folder;
 use super::preparer::SegmentPreparer;
 use super::read::{self, LogReadExecutor};
 use super::state::{LogChange, LogChangeCallback, LogCounters, LogEngineState, SharedLogState, WriterWakeup};
@@ -59,7 +60,7 @@ struct LogEngineOwner {
     /// Set if a [`super::LogDriver`] writes instead of a thread.
     driven: Option<DrivenLog>,
     /// The writer holds it too; the folder is unlocked when both have released it.
-    lock: Mutex<Option<Arc<FolderLock>>>,
+    lock: Mutex<Option<Arc<LockedFile>>>,
 }
 
 impl LogEngine {
@@ -67,7 +68,7 @@ impl LogEngine {
     pub fn open(folder: &Path, options: RaftLogOptions) -> Result<(Self, RecoveredLog), LogOpenError> {
         make_folder(&*options.files, folder)?;
         let lock = match options.files.is_shared() {
-            true => Some(Arc::new(FolderLock::take(folder)?)),
+            true => Some(Arc::new(lock_folder(folder)?)),
             false => None,
         };
         let disk = Arc::new(LogFolder::new(folder, options.files.clone(), options.faults.clone()));

@@ -6,7 +6,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use revoada_core::Digest;
-use rustix::fs::{FlockOperation, OFlags};
+use revoada_net::locked_file::{LockRefusal, LockedFile};
+use rustix::fs::OFlags;
 
 use super::line::{AuditLine, NOTHING_BEFORE, digest};
 use super::record::AuditRecord;
@@ -58,15 +59,12 @@ enum TailError {
 
 impl AuditLogTail {
     /// Finds the last whole line in the last bytes of the file: a whole line and a torn one are never longer.
-    fn read(file: &mut File) -> Result<Self, TailError> {
+    fn read(mut file: &File) -> Result<Self, TailError> {
         let length = file.seek(SeekFrom::End(0)).map_err(TailError::Read)?;
         let window = length.min(2 * (AUDIT_LINE_BYTES_MAX as u64 + 1));
         file.seek(SeekFrom::Start(length - window)).map_err(TailError::Read)?;
         let mut bytes = Vec::new();
-        Read::by_ref(file)
-            .take(window)
-            .read_to_end(&mut bytes)
-            .map_err(TailError::Read)?;
+        file.take(window).read_to_end(&mut bytes).map_err(TailError::Read)?;
 
         let Some(end) = bytes.iter().rposition(|byte| *byte == b'\n') else {
             // No line is complete: the file is empty or its first line is torn, unless it is longer than a line can be.
@@ -98,7 +96,7 @@ impl AuditLogTail {
 
 /// A file that this process has locked.
 pub(super) struct AuditFile {
-    file: File,
+    file: LockedFile,
     pub tail: AuditLogTail,
 }
 
@@ -112,7 +110,7 @@ impl AuditFile {
             source,
         };
 
-        let mut file = OpenOptions::new()
+        let file = OpenOptions::new()
             .read(true)
             .append(true)
             .create(true)
@@ -121,16 +119,13 @@ impl AuditFile {
             .open(path)
             .map_err(failed("opened"))
             .map_err(file_error)?;
-        match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(rustix::io::Errno::WOULDBLOCK) => {
-                return Err(OpenAuditError::InUse {
-                    path: path.to_path_buf(),
-                });
-            }
-            Err(errno) => return Err(file_error(("locked", errno.into()))),
-        }
-        let tail = AuditLogTail::read(&mut file).map_err(|error| match error {
+        let file = LockedFile::take(file).map_err(|refusal| match refusal {
+            LockRefusal::Held { .. } => OpenAuditError::InUse {
+                path: path.to_path_buf(),
+            },
+            LockRefusal::Failed(source) => file_error(("locked", source)),
+        })?;
+        let tail = AuditLogTail::read(&file).map_err(|error| match error {
             TailError::Read(source) => file_error(("read", source)),
             TailError::NoLine(source) => OpenAuditError::Damaged {
                 path: path.to_path_buf(),
@@ -168,7 +163,7 @@ impl AuditFile {
             bytes.extend_from_slice(&line);
             bytes.push(b'\n');
         }
-        self.file.write_all(&bytes)?;
+        (&*self.file).write_all(&bytes)?;
         self.file.sync_data()
     }
 }

@@ -1,12 +1,13 @@
 //! Opening a folder: its owner, its lock, its format, and every file in it.
 
-use std::io::{self, Read, Seek, Write};
+use std::io;
 use std::path::Path;
 
 use revoada_core::keyspace::{KeyEntry, KeyVersion, KeyspaceView, NO_LEASE};
 use revoada_core::limits::DOCUMENT_BYTES_MAX;
 use revoada_core::resource::{Resource, key, stored};
-use rustix::fs::{FileType, FlockOperation};
+use revoada_net::locked_file::{LockRefusal, LockedFile};
+use rustix::fs::FileType;
 use serde::Deserialize;
 
 use super::FolderFiles;
@@ -125,33 +126,23 @@ fn open_root(path: &Path) -> Result<FolderHandle, OpenFolderError> {
     Ok(root)
 }
 
-/// Locks the folder for this process. The kernel releases the lock with the process; the content of the file is for
-/// people.
-fn take_lock(root: &FolderHandle, path: &Path) -> Result<std::fs::File, OpenFolderError> {
+/// Locks the folder for this process.
+fn take_lock(root: &FolderHandle, path: &Path) -> Result<LockedFile, OpenFolderError> {
     let lock_path = path.join(LOCK);
-    let mut lock = root.lock_file(LOCK).map_err(failed(&lock_path, "opened"))?;
-    match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => {}
-        Err(rustix::io::Errno::WOULDBLOCK) => {
-            let mut owner = String::new();
-            // The owner may not have written its id yet.
-            let read = (&mut lock).take(64).read_to_string(&mut owner);
-            let owner = match (read, owner.trim()) {
-                (Ok(_), named) if !named.is_empty() => named.to_owned(),
-                _ => "another process".to_owned(),
-            };
-            return Err(OpenFolderError::InUse {
-                path: path.to_owned(),
-                owner,
-            });
-        }
-        Err(errno) => return Err(failed(&lock_path, "locked")(errno.into())),
-    }
-    let owner = format!("process {}\n", std::process::id());
-    lock.set_len(0)
-        .and_then(|()| lock.rewind())
-        .and_then(|()| lock.write_all(owner.as_bytes()))
-        .map_err(failed(&lock_path, "written"))?;
+    let file = root.lock_file(LOCK).map_err(failed(&lock_path, "opened"))?;
+    let lock = LockedFile::take(file).map_err(|refusal| match refusal {
+        LockRefusal::Held { owner } => OpenFolderError::InUse {
+            path: path.to_owned(),
+            owner: if owner.is_empty() {
+                "another process".to_owned()
+            } else {
+                owner
+            },
+        },
+        LockRefusal::Failed(source) => failed(&lock_path, "locked")(source),
+    })?;
+    let owner = format!("process {}", std::process::id());
+    lock.write_owner(&owner).map_err(failed(&lock_path, "written"))?;
     Ok(lock)
 }
 

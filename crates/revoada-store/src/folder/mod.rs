@@ -27,7 +27,6 @@ mod names;
 mod pinned;
 mod state;
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,6 +38,7 @@ use revoada_core::keyspace::{
     Revision,
 };
 use revoada_core::resource::{RESOURCE_PREFIX, ResourceRef, parse_key, stored};
+use revoada_net::locked_file::LockedFile;
 use serde::{Deserialize, Serialize};
 
 use self::disk::{FolderHandle, WriteFailed};
@@ -170,7 +170,7 @@ struct FolderFiles {
     /// Set once the content of the disk is unknown: another write could contradict it.
     broken: Option<String>,
     /// Released when it is closed.
-    _lock: File,
+    _lock: LockedFile,
 }
 
 impl Durability for FolderFiles {

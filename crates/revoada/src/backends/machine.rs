@@ -7,8 +7,8 @@
 //! not at all.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, TryLockError};
-use std::io::{self, Read as _, Seek as _, Write as _};
+use std::fs;
+use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,6 +20,7 @@ use parking_lot::RwLock;
 use revoada_core::declaration::BackendKind;
 use revoada_core::resource::{KindSelector, ResourceRef};
 use revoada_host::BackendFailure;
+use revoada_net::locked_file::{LockRefusal, LockedFile};
 use revoada_net::task;
 use revoada_store::{
     ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, HealthCheck, ListRequest, ReadOptions,
@@ -47,7 +48,7 @@ enum MachineBackendState<B> {
     /// Another node serves it, or it could not be opened; the reason.
     Elsewhere(String),
     /// This node serves it, as long as it holds the file.
-    Here { backend: Arc<B>, _lock: File },
+    Here { backend: Arc<B>, _lock: LockedFile },
 }
 
 impl<B: StoreBackend + 'static> MachineBackend<B> {
@@ -143,7 +144,7 @@ async fn wait<B: StoreBackend>(
 }
 
 enum MachineLockAttempt {
-    Ours(File),
+    Ours(LockedFile),
     /// The node that holds the lock, as it wrote itself into the file.
     Theirs(String),
 }
@@ -166,33 +167,18 @@ fn take(path: &Path, node: &str) -> Result<MachineLockAttempt, LockError> {
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
         made.map_err(failed)?;
     }
-    let opened = File::options()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(path);
-    let mut file = opened.map_err(failed)?;
-    match file.try_lock() {
-        Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            let mut owner = String::new();
-            // The lock is what counts; the name is only a help.
-            file.read_to_string(&mut owner).unwrap_or_default();
-            let owner = match owner.trim() {
-                "" => "another node".to_owned(),
-                owner => owner.to_owned(),
-            };
-            return Ok(MachineLockAttempt::Theirs(owner));
+    match LockedFile::open(path) {
+        Ok(lock) => {
+            let owner = format!("{node} (process {})", std::process::id());
+            lock.write_owner(&owner).map_err(failed)?;
+            Ok(MachineLockAttempt::Ours(lock))
         }
-        Err(TryLockError::Error(source)) => return Err(failed(source)),
+        Err(LockRefusal::Held { owner }) if owner.is_empty() => {
+            Ok(MachineLockAttempt::Theirs("another node".to_owned()))
+        }
+        Err(LockRefusal::Held { owner }) => Ok(MachineLockAttempt::Theirs(owner)),
+        Err(LockRefusal::Failed(source)) => Err(failed(source)),
     }
-    let written = file
-        .set_len(0)
-        .and_then(|()| file.rewind())
-        .and_then(|()| write!(file, "{node} (process {})", std::process::id()));
-    written.map_err(failed)?;
-    Ok(MachineLockAttempt::Ours(file))
 }
 
 /// Returns the lock file by which the nodes of this machine agree on the one that serves `what`.

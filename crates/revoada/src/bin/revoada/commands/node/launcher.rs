@@ -15,6 +15,7 @@ use revoada::node::rollout::{ChoiceStage, ProgramFolder, ProgramLauncher, addres
 use revoada_content::ContentAddress;
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
+use revoada_net::locked_file::{LockRefusal, LockedFile};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -117,7 +118,7 @@ pub async fn launch(folder: PathBuf, config: &Path) -> Result<LaunchOutcome, Cli
 }
 
 fn is_locked(path: &Path) -> bool {
-    File::open(path).is_ok_and(|file| matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)))
+    File::open(path).is_ok_and(|file| matches!(LockedFile::take(file), Err(LockRefusal::Held { .. })))
 }
 
 /// Returns the error of a node whose launcher runs already.

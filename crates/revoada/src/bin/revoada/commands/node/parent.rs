@@ -3,12 +3,13 @@
 //! It counts looks instead of time, so a machine that was suspended fails no trial. Outside a trial it only passes signals
 //! and the exit code on. Rejected: restarting the node after other failures too, which is the task of systemd.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::time::Duration;
 
 use revoada::node::rollout::{ChoiceStage, ProgramChoice, ProgramFolder, silence_max, trial_time_max};
 use revoada_core::error::ErrorKind;
+use revoada_net::locked_file::{LockRefusal, LockedFile};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process};
 use tokio::signal::unix::{self, SignalKind, signal};
 
@@ -76,22 +77,16 @@ pub async fn run(launcher: &NodeLauncher) -> CommandOutcome {
 }
 
 /// Locks the launcher's file, and writes the process id into it; none if another process has it.
-fn lock(programs: &ProgramFolder) -> io::Result<Option<File>> {
-    let mut options = OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(programs.launcher_pid())?;
-    match file.try_lock() {
-        Ok(()) => {}
-        Err(fs::TryLockError::WouldBlock) => return Ok(None),
-        Err(fs::TryLockError::Error(error)) => return Err(error),
-    }
-    if let Err(error) = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())) {
+fn lock(programs: &ProgramFolder) -> io::Result<Option<LockedFile>> {
+    let lock = match LockedFile::open(&programs.launcher_pid()) {
+        Ok(lock) => lock,
+        Err(LockRefusal::Held { .. }) => return Ok(None),
+        Err(LockRefusal::Failed(error)) => return Err(error),
+    };
+    if let Err(error) = lock.write_owner(&std::process::id().to_string()) {
         tracing::warn!(%error, "cannot write the process id of the node's parent");
     }
-    Ok(Some(file))
+    Ok(Some(lock))
 }
 
 fn describe(status: WaitStatus) -> String {
