@@ -8,7 +8,7 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use protobuf::well_known_types::Any;
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
 use redb::{ReadableDatabase, ReadableTable, TableDefinition};
-use storage_bench::log::{LogEngine, LogEntry, LogOptions};
+use revoada_mesh::log::{LogEngine, LogEntry, RaftLogOptions};
 
 use crate::Error;
 
@@ -28,11 +28,26 @@ pub struct Candidate {
 
 pub fn candidates() -> Vec<Candidate> {
     vec![
-        Candidate { name: "ours, a call per group", open: |folder| Ok(Box::new(Ours::open(folder, false)?)) },
-        Candidate { name: "ours, a call per entry", open: |folder| Ok(Box::new(Ours::open(folder, true)?)) },
-        Candidate { name: "raft-engine 0.4.2", open: |folder| Ok(Box::new(RaftEngine::open(folder)?)) },
-        Candidate { name: "fjall 3.1", open: |folder| Ok(Box::new(Fjall::open(folder)?)) },
-        Candidate { name: "redb 4.6", open: |folder| Ok(Box::new(Redb::open(folder)?)) },
+        Candidate {
+            name: "ours, a call per group",
+            open: |folder| Ok(Box::new(Ours::open(folder, false)?)),
+        },
+        Candidate {
+            name: "ours, a call per entry",
+            open: |folder| Ok(Box::new(Ours::open(folder, true)?)),
+        },
+        Candidate {
+            name: "raft-engine 0.4.2",
+            open: |folder| Ok(Box::new(RaftEngine::open(folder)?)),
+        },
+        Candidate {
+            name: "fjall 3.1",
+            open: |folder| Ok(Box::new(Fjall::open(folder)?)),
+        },
+        Candidate {
+            name: "redb 4.6",
+            open: |folder| Ok(Box::new(Redb::open(folder)?)),
+        },
     ]
 }
 
@@ -44,7 +59,10 @@ struct Ours {
 
 impl Ours {
     fn open(folder: &Path, one_by_one: bool) -> Result<Self, Error> {
-        Ok(Self { engine: LogEngine::open(folder, LogOptions::default())?.0, one_by_one })
+        Ok(Self {
+            engine: LogEngine::open(folder, RaftLogOptions::default())?.0,
+            one_by_one,
+        })
     }
 }
 
@@ -53,7 +71,10 @@ impl Log for Ours {
         let (sender, done) = channel();
         let mut entries: Vec<_> = (first..)
             .zip(payloads)
-            .map(|(index, payload)| LogEntry { index, payload: Bytes::from(payload) })
+            .map(|(index, payload)| LogEntry {
+                index,
+                payload: Bytes::from(payload),
+            })
             .collect();
         if self.one_by_one {
             for entry in entries.drain(..) {
@@ -95,8 +116,15 @@ impl RaftEngine {
     fn open(folder: &Path) -> Result<Self, Error> {
         let dir = folder.to_str().ok_or("the folder is not UTF-8")?.to_owned();
         // Nothing here compresses, so trying to would only slow it down.
-        let config = Config { dir, batch_compression_threshold: ReadableSize(0), ..Config::default() };
-        Ok(Self { engine: Engine::open(config)?, batch: LogBatch::default() })
+        let config = Config {
+            dir,
+            batch_compression_threshold: ReadableSize(0),
+            ..Config::default()
+        };
+        Ok(Self {
+            engine: Engine::open(config)?,
+            batch: LogBatch::default(),
+        })
     }
 }
 
@@ -106,7 +134,10 @@ impl Log for RaftEngine {
             .zip(payloads)
             .map(|(index, payload)| {
                 let value = [index.to_be_bytes().as_slice(), &payload].concat();
-                Any { value, ..Any::default() }
+                Any {
+                    value,
+                    ..Any::default()
+                }
             })
             .collect();
         self.batch.add_entries::<Indexed>(1, &entries)?;
@@ -143,7 +174,9 @@ impl Log for Fjall {
     }
 
     fn last_index(&self) -> Result<u64, Error> {
-        let Some(last) = self.log.last_key_value() else { return Ok(0) };
+        let Some(last) = self.log.last_key_value() else {
+            return Ok(0);
+        };
         let key = last.key()?;
         Ok(key.first_chunk().map_or(0, |index| u64::from_be_bytes(*index)))
     }
@@ -157,7 +190,9 @@ struct Redb {
 
 impl Redb {
     fn open(folder: &Path) -> Result<Self, Error> {
-        Ok(Self { database: redb::Database::create(folder.join("log.redb"))? })
+        Ok(Self {
+            database: redb::Database::create(folder.join("log.redb"))?,
+        })
     }
 }
 

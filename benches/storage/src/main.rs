@@ -25,8 +25,13 @@ const REOPENED: (u64, usize, u64) = (100_000, 1024, 256);
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
-    let folder = arguments.next().map_or_else(|| PathBuf::from("storage-bench-data"), PathBuf::from);
-    let seconds = arguments.next().and_then(|text| text.to_str()?.parse().ok()).unwrap_or(4);
+    let folder = arguments
+        .next()
+        .map_or_else(|| PathBuf::from("storage-bench-data"), PathBuf::from);
+    let seconds = arguments
+        .next()
+        .and_then(|text| text.to_str()?.parse().ok())
+        .unwrap_or(4);
     match run(&folder, Duration::from_secs(seconds)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -37,7 +42,11 @@ fn main() -> ExitCode {
 }
 
 fn run(folder: &Path, cell: Duration) -> Result<(), Error> {
-    println!("in {}, {} s a cell, {TURNS} turns each", folder.display(), cell.as_secs());
+    println!(
+        "in {}, {} s a cell, {TURNS} turns each",
+        folder.display(),
+        cell.as_secs()
+    );
     println!();
     println!("| engine | bytes | group | durable entries/s | groups/s | p50 ms | p99 ms | max ms |");
     println!("|---|---|---|---|---|---|---|---|");
@@ -140,7 +149,10 @@ struct Payloads {
 
 impl Payloads {
     fn new(bytes: usize) -> Self {
-        Self { bytes, state: 0x9e37_79b9_7f4a_7c15 }
+        Self {
+            bytes,
+            state: 0x9e37_79b9_7f4a_7c15,
+        }
     }
 
     fn take(&mut self, count: u64) -> Vec<Vec<u8>> {
@@ -174,7 +186,11 @@ fn size_of(folder: &Path) -> Result<u64, Error> {
     let mut bytes = 0;
     for file in std::fs::read_dir(folder)? {
         let file = file?;
-        bytes += if file.file_type()?.is_dir() { size_of(&file.path())? } else { file.metadata()?.blocks() * 512 };
+        bytes += if file.file_type()?.is_dir() {
+            size_of(&file.path())?
+        } else {
+            file.metadata()?.blocks() * 512
+        };
     }
     Ok(bytes)
 }

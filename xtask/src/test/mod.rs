@@ -75,7 +75,7 @@ impl TestRunPlan {
 
     /// Returns true for a long run, unless it is limited to steps that build their own programs.
     fn needs_release(&self) -> bool {
-        self.length == TestRunLength::Long && !self.is_limited_to(&[PLANTED_BUGS, PACKAGES])
+        self.length == TestRunLength::Long && !self.is_limited_to(&[PLANTED_BUGS, PACKAGES, STORAGE_BENCHMARK])
     }
 
     /// Returns true if the user asked for nothing but these steps or their parts.
@@ -100,13 +100,17 @@ const PLANTED_BUGS: &str = "planted bugs";
 /// The prefix of the steps that build and install the packages.
 const PACKAGES: &str = "packages";
 
+/// The step that compiles `benches/storage`, which no build of the workspace includes.
+const STORAGE_BENCHMARK: &str = "the storage benchmark";
+
 /// The step that runs etcd's end-to-end tests.
 const ETCDS_OWN_TESTS: &str = "etcd's own tests";
 
 /// The steps that only a long run has, besides its long tests.
-const LONG_STEPS: [&str; 5] = [
+const LONG_STEPS: [&str; 6] = [
     PLANTED_BUGS,
     PACKAGES,
+    STORAGE_BENCHMARK,
     MANUAL_IN_CLONE,
     "long runs",
     "Kubernetes' own tests",
@@ -205,6 +209,11 @@ fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
         |report| suites.planted_bugs(report),
     )?;
     packages::check(report, &suites.target)?;
+    step(report, STORAGE_BENCHMARK, || {
+        let arguments = ["check", "--manifest-path", "benches/storage/Cargo.toml"];
+        let status = cargo::command(&suites.target.join("storage-bench"), &arguments).status();
+        Ok(passed(status.context("cargo check does not start")?.success()))
+    })?;
     let Some(binary) = &suites.release else { return Ok(()) };
     manual_step(report, MANUAL_IN_CLONE, || docs::check_in_clone(binary, &suites.target))?;
     step(report, "long runs", || Ok(passed(long::run(binary)?)))?;
