@@ -19,7 +19,7 @@ use parking_lot::RwLock;
 use revoada_core::topology::TopologyStrategy;
 use revoada_mesh::keyspace::{EntropySource, WallClock};
 use revoada_mesh::log::RaftLogOptions;
-use revoada_net::locked_file::LockedFile;
+use revoada_store::locked_file::LockedFile;
 use revoada_store::{ClusterAdmin, StoreBackend};
 use tokio_util::sync::CancellationToken;
 

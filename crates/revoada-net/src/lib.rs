@@ -9,7 +9,6 @@ pub mod durable_file;
 pub mod handshake;
 pub mod http_client;
 pub mod listener;
-pub mod locked_file;
 pub mod outbound_url;
 pub mod ssh;
 pub mod task;

@@ -25,6 +25,9 @@ mod keyspace_backend;
 mod kubernetes_config;
 pub mod limits;
 mod local;
+// For revoada's own crates. In `revoada-net` it would bring TLS and HTTP into this one.
+#[doc(hidden)]
+pub mod locked_file;
 mod log_options;
 mod memory;
 mod mirror;

@@ -210,7 +210,7 @@ fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     )?;
     packages::check(report, &suites.target)?;
     step(report, STORAGE_BENCHMARK, || {
-        let arguments = ["check", "--manifest-path", "benches/storage/Cargo.toml"];
+        let arguments = ["check", "--locked", "--manifest-path", "benches/storage/Cargo.toml"];
         let status = cargo::command(&suites.target.join("storage-bench"), &arguments).status();
         Ok(passed(status.context("cargo check does not start")?.success()))
     })?;

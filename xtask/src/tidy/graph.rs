@@ -22,7 +22,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("jsonpath-rust", &[]),
     ("revoada-attest", &[]),
     ("revoada-core", &["revoada-attest"]),
-    ("revoada-store", &["revoada-net", "revoada-core"]),
+    ("revoada-store", &["revoada-core"]),
     ("revoada-net", &[]),
     ("revoada-supervise", &["revoada-net", "revoada-core"]),
     (

@@ -11,8 +11,8 @@ use revoada_attest::NodeKey;
 use revoada_core::genesis::Genesis;
 use revoada_core::topology::TopologyStrategy;
 use revoada_net::durable_file::{self, FileReaders};
-use revoada_net::locked_file::{LockRefusal, LockedFile};
 use revoada_node::untrusted::UntrustedMembership;
+use revoada_store::locked_file::{LockRefusal, LockedFile};
 
 use super::REMOVED_FILE;
 use crate::access::ACCESS_FILE;

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use revoada_core::limits::{LOG_ENTRY_BYTES_MAX, LOG_METADATA_BYTES_MAX};
-use revoada_net::locked_file::LockedFile;
+use revoada_store::locked_file::LockedFile;
 
 use super::disk::LogFolder;
 use super::driven::DrivenLog;

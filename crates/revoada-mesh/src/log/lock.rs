@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use revoada_net::locked_file::{LockRefusal, LockedFile};
+use revoada_store::locked_file::{LockRefusal, LockedFile};
 
 use super::error::LogOpenError;
 

@@ -6,12 +6,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use revoada_core::Digest;
-use revoada_net::locked_file::{LockRefusal, LockedFile};
 use rustix::fs::OFlags;
 
 use super::line::{AuditLine, NOTHING_BEFORE, digest};
 use super::record::AuditRecord;
 use crate::limits::AUDIT_LINE_BYTES_MAX;
+use crate::locked_file::{LockRefusal, LockedFile};
 
 /// Error of opening an audit log.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,6 @@ use std::path::Path;
 use revoada_core::keyspace::{KeyEntry, KeyVersion, KeyspaceView, NO_LEASE};
 use revoada_core::limits::DOCUMENT_BYTES_MAX;
 use revoada_core::resource::{Resource, key, stored};
-use revoada_net::locked_file::{LockRefusal, LockedFile};
 use rustix::fs::FileType;
 use serde::Deserialize;
 
@@ -16,6 +15,7 @@ use super::error::OpenFolderError;
 use super::file::{LINE_BYTES_MAX, ResourceFile};
 use super::names::{ResourceFilePath, SUFFIX, TEMPORARY};
 use super::state::{FILE, FILE_TEMPORARY, FORMAT, FolderState, RESOURCES};
+use crate::locked_file::{LockRefusal, LockedFile};
 
 /// The file that the process holds locked while it uses the folder.
 const LOCK: &str = "lock";

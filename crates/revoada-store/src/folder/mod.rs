@@ -38,7 +38,6 @@ use revoada_core::keyspace::{
     Revision,
 };
 use revoada_core::resource::{RESOURCE_PREFIX, ResourceRef, parse_key, stored};
-use revoada_net::locked_file::LockedFile;
 use serde::{Deserialize, Serialize};
 
 use self::disk::{FolderHandle, WriteFailed};
@@ -51,6 +50,7 @@ use crate::error::{Exhausted, OutcomeUnknown, Unavailable};
 use crate::keyspace::{Consistency, Keyspace, KeyspaceError};
 use crate::keyspace_backend::KeyspaceBackend;
 use crate::local::{Durability, LocalKeyspace};
+use crate::locked_file::LockedFile;
 
 pub use error::OpenFolderError;
 
@@ -169,7 +169,6 @@ struct FolderFiles {
     state: FolderState,
     /// Set once the content of the disk is unknown: another write could contradict it.
     broken: Option<String>,
-    /// Released when it is closed.
     _lock: LockedFile,
 }
 

@@ -20,8 +20,8 @@ use parking_lot::RwLock;
 use revoada_core::declaration::BackendKind;
 use revoada_core::resource::{KindSelector, ResourceRef};
 use revoada_host::BackendFailure;
-use revoada_net::locked_file::{LockRefusal, LockedFile};
 use revoada_net::task;
+use revoada_store::locked_file::{LockRefusal, LockedFile};
 use revoada_store::{
     ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, HealthCheck, ListRequest, ReadOptions,
     ResourcePage, RestoreResult, SnapshotResult, StoreBackend, StoreError, StoredResource, WatchRequest, WatchStream,

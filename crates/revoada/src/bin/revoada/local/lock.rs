@@ -1,7 +1,7 @@
 //! One `up` at a time in one folder.
 
 use revoada_core::error::ErrorKind;
-use revoada_net::locked_file::{LockRefusal, LockedFile};
+use revoada_store::locked_file::{LockRefusal, LockedFile};
 
 use super::folder::LocalClusterFolder;
 use crate::failure::CliError;

@@ -15,7 +15,7 @@ use revoada::node::rollout::{ChoiceStage, ProgramFolder, ProgramLauncher, addres
 use revoada_content::ContentAddress;
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
-use revoada_net::locked_file::{LockRefusal, LockedFile};
+use revoada_store::locked_file::{LockRefusal, LockedFile};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use revoada::node::rollout::{ChoiceStage, ProgramChoice, ProgramFolder, silence_max, trial_time_max};
 use revoada_core::error::ErrorKind;
-use revoada_net::locked_file::{LockRefusal, LockedFile};
+use revoada_store::locked_file::{LockRefusal, LockedFile};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process};
 use tokio::signal::unix::{self, SignalKind, signal};
 
