@@ -56,9 +56,9 @@ fn core_mhz(cpuinfo: &str) -> u64 {
     mhz.filter(|mhz| *mhz > 0).unwrap_or(DEFAULT_MHZ)
 }
 
-/// Returns the architecture by Go's name.
-fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
+/// Returns Go's name of an architecture, which Nomad and images use.
+pub(crate) fn go_architecture(name: &str) -> &str {
+    match name {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         "x86" => "386",
@@ -91,7 +91,7 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
     let measured = [
         ("kernel.version", own(system.release().to_str().ok())),
         ("kernel.arch", own(system.machine().to_str().ok())),
-        ("cpu.arch", architecture().to_owned()),
+        ("cpu.arch", go_architecture(std::env::consts::ARCH).to_owned()),
         ("cpu.numcores", cores.to_string()),
         ("cpu.reservablecores", cores.to_string()),
         ("cpu.frequency", mhz.to_string()),

@@ -9,6 +9,7 @@ use super::engine::EngineClient;
 use super::invalid;
 use super::private_images::MARK_PREFIX;
 use crate::driver::TaskSetupError;
+use crate::fingerprint::go_architecture;
 
 /// The longest name of an image.
 const NAME_BYTES_MAX: usize = 512;
@@ -104,6 +105,8 @@ impl ImageName {
 pub(super) struct PresentImage {
     /// Its id.
     pub id: String,
+    /// The architecture of its programs, by Go's name. Empty if it names none.
+    pub architecture: String,
     /// The signal that stops its containers.
     pub stop_signal: String,
     /// Its names with tags, and then those with digests.
@@ -115,6 +118,11 @@ pub(super) struct PresentImage {
 }
 
 impl PresentImage {
+    /// Returns true if its programs are for this architecture, or it names none.
+    pub fn runs_on(&self, architecture: &str) -> bool {
+        self.architecture.is_empty() || go_architecture(&self.architecture) == go_architecture(architecture)
+    }
+
     /// Returns the repositories of its names.
     pub fn repositories(&self) -> impl Iterator<Item = String> {
         let names = self.tags.iter().filter_map(|tag| ImageName::parse(tag).ok());
@@ -124,15 +132,15 @@ impl PresentImage {
 
 /// Returns an image if the engine has it.
 pub(super) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<PresentImage>, TaskSetupError> {
-    let format = "--format={{.Id}} {{json .RepoTags}} {{json .RepoDigests}} {{json .Config}}";
+    let format = "--format={{.Id}} {{.Architecture}} {{json .RepoTags}} {{json .RepoDigests}} {{json .Config}}";
     let question = ["image", "inspect", format, name];
     let answer = match engine.ask(&question).await {
         Ok(answer) => answer,
         Err(error) if error.mentions(&["no such image", "image not known", "no such object"]) => return Ok(None),
         Err(error) => return Err(error.during(&format!("look for the image {name}"))),
     };
-    let mut parts = answer.splitn(4, ' ');
-    let [id, tags, digests, config] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+    let mut parts = answer.splitn(5, ' ');
+    let [id, architecture, tags, digests, config] = std::array::from_fn(|_| parts.next().unwrap_or_default());
     let names = |list| serde_json::from_str::<Vec<String>>(list).unwrap_or_default();
     let config: Value = serde_json::from_str(config).unwrap_or_default();
     // podman would fill in such a variable, or with `*` all of them, from the node's environment.
@@ -150,6 +158,7 @@ pub(super) async fn inspect(engine: &EngineClient, name: &str) -> Result<Option<
     let folders = config["Volumes"].as_object().into_iter().flatten();
     Ok(Some(PresentImage {
         id: id.to_owned(),
+        architecture: architecture.to_owned(),
         stop_signal,
         tags: [names(tags), names(digests)].concat(),
         data_folders: folders.map(|(folder, _)| folder.clone()).collect(),

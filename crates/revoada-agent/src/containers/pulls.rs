@@ -1,8 +1,8 @@
 //! Pulls of images.
 //!
 //! The cluster's registry is asked for a tag at each start, and the present image is used while it cannot answer. Any other
-//! image that is present is used as it is, so that a restart needs no registry. Tasks that need the same image wait for one
-//! pull. Rejected: letting `create` pull, which has no progress and no time limit of its own.
+//! image that is present for the task's architecture is used as it is, so that a restart needs no registry. Tasks that need
+//! the same image wait for one pull. Rejected: letting `create` pull, which has no progress and no time limit of its own.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -113,12 +113,20 @@ impl ImagePulls {
             platform: platform(options).map_err(invalid)?,
         };
         let present = if is_forced { None } else { Box::pin(pull.find()).await? };
+        // A name stands for one image on a machine, which another task may have pulled for another architecture.
+        let architecture = options.text("arch").map_err(invalid)?;
+        let is_from_registry = source.name.registry != "localhost" && !source.name.is_id() && archive.is_none();
+        let is_foreign = |present: &PresentImage| {
+            is_from_registry && !present.runs_on(architecture.as_deref().unwrap_or(std::env::consts::ARCH))
+        };
         if let Some(present) = present
             .as_ref()
-            .filter(|present| !may_have_moved || present.is_built_here)
+            .filter(|present| present.is_built_here || !(may_have_moved || is_foreign(present)))
         {
             return Ok(present.clone());
         }
+        // Without `arch`, a foreign image may be the only one of its name, and run in an emulator.
+        let present = present.filter(|present| architecture.is_none() || !is_foreign(present));
         let limit = pull_time(options).map_err(invalid)?;
         if let Some(file) = archive {
             return Box::pin(pull.load(&file, limit)).await;

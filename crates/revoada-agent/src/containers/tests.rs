@@ -22,7 +22,7 @@ const ENGINE_SCRIPT: &str = r#"#!/bin/sh
 cd "$HOME"; echo "$*" >> calls
 case $1 in
 info) echo '{"host": {"cgroupControllers": ["cpu", "memory"]}, "version": {"Version": "4.3.1"}}';;
-image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo "IMAGE $(cat tags || echo null) []" '{"StopSignal": "quit"'"$(cat present)}";;
+image) [ -e present ] || { echo 'Error: image not known' >&2; exit 125; }; echo "IMAGE $(cat architecture) $(cat tags || echo null) []" '{"StopSignal": "quit"'"$(cat present)}";;
 pull) cat "$DOCKER_CONFIG/config.json" > credentials; while [ -e held ]; do sleep 0.01; done
     [ -e refusal ] && { cat refusal >&2; exit 125; }; : > present;;
 create) for word; do case $word in --env-file=*) cat "${word#*=}" > variables;; esac; done; env > inherited; echo ID;;

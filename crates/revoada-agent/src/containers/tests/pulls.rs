@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 use super::*;
 use crate::LoopbackRegistry;
 use crate::containers::sources::is_held_by;
+use crate::fingerprint::go_architecture;
 
 /// Returns a machine whose cluster mirrors `docker.io`, the port of its registry, and the task that answers there.
 async fn with_registry() -> (TestMachine, u16, JoinHandle<()>) {
@@ -82,6 +83,27 @@ async fn tasks_that_start_during_a_pull_use_its_image_if_the_platform_is_the_sam
     let (usual, arm) = (json!({}), json!({"arch": "arm64"}));
     assert_eq!(pulls_of_three_tasks(&TestMachine::scripted(), &usual, &usual).await, 1);
     assert_eq!(pulls_of_three_tasks(&TestMachine::scripted(), &arm, &usual).await, 2);
+}
+
+#[tokio::test]
+async fn an_image_that_is_present_for_another_architecture_is_pulled_again() {
+    let machine = TestMachine::scripted();
+    let pulls = async |present: &str, config: Value| {
+        machine.write("architecture", present);
+        let before = machine.calls("pull").len();
+        let started = start(&machine, config).await;
+        started.map(|_| machine.calls("pull").len() - before).ok()
+    };
+    let own = go_architecture(std::env::consts::ARCH);
+    assert_eq!(pulls(own, json!({})).await, Some(0));
+    assert_eq!(pulls("arm64", json!({"arch": "aarch64"})).await, Some(0));
+    assert_eq!(pulls("s390x", json!({"image": "localhost/built"})).await, Some(0));
+    assert_eq!(pulls(own, json!({"arch": "s390x"})).await, Some(1));
+    assert_eq!(pulls("s390x", json!({})).await, Some(1));
+
+    machine.write("refusal", "Error: connection refused");
+    assert_eq!(pulls(own, json!({"arch": "s390x"})).await, None);
+    assert_eq!(pulls("s390x", json!({})).await, Some(1));
 }
 
 #[tokio::test]
