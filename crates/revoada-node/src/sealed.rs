@@ -59,6 +59,15 @@ impl SealedSecret {
         Ok(Self { boxes })
     }
 
+    /// Seals the secret to those of these nodes that have no copy, with the key of a node that has one.
+    pub fn share(&mut self, holder: &NodeKey, nodes: &BTreeSet<NodeId>) -> Result<(), SealError> {
+        let secret: serde_json::Value = self.open(holder)?;
+        let new = nodes.iter().filter(|node| !self.boxes.contains_key(node));
+        let new = Self::seal_each(new.map(|node| (*node, &secret)))?;
+        self.boxes.extend(new.boxes);
+        Ok(())
+    }
+
     /// Decrypts the copy of the node that has this key.
     pub fn open<T: DeserializeOwned>(&self, key: &NodeKey) -> Result<T, SealError> {
         let sealed = self.boxes.get(&key.id()).ok_or(SealError::NotForMe)?;
@@ -110,5 +119,20 @@ mod tests {
         let mut moved = sealed.clone();
         moved.boxes.insert(node(3).id(), sealed.boxes[&node(1).id()].clone());
         assert!(matches!(moved.open::<String>(&node(3)), Err(SealError::Damaged)));
+    }
+
+    #[test]
+    fn sharing_encrypts_only_for_the_nodes_without_a_copy() {
+        let before = SealedSecret::seal(&"PRIVATE KEY", &BTreeSet::from([node(1).id(), node(2).id()])).unwrap();
+        let (mut shared, all) = (
+            before.clone(),
+            BTreeSet::from([1, 2, 3].map(|number| node(number).id())),
+        );
+        assert!(matches!(shared.share(&node(3), &all), Err(SealError::NotForMe)));
+        shared.share(&node(1), &all).unwrap();
+        assert_eq!(shared.open::<String>(&node(3)).unwrap(), "PRIVATE KEY");
+        // Each encryption gives other bytes.
+        shared.boxes.remove(&node(3).id());
+        assert_eq!(shared, before);
     }
 }

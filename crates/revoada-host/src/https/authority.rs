@@ -103,7 +103,7 @@ impl StoredHttpsAuthority {
     ) -> Result<Self, HttpsCertificateError> {
         let present = match present {
             Some(mut present) if change == HttpsAuthorityChange::Share => {
-                present.key = SealedSecret::seal(&present.key.open::<String>(me)?, members)?;
+                present.key.share(me, members)?;
                 return Ok(present);
             }
             other => other,
