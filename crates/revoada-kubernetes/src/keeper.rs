@@ -23,6 +23,7 @@ use revoada_core::payloads::{KUBE_APISERVER, ProgramState};
 use revoada_core::roles::NodeRecord;
 use revoada_mesh::consensus::{Consensus, LinearizableReadError, ProposeError};
 use revoada_mesh::runtime::Runtime;
+use revoada_net::task;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -496,7 +497,25 @@ async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
         Some((revision, Err(_))) => revision,
         None => 0,
     };
-    let keys = keys(host)?;
+    let (keys, now) = (keys(host)?, host.now());
+    // The work grows with the cluster, and this node has to go on leading meanwhile.
+    let sealed = task::blocking(move || seal_admissions(&keys, &members, now)).await?;
+    let made = SealedBootstrapCredentials {
+        made_ms: now_ms,
+        by_changed_ms,
+        has_dns: true,
+        sealed,
+    };
+    replace_value(&host.consensus, space::KUBERNETES_NODES, revision, &made, None).await?;
+    Ok(())
+}
+
+/// Creates the bootstrap credentials of each member, given with its name, and seals them to it.
+fn seal_admissions(
+    keys: &KubernetesKeys,
+    members: &[(NodeId, String)],
+    now: SystemTime,
+) -> Result<SealedSecret, KeysError> {
     let certified = |user: String, group: Option<&str>| -> Result<String, KeysError> {
         let subject = CertificateSubject {
             user,
@@ -505,7 +524,7 @@ async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
         };
         let key = KeyPair::generate()?;
         let valid = limits::KUBERNETES_LEAF_VALID;
-        let cert = keys.signers.cluster.certify(&subject, &key, host.now(), valid)?;
+        let cert = keys.signers.cluster.certify(&subject, &key, now, valid)?;
         Ok(cert + &key.serialize_pem())
     };
     let admission = |name: &str| -> Result<BootstrapCredentials, KeysError> {
@@ -518,15 +537,7 @@ async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
         })
     };
     let each = members.iter().map(|(id, name)| Ok((*id, admission(name)?)));
-    let each = each.collect::<Result<Vec<_>, KeysError>>()?;
-    let made = SealedBootstrapCredentials {
-        made_ms: now_ms,
-        by_changed_ms,
-        has_dns: true,
-        sealed: SealedSecret::seal_each(each).map_err(KeysError::from)?,
-    };
-    replace_value(&host.consensus, space::KUBERNETES_NODES, revision, &made, None).await?;
-    Ok(())
+    Ok(SealedSecret::seal_each(each.collect::<Result<Vec<_>, KeysError>>()?)?)
 }
 
 /// Begins a rotation as an operator's request to this node does, and checks that it has begun here.
