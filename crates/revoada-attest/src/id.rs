@@ -71,16 +71,13 @@ macro_rules! fixed_bytes {
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
                 let refused = || ParseHexError { what: $what, bytes: $bytes, given: text.chars().take(160).collect() };
-                if text.len() != $bytes * 2 || !text.is_ascii() {
+                if text.len() != $bytes * 2 {
                     return Err(refused());
                 }
+                let digit = |letter: u8| char::from(letter).to_digit(16).map(|value| value as u8).ok_or_else(refused);
                 let mut bytes = [0; $bytes];
-                for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks(2)) {
-                    let digits = std::str::from_utf8(pair).map_err(|_| refused())?;
-                    if !pair.iter().all(u8::is_ascii_hexdigit) {
-                        return Err(refused());
-                    }
-                    *byte = u8::from_str_radix(digits, 16).map_err(|_| refused())?;
+                for (byte, [high, low]) in bytes.iter_mut().zip(text.as_bytes().as_chunks().0) {
+                    *byte = digit(*high)? << 4 | digit(*low)?;
                 }
                 Ok(Self(bytes))
             }
@@ -149,5 +146,22 @@ impl From<u64> for NodeId {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&number.to_be_bytes());
         Self(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_hex_digits_of_the_right_number_are_an_id() {
+        let id = NodeId::from_bytes(std::array::from_fn(|index| index as u8 * 8 + 3));
+        let text = id.to_string();
+        assert!(text.starts_with("030b131b") && text.ends_with("f3fb"), "{text}");
+        assert_eq!(text.parse::<NodeId>().unwrap(), id);
+        assert_eq!(text.to_uppercase().parse::<NodeId>().unwrap(), id);
+        for first in ["", "0", "000", "+1", "0g", " 1", "é"] {
+            assert!(format!("{first}{}", &text[2..]).parse::<NodeId>().is_err(), "{first:?}");
+        }
     }
 }
