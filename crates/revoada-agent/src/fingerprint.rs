@@ -61,7 +61,8 @@ pub(crate) fn go_architecture(name: &str) -> &str {
     match name {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
-        "x86" => "386",
+        "x86" | "i386" => "386",
+        "armhf" | "armel" => "arm",
         other => other,
     }
 }

@@ -134,10 +134,11 @@ impl ImagePulls {
         if present.is_none() {
             progress("Downloading image".to_owned());
         }
+        let foreign = present.clone().filter(|_| !may_have_moved);
         tokio::select! {
             result = Box::pin(Self::pull_in_turn(&pull, ticket, present, progress)) => result,
             never = report(&pull.output, progress) => match never {},
-            () = tokio::time::sleep(limit) => Err(recoverable(format!(
+            () = tokio::time::sleep(limit) => foreign.ok_or_else(|| recoverable(format!(
                 "Failed to pull `{name}` within {}; check the node's way to {}, or raise image_pull_timeout",
                 humantime::format_duration(limit),
                 source.name.registry

@@ -104,6 +104,9 @@ async fn an_image_that_is_present_for_another_architecture_is_pulled_again() {
     machine.write("refusal", "Error: connection refused");
     assert_eq!(pulls(own, json!({"arch": "s390x"})).await, None);
     assert_eq!(pulls("s390x", json!({})).await, Some(1));
+    machine.write("held", "");
+    assert!(pulls("s390x", json!({"image_pull_timeout": "1ms"})).await.is_some());
+    std::fs::remove_file(machine.home.path().join("held")).unwrap();
 }
 
 #[tokio::test]
