@@ -17,7 +17,7 @@ use hyper::{Method, Request, StatusCode};
 use rcgen::KeyPair;
 use revoada_core::limits;
 use revoada_net::http_client::{self, HttpCause, HttpFailure, KeptConnections};
-use revoada_net::tls;
+use revoada_net::{task, tls};
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -167,7 +167,9 @@ impl KubernetesClient {
         let answered = timeout(limits::KUBERNETES_ANSWER_MAX, asked).await;
         let (status, body) = answered.map_err(|error| silent(&error))??;
         if status.is_success() {
-            return serde_json::from_slice(&body).map_err(|error| silent(&error));
+            // The list of a large cluster's nodes has megabytes, and the leader reads it.
+            let parsed = task::blocking(move || serde_json::from_slice(&body)).await;
+            return parsed.map_err(|error| silent(&error));
         }
         let said: Value = serde_json::from_slice(&body).unwrap_or_default();
         Err(KubernetesClientError::Refused {
