@@ -10,7 +10,7 @@ use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_store::HealthCheck;
 
 use super::health::KubernetesApiHealth;
-use super::keeper::{self, KUBERNETES};
+use super::keeper::{self, BootstrapCredentialsCache, KUBERNETES};
 use super::passed::{self, ForwardedCallRoutes, PASSED_ON};
 use revoada_node::features::{ComponentApi, NodeFeature};
 
@@ -24,13 +24,15 @@ pub struct KubernetesFeature {
     pub passed_on: ForwardedCallRoutes,
     /// The cluster declares the Kubernetes API.
     pub is_declared: bool,
+    /// The credentials that it hands out while it leads.
+    pub admissions: BootstrapCredentialsCache,
 }
 
 #[async_trait]
 impl NodeFeature for KubernetesFeature {
     fn answer(&self, verb: u8, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
         match verb {
-            KUBERNETES => Some(ready(keeper::tell(&self.consensus, body)).boxed()),
+            KUBERNETES => Some(ready(keeper::tell(&self.consensus, &self.admissions, body)).boxed()),
             PASSED_ON => Some(passed::answer(&self.passed_on, body)),
             _ => None,
         }

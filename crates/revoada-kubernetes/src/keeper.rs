@@ -34,7 +34,7 @@ use super::programs::KubernetesMinorVersion;
 use super::{KubernetesHost, dns, in_full};
 use revoada_node::FEATURE_VERBS;
 use revoada_node::sealed::{SealError, SealedSecret};
-use revoada_node::stored_value::{ReplaceValueError, read_value, replace_value};
+use revoada_node::stored_value::{ParsedValueCache, ReplaceValueError, read_value, replace_value};
 
 /// Number of the request to the leader of a node that runs Pods.
 pub(super) const KUBERNETES: u8 = FEATURE_VERBS[0];
@@ -87,6 +87,19 @@ struct SealedBootstrapCredentials {
     #[serde(default)]
     has_dns: bool,
     sealed: SealedSecret,
+}
+
+/// The bootstrap credentials of all members, as this node has last read them.
+#[derive(Clone, Default)]
+pub struct BootstrapCredentialsCache(Arc<ParsedValueCache<SealedBootstrapCredentials>>);
+
+impl BootstrapCredentialsCache {
+    fn read<R: Runtime>(
+        &self,
+        consensus: &Consensus<R>,
+    ) -> Option<(Revision, serde_json::Result<Arc<SealedBootstrapCredentials>>)> {
+        self.0.read(consensus, space::KUBERNETES_NODES)
+    }
 }
 
 /// The keys as they are stored: sealed, with their public properties.
@@ -218,13 +231,16 @@ pub(super) struct KubernetesNodeState {
 }
 
 /// Returns the leader's answer to the node with the id `to`.
-pub(super) fn tell<R: Runtime>(consensus: &Consensus<R>, to: &[u8]) -> Bytes {
-    let told = to.try_into().ok().map(|to| told(consensus, NodeId::from_bytes(to)));
+pub(super) fn tell<R: Runtime>(consensus: &Consensus<R>, cache: &BootstrapCredentialsCache, to: &[u8]) -> Bytes {
+    let told = to
+        .try_into()
+        .ok()
+        .map(|to| told(consensus, cache, NodeId::from_bytes(to)));
     serde_json::to_vec(&told).expect("addresses have ids as keys").into()
 }
 
-fn told<R: Runtime>(consensus: &Consensus<R>, to: NodeId) -> KubernetesNodeUpdate {
-    let admissions = rests::<SealedBootstrapCredentials, R>(consensus, space::KUBERNETES_NODES);
+fn told<R: Runtime>(consensus: &Consensus<R>, cache: &BootstrapCredentialsCache, to: NodeId) -> KubernetesNodeUpdate {
+    let admissions = cache.read(consensus);
     let admission = admissions.and_then(|(revision, found)| Some((revision, found.ok()?.sealed.for_node(to))));
     let addresses = consensus.read(|state| {
         let address = |record: &NodeRecord| {
@@ -248,7 +264,7 @@ fn told<R: Runtime>(consensus: &Consensus<R>, to: NodeId) -> KubernetesNodeUpdat
 /// Asks the leader periodically. Without a leader, the last answer stays.
 pub(super) async fn hear(host: Arc<KubernetesHost>, heard: watch::Sender<KubernetesNodeState>) {
     loop {
-        if let Some(told) = ask(host.consensus.clone(), host.me).await {
+        if let Some(told) = ask(host.consensus.clone(), host.admissions.clone(), host.me).await {
             heard.send_modify(|heard| heard.take_in(told, &host));
         }
         sleep(limits::KUBERNETES_NODES_LOOK).await;
@@ -256,10 +272,14 @@ pub(super) async fn hear(host: Arc<KubernetesHost>, heard: watch::Sender<Kuberne
 }
 
 /// Boxed, because only then does the compiler see that the future is `Send` for any runtime.
-fn ask<R: Runtime>(consensus: Consensus<R>, me: NodeId) -> BoxFuture<'static, Option<KubernetesNodeUpdate>> {
+fn ask<R: Runtime>(
+    consensus: Consensus<R>,
+    cache: BootstrapCredentialsCache,
+    me: NodeId,
+) -> BoxFuture<'static, Option<KubernetesNodeUpdate>> {
     Box::pin(async move {
         if consensus.view().leads {
-            return Some(told(&consensus, me));
+            return Some(told(&consensus, &cache, me));
         }
         let limit = Duration::from_millis(limits::STATUS_MS_MAX);
         let me = Bytes::copy_from_slice(me.as_bytes());
@@ -484,7 +504,7 @@ async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
         Some((_, resting)) => resting?.changed_ms,
         None => return Ok(()),
     };
-    let revision = match rests::<SealedBootstrapCredentials, _>(&host.consensus, space::KUBERNETES_NODES) {
+    let revision = match host.admissions.read(&host.consensus) {
         Some((revision, Ok(found))) => {
             let age = Duration::from_millis(now_ms.abs_diff(found.made_ms));
             let ids = members.iter().map(|(id, _)| *id).collect();

@@ -86,7 +86,7 @@ pub use config::KubernetesPlace;
 pub use doors::EtcdSocket;
 pub use feature::KubernetesFeature;
 #[cfg(feature = "testing")]
-pub use keeper::{begin_rotation, is_locked_out, put_keys_of};
+pub use keeper::{BootstrapCredentialsCache, begin_rotation, is_locked_out, put_keys_of};
 pub use kubeconfig::{KUBECONFIG_EXTENSION, KubeconfigMade};
 pub use logs::programs_with_logs;
 pub use passed::ForwardedCallRoutes;
@@ -271,6 +271,7 @@ impl Kubernetes {
             programs,
             servers: servers.clone(),
             heard,
+            admissions: BootstrapCredentialsCache::default(),
             consensus: parts.consensus,
             view: parts.view,
             fencing: parts.fencing,
@@ -368,6 +369,7 @@ struct KubernetesHost {
     servers: watch::Receiver<ApiServerAddresses>,
     /// The newest answer of the leader about the cluster.
     heard: watch::Receiver<KubernetesNodeState>,
+    admissions: BootstrapCredentialsCache,
     clock_ms: WallClock,
     /// Cancelled when the components have to stop.
     stopping: CancellationToken,

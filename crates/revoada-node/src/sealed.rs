@@ -77,11 +77,12 @@ impl SealedSecret {
         serde_json::from_slice(&text).map_err(|_| SealError::Damaged)
     }
 
-    /// Keeps only the copy of this node.
+    /// Returns only the copy of this node.
     #[must_use]
-    pub fn for_node(mut self, node: NodeId) -> Self {
-        self.boxes.retain(|holder, _| *holder == node);
-        self
+    pub fn for_node(&self, node: NodeId) -> Self {
+        let copy = self.boxes.get(&node).map(|sealed| (node, sealed.clone()));
+        let boxes = copy.into_iter().collect();
+        Self { boxes }
     }
 
     /// Returns the nodes that can open it.

@@ -1,6 +1,9 @@
 //! JSON values in the cluster's own part of the keyspace, each of which one writer at a time replaces whole.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use parking_lot::Mutex;
 use revoada_core::keyspace::{
     Compare, CompareRelation, CompareTarget, KeyRange, KeyspaceOperation, Revision, Txn, TxnOp,
 };
@@ -30,11 +33,47 @@ pub fn read_value<T: DeserializeOwned, R: Runtime>(
     consensus: &Consensus<R>,
     key: &[u8],
 ) -> Option<(Revision, serde_json::Result<T>)> {
-    let found = consensus.read(|state| {
+    read_bytes(consensus, key).map(|(revision, value)| (revision, serde_json::from_slice(&value)))
+}
+
+fn read_bytes<R: Runtime>(consensus: &Consensus<R>, key: &[u8]) -> Option<(Revision, Bytes)> {
+    consensus.read(|state| {
         let version = state.keyspace().get(key);
         version.map(|version| (version.mod_revision, version.value.clone()))
-    });
-    found.map(|(revision, value)| (revision, serde_json::from_slice(&value)))
+    })
+}
+
+/// Parses a value only when it has changed. A value with a part for each node needs that if each node asks the leader for
+/// its part: the leader's work would grow with the square of their number.
+pub struct ParsedValueCache<T>(Mutex<Option<(Bytes, Arc<T>)>>);
+
+impl<T> Default for ParsedValueCache<T> {
+    fn default() -> Self {
+        Self(Mutex::new(None))
+    }
+}
+
+impl<T: DeserializeOwned> ParsedValueCache<T> {
+    /// Reads a value as [`read_value`] does.
+    pub fn read<R: Runtime>(
+        &self,
+        consensus: &Consensus<R>,
+        key: &[u8],
+    ) -> Option<(Revision, serde_json::Result<Arc<T>>)> {
+        read_bytes(consensus, key).map(|(revision, value)| (revision, self.parse(value)))
+    }
+
+    /// Parses JSON, unless it is the same as in the last call.
+    pub fn parse(&self, json: Bytes) -> serde_json::Result<Arc<T>> {
+        let mut last = self.0.lock();
+        let parsed = match &*last {
+            // The keyspace returns the same memory for a value that has not changed.
+            Some((known, parsed)) if std::ptr::eq(&**known, &*json) || *known == json => parsed.clone(),
+            _ => Arc::new(serde_json::from_slice(&json)?),
+        };
+        *last = Some((json, parsed.clone()));
+        Ok(parsed)
+    }
 }
 
 /// Replaces a value and applies `besides` with it, unless it was changed since `revision`, which is 0 for a new key.
@@ -62,5 +101,21 @@ pub async fn replace_value<R: Runtime>(
         Ok(CommandResult::Keyspace(outcome)) => Ok(outcome.changed),
         Ok(_) => Ok(false),
         Err(refused) => Err(ReplaceValueError::Refused(refused.reason)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_parsed_again_only_after_a_change() {
+        let cache = ParsedValueCache::<Vec<u8>>::default();
+        let parse = |json: &str| cache.parse(Bytes::from(json.to_owned()));
+        let first = parse("[1]").unwrap();
+        assert!(Arc::ptr_eq(&first, &parse("[1]").unwrap()));
+        assert_eq!(*parse("[2]").unwrap(), [2]);
+        assert!(parse("[3").is_err());
+        assert_eq!(*parse("[1]").unwrap(), [1]);
     }
 }

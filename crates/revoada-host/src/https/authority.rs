@@ -144,10 +144,15 @@ impl StoredHttpsAuthority {
         Ok(CertificateSigner::of_cluster(&key, self.public.valid_until_ms)?)
     }
 
-    /// Keeps only the parts that concern this node.
-    pub fn for_node(mut self, node: NodeId) -> Self {
-        self.key = self.key.for_node(node);
-        self.rotation.nodes.retain(|other| *other == node);
-        self
+    /// Returns only the parts that concern this node.
+    pub fn for_node(&self, node: NodeId) -> Self {
+        Self {
+            public: self.public.clone(),
+            key: self.key.for_node(node),
+            rotation: RequestedHttpsRotation {
+                id: self.rotation.id.clone(),
+                nodes: self.rotation.nodes.get(&node).copied().into_iter().collect(),
+            },
+        }
     }
 }

@@ -25,6 +25,7 @@ use revoada_net::task;
 use revoada_node::FEATURE_VERBS;
 use revoada_node::features::{NodeFeature, NodeFeatures};
 use revoada_node::member::ClusterMember;
+use revoada_node::stored_value::ParsedValueCache;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -140,6 +141,8 @@ pub(crate) struct HttpsKeeper {
     authority: Mutex<Option<HttpsAuthority>>,
     /// The index of the record that this node has adopted; locked while it asks for a newer one.
     adopted: tokio::sync::Mutex<u64>,
+    /// The record that this node has last answered from.
+    answered: ParsedValueCache<StoredHttpsAuthority>,
     /// The last problem in the log, which is not repeated.
     warned: Mutex<String>,
 }
@@ -163,6 +166,7 @@ impl HttpsKeeper {
             authority: Mutex::new(certificates.as_ref().and_then(|node| node.issued().authority.clone())),
             certificates,
             adopted: tokio::sync::Mutex::new(0),
+            answered: ParsedValueCache::default(),
             warned: Mutex::default(),
         })
     }
@@ -407,7 +411,7 @@ impl HttpsKeeper {
                 let Some(committed) = self.consensus.read(|state| state.https_authority().cloned()) else {
                     return Ok(HttpsPeerAnswer::Done);
                 };
-                let record = serde_json::from_str::<StoredHttpsAuthority>(&committed.text);
+                let record = self.answered.parse(committed.text.clone().into());
                 let record = record.map_err(|error| HttpsRequestFailure::unavailable(&error))?;
                 Ok(HttpsPeerAnswer::Authority {
                     index: committed.index,

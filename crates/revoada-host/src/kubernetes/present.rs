@@ -6,7 +6,8 @@ use std::sync::Arc;
 use axum::Router;
 use revoada_core::genesis::Genesis;
 use revoada_kubernetes::{
-    EtcdSocket, ForwardedCallRoutes, KubernetesContext, KubernetesFeature, KubernetesPlace, KubernetesSettingsError,
+    BootstrapCredentialsCache, EtcdSocket, ForwardedCallRoutes, KubernetesContext, KubernetesFeature, KubernetesPlace,
+    KubernetesSettingsError,
 };
 use revoada_node::features::NodeFeatures;
 use revoada_node::fencing::{Fencing, FencingFeature};
@@ -57,6 +58,7 @@ pub(crate) fn features(
     is_declared: bool,
 ) -> NodeFeatures {
     let kubernetes = KubernetesFeature {
+        admissions: BootstrapCredentialsCache::default(),
         key: member.key().clone(),
         consensus: member.consensus().clone(),
         passed_on: passed_on.clone(),

@@ -3,6 +3,7 @@
 //! The order of the steps matters, and each comment here names the race that it excludes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_attest::NodeId;
@@ -163,7 +164,7 @@ impl<R: Runtime> Fencing<R> {
             let (revision, records) = self.records().unwrap_or_default();
             // The first session is granted before any leader has written its term.
             let led = match revision {
-                0 => records.apply(term, &FenceChange::Lead)?,
+                0 => Arc::new(records.apply(term, &FenceChange::Lead)?),
                 _ => records,
             };
             let next = led.apply(term, change)?;
@@ -311,7 +312,7 @@ impl<R: Runtime> Fencing<R> {
     }
 
     /// Returns the records with every change that was committed before the call.
-    async fn newest_records(&self) -> Result<FenceRecords, String> {
+    async fn newest_records(&self) -> Result<Arc<FenceRecords>, String> {
         let newest = self.options.consensus.newest().await;
         newest.map_err(|error| error.to_string())?;
         Ok(self.records().map(|(_, records)| records).unwrap_or_default())

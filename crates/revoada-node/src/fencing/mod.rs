@@ -38,7 +38,7 @@ use self::session::OwnFence;
 use crate::FEATURE_VERBS;
 use crate::events::rfc3339;
 use crate::features::NodeFeature;
-use crate::stored_value::read_value;
+use crate::stored_value::ParsedValueCache;
 
 /// Number of the requests between nodes.
 const FENCE: u8 = FEATURE_VERBS[2];
@@ -106,6 +106,7 @@ pub struct Fencing<R: Runtime = Tokio> {
     work: OnceLock<Arc<dyn FencedWork>>,
     own: Mutex<OwnFence<R>>,
     memory: Mutex<LeaderMemory>,
+    parsed: ParsedValueCache<FenceRecords>,
 }
 
 impl<R: Runtime> Fencing<R> {
@@ -115,6 +116,7 @@ impl<R: Runtime> Fencing<R> {
         Ok(Arc::new(Self {
             own: Mutex::new(OwnFence::new(note)),
             memory: Mutex::default(),
+            parsed: ParsedValueCache::default(),
             work: OnceLock::new(),
             started: InstantOf::<R>::now(),
             options,
@@ -150,8 +152,8 @@ impl<R: Runtime> Fencing<R> {
     }
 
     /// Returns the records of all armed nodes in the applied state, with their revision; none if no node was ever armed.
-    fn records(&self) -> Option<(Revision, FenceRecords)> {
-        let (revision, records) = read_value::<FenceRecords, R>(&self.options.consensus, space::FENCES)?;
+    fn records(&self) -> Option<(Revision, Arc<FenceRecords>)> {
+        let (revision, records) = self.parsed.read(&self.options.consensus, space::FENCES)?;
         // Nobody but this module writes them. Unreadable ones would be those of a later version, which raises the level.
         Some((revision, records.unwrap_or_default()))
     }
