@@ -75,7 +75,8 @@ impl TestRunPlan {
 
     /// Returns true for a long run, unless it is limited to steps that build their own programs.
     fn needs_release(&self) -> bool {
-        self.length == TestRunLength::Long && !self.is_limited_to(&[PLANTED_BUGS, PACKAGES, STORAGE_BENCHMARK])
+        self.length == TestRunLength::Long
+            && !self.is_limited_to(&[PLANTED_BUGS, PACKAGES, STORAGE_BENCHMARK, GENERATED_CODE])
     }
 
     /// Returns true if the user asked for nothing but these steps or their parts.
@@ -103,14 +104,18 @@ const PACKAGES: &str = "packages";
 /// The step that compiles `benches/storage`, which no build of the workspace includes.
 const STORAGE_BENCHMARK: &str = "the storage benchmark";
 
+/// The step that compares the committed code of etcd's API with the output of its generator.
+const GENERATED_CODE: &str = "the generated code";
+
 /// The step that runs etcd's end-to-end tests.
 const ETCDS_OWN_TESTS: &str = "etcd's own tests";
 
 /// The steps that only a long run has, besides its long tests.
-const LONG_STEPS: [&str; 6] = [
+const LONG_STEPS: [&str; 7] = [
     PLANTED_BUGS,
     PACKAGES,
     STORAGE_BENCHMARK,
+    GENERATED_CODE,
     MANUAL_IN_CLONE,
     "long runs",
     "Kubernetes' own tests",
@@ -209,16 +214,28 @@ fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
         |report| suites.planted_bugs(report),
     )?;
     packages::check(report, &suites.target)?;
-    step(report, STORAGE_BENCHMARK, || {
-        let arguments = ["check", "--locked", "--manifest-path", "benches/storage/Cargo.toml"];
-        let status = cargo::command(&suites.target.join("storage-bench"), &arguments).status();
-        Ok(passed(status.context("cargo check does not start")?.success()))
-    })?;
+    outside_the_workspace(report, &suites.target)?;
     let Some(binary) = &suites.release else { return Ok(()) };
     manual_step(report, MANUAL_IN_CLONE, || docs::check_in_clone(binary, &suites.target))?;
     step(report, "long runs", || Ok(passed(long::run(binary)?)))?;
     step(report, "Kubernetes' own tests", || {
         Ok(passed(kubernetes_suite::run(binary, &[])?))
+    })
+}
+
+/// Checks the packages that no build of the workspace includes.
+fn outside_the_workspace(report: &mut TestRunReport, target: &Path) -> Result<()> {
+    let run = |folder: &str, arguments: &[&str]| {
+        let status = cargo::command(&target.join(folder), arguments).status();
+        Ok(passed(status.context("cargo does not start")?.success()))
+    };
+    step(report, STORAGE_BENCHMARK, || {
+        let manifest = "--manifest-path=benches/storage/Cargo.toml";
+        run("storage-bench", &["check", "--locked", manifest])
+    })?;
+    step(report, GENERATED_CODE, || {
+        let manifest = "--manifest-path=crates/revoada-etcd-api/generate/Cargo.toml";
+        run("generate", &["run", "--locked", manifest, "--", "--check"])
     })
 }
 
