@@ -85,8 +85,9 @@ pub use admission::ServeWebhook;
 pub use config::KubernetesPlace;
 pub use doors::EtcdSocket;
 pub use feature::KubernetesFeature;
+pub use keeper::BootstrapCredentialsCache;
 #[cfg(feature = "testing")]
-pub use keeper::{BootstrapCredentialsCache, begin_rotation, is_locked_out, put_keys_of};
+pub use keeper::{begin_rotation, is_locked_out, put_keys_of};
 pub use kubeconfig::{KUBECONFIG_EXTENSION, KubeconfigMade};
 pub use logs::programs_with_logs;
 pub use passed::ForwardedCallRoutes;
