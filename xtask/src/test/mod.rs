@@ -169,7 +169,8 @@ fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
         |report| waiting_steps(report, suites),
         |report| {
             suites.simulation(report)?;
-            clippy(report, suites)
+            clippy(report, suites)?;
+            without_test_features(report, suites)
         },
     )?;
     let left_out = LONG_STEPS.map(|name| NotRun::new(name, "long: cargo xtask test --long"));
@@ -244,6 +245,15 @@ fn clippy(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     step(report, "clippy", || {
         let status = lanes::in_spare_time(&tidy::clippy(&suites.target)).status();
         Ok(passed(status.context("cargo clippy does not start")?.success()))
+    })
+}
+
+/// Checks the program with the features of `cargo build`. Tests and clippy compile it with those that tests enable.
+fn without_test_features(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
+    step(report, "the program without test features", || {
+        let arguments = ["check", "--locked", "--package", "revoada"];
+        let status = lanes::in_spare_time(&cargo::command(&suites.target.join("clippy"), &arguments)).status();
+        Ok(passed(status.context("cargo check does not start")?.success()))
     })
 }
 
