@@ -79,6 +79,7 @@ pub(super) struct BootstrapCredentials {
 /// The bootstrap credentials of all members.
 #[derive(Serialize, Deserialize)]
 struct SealedBootstrapCredentials {
+    /// The time at which the oldest were created.
     made_ms: u64,
     /// The `changed_ms` of the keys that signed them.
     #[serde(default)]
@@ -497,43 +498,45 @@ async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
         let members = state.roles().members();
         members
             .map(|record| (record.id, record.name.clone()))
-            .collect::<Vec<_>>()
+            .collect::<BTreeMap<_, _>>()
     });
     let now_ms = (host.clock_ms)();
     let by_changed_ms = match resting(&host.consensus) {
         Some((_, resting)) => resting?.changed_ms,
         None => return Ok(()),
     };
-    let revision = match host.admissions.read(&host.consensus) {
-        Some((revision, Ok(found))) => {
-            let age = Duration::from_millis(now_ms.abs_diff(found.made_ms));
-            let ids = members.iter().map(|(id, _)| *id).collect();
-            let is_new = age < limits::KUBERNETES_LEAF_RENEWED && found.by_changed_ms == by_changed_ms && found.has_dns;
-            if found.sealed.is_for(&ids) && is_new {
-                return Ok(());
-            }
-            revision
-        }
-        Some((revision, Err(_))) => revision,
-        None => 0,
+    let (revision, found) = match host.admissions.read(&host.consensus) {
+        Some((revision, found)) => (revision, found.ok()),
+        None => (0, None),
     };
+    let current = found.filter(|found| {
+        let age = Duration::from_millis(now_ms.abs_diff(found.made_ms));
+        age < limits::KUBERNETES_LEAF_RENEWED && found.by_changed_ms == by_changed_ms && found.has_dns
+    });
+    let ids = members.keys().copied().collect();
+    if current.as_ref().is_some_and(|current| current.sealed.is_for(&ids)) {
+        return Ok(());
+    }
+    let made_ms = current.as_ref().map_or(now_ms, |current| current.made_ms);
     let (keys, now) = (keys(host)?, host.now());
     // The work grows with the cluster, and this node has to go on leading meanwhile.
-    let sealed = task::blocking(move || seal_admissions(&keys, &members, now)).await?;
+    let seal = move || seal_admissions(&keys, &members, current.as_ref().map(|current| &current.sealed), now);
     let made = SealedBootstrapCredentials {
-        made_ms: now_ms,
+        made_ms,
         by_changed_ms,
         has_dns: true,
-        sealed,
+        sealed: task::blocking(seal).await?,
     };
     replace_value(&host.consensus, space::KUBERNETES_NODES, revision, &made, None).await?;
     Ok(())
 }
 
-/// Creates the bootstrap credentials of each member, given with its name, and seals them to it.
+/// Returns the bootstrap credentials of each member, given with its name, sealed to it. A member keeps its `current` ones,
+/// because its components close their connections when they get another certificate.
 fn seal_admissions(
     keys: &KubernetesKeys,
-    members: &[(NodeId, String)],
+    members: &BTreeMap<NodeId, String>,
+    current: Option<&SealedSecret>,
     now: SystemTime,
 ) -> Result<SealedSecret, KeysError> {
     let certified = |user: String, group: Option<&str>| -> Result<String, KeysError> {
@@ -556,8 +559,14 @@ fn seal_admissions(
             dns: certified(dns::USER.to_owned(), None)?,
         })
     };
-    let each = members.iter().map(|(id, name)| Ok((*id, admission(name)?)));
-    Ok(SealedSecret::seal_each(each.collect::<Result<Vec<_>, KeysError>>()?)?)
+    let holders = current.map(SealedSecret::holders).unwrap_or_default();
+    let missing = members.iter().filter(|(id, _)| !holders.contains(id));
+    let each = missing.map(|(id, name)| Ok((*id, admission(name)?)));
+    let mut sealed = SealedSecret::seal_each(each.collect::<Result<Vec<_>, KeysError>>()?)?;
+    if let Some(current) = current {
+        sealed.take_over(current, &members.keys().copied().collect());
+    }
+    Ok(sealed)
 }
 
 /// Begins a rotation as an operator's request to this node does, and checks that it has begun here.
@@ -590,4 +599,26 @@ pub async fn put_keys_of(nodes: &[NodeId], consensus: &Consensus) {
         .propose(ClusterCommand::Keyspace(KeyspaceOperation::Txn(txn)))
         .await;
     assert!(matches!(done, Ok(Ok(_))), "{done:?}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_the_members_leaves_the_credentials_of_the_others_as_they_are() {
+        let now = SystemTime::now();
+        let keys = KubernetesKeys::mint(now).unwrap();
+        let [leaves, stays, joins] = [1, 2, 3].map(|byte| NodeKey::from_seed([byte; 32]));
+        let seal = |members: [&NodeKey; 2], current| {
+            let members = members.map(|key| (key.id(), key.id().short()));
+            seal_admissions(&keys, &members.into(), current, now).unwrap()
+        };
+        let of = |sealed: &SealedSecret, key| sealed.open::<BootstrapCredentials>(key).ok();
+        let before = seal([&leaves, &stays], None);
+        let after = seal([&stays, &joins], Some(&before));
+        assert_eq!(of(&after, &stays).unwrap(), of(&before, &stays).unwrap());
+        assert_ne!(of(&after, &joins).unwrap(), of(&after, &stays).unwrap());
+        assert_eq!(of(&after, &leaves), None);
+    }
 }

@@ -68,6 +68,12 @@ impl SealedSecret {
         Ok(())
     }
 
+    /// Adds the copies that `other` has for these nodes.
+    pub fn take_over(&mut self, other: &Self, nodes: &BTreeSet<NodeId>) {
+        let copies = other.boxes.iter().filter(|(node, _)| nodes.contains(node));
+        self.boxes.extend(copies.map(|(node, sealed)| (*node, sealed.clone())));
+    }
+
     /// Decrypts the copy of the node that has this key.
     pub fn open<T: DeserializeOwned>(&self, key: &NodeKey) -> Result<T, SealError> {
         let sealed = self.boxes.get(&key.id()).ok_or(SealError::NotForMe)?;
