@@ -63,6 +63,9 @@ pub(crate) fn go_architecture(name: &str) -> &str {
         "aarch64" => "arm64",
         "x86" | "i386" => "386",
         "armhf" | "armel" => "arm",
+        "loongarch64" => "loong64",
+        "powerpc64" if cfg!(target_endian = "little") => "ppc64le",
+        "powerpc64" => "ppc64",
         other => other,
     }
 }

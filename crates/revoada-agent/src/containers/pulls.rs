@@ -138,11 +138,14 @@ impl ImagePulls {
         tokio::select! {
             result = Box::pin(Self::pull_in_turn(&pull, ticket, present, progress)) => result,
             never = report(&pull.output, progress) => match never {},
-            () = tokio::time::sleep(limit) => foreign.ok_or_else(|| recoverable(format!(
-                "Failed to pull `{name}` within {}; check the node's way to {}, or raise image_pull_timeout",
-                humantime::format_duration(limit),
-                source.name.registry
-            ))),
+            () = tokio::time::sleep(limit) => {
+                let (limit, registry) = (humantime::format_duration(limit), &source.name.registry);
+                let advice = format!("check the node's way to {registry}, or raise image_pull_timeout");
+                match foreign {
+                    Some(foreign) => Ok(keep(foreign, &format!("the pull took over {limit}; {advice}"), progress)),
+                    None => Err(recoverable(format!("Failed to pull `{name}` within {limit}; {advice}"))),
+                }
+            }
         }
     }
 
@@ -154,10 +157,6 @@ impl ImagePulls {
         progress: TaskProgress<'_>,
     ) -> Result<PresentImage, TaskSetupError> {
         let (source, name) = (&pull.source, &pull.source.name);
-        let keep = |present, why: &str| {
-            progress(format!("Using the image that this node has, which may be old: {why}"));
-            Ok(present)
-        };
         let needs_registry = source.is_own() && present.is_none();
         let is_served = pull
             .is_served(if needs_registry { REGISTRY_LOOKS_MAX } else { 1 })
@@ -165,7 +164,7 @@ impl ImagePulls {
         if source.is_own() && !is_served {
             let why = format!("the cluster's registry does not answer at {}", name.registry);
             return match present {
-                Some(present) => keep(present, &why),
+                Some(present) => Ok(keep(present, &why, progress)),
                 None => Err(recoverable(format!(
                     "Failed to pull `{}`: {why}; see `revoada status`, and stop any other program that has its port",
                     name.given
@@ -197,7 +196,7 @@ impl ImagePulls {
             PullRefusal::Other => true,
         };
         match present.filter(may_stay) {
-            Some(present) => keep(present, &error.message),
+            Some(present) => Ok(keep(present, &error.message, progress)),
             None => Err(pull_failure(source, &error)),
         }
     }
@@ -382,6 +381,18 @@ impl TaskPull<'_> {
         self.output.clear();
         Ok(self.output.run(&command).await.map(drop))
     }
+}
+
+/// Returns the image that a task uses for lack of a pull, and reports that.
+fn keep(present: PresentImage, why: &str, progress: TaskProgress<'_>) -> PresentImage {
+    let foreign = match present.runs_on(std::env::consts::ARCH) {
+        true => String::new(),
+        false => format!(" and is for {}", present.architecture.escape_debug()),
+    };
+    progress(format!(
+        "Using the image that this node has, which may be old{foreign}: {why}"
+    ));
+    present
 }
 
 /// Returns the platform that the options `os`, `arch` and `variant` ask for.

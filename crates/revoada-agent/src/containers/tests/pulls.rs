@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use revoada_core::declaration::UpstreamRegistry;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinHandle;
@@ -105,8 +106,14 @@ async fn an_image_that_is_present_for_another_architecture_is_pulled_again() {
     assert_eq!(pulls(own, json!({"arch": "s390x"})).await, None);
     assert_eq!(pulls("s390x", json!({})).await, Some(1));
     machine.write("held", "");
-    assert!(pulls("s390x", json!({"image_pull_timeout": "1ms"})).await.is_some());
+    let task = machine.task(json!({"Config": {"image_pull_timeout": "1ms"}}), 0);
+    let events = Mutex::new(Vec::new());
+    let prepared = machine.drivers.prepare(&task, &|event| events.lock().push(event)).await;
     std::fs::remove_file(machine.home.path().join("held")).unwrap();
+    assert!(prepared.is_ok());
+    let events = events.into_inner();
+    let is_told = |event: &String| event.contains("is for s390x: the pull took over 1ms");
+    assert!(events.iter().any(is_told), "{events:?}");
 }
 
 #[tokio::test]
