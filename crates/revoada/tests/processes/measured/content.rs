@@ -229,6 +229,13 @@ async fn one_stream_is_nearly_as_fast_as_a_plain_tls_copy() {
 #[tokio::test]
 #[ignore = "long: needs REVOADA_BIN"]
 async fn ten_gib_pass_through_with_little_memory() {
+    // Each node gets a copy, and they reserve 2 GiB for their logs.
+    let needed_mib = 3 * size_mib(10 << 10) + (3 << 10);
+    let disk = rustix::fs::statvfs(std::env::temp_dir()).unwrap();
+    if disk.f_bavail * disk.f_frsize < (needed_mib * MIB) as u64 {
+        let reason = format!("needs {needed_mib} MiB of free space in TMPDIR");
+        return not_run("a file of 10 GiB", &reason);
+    }
     let cluster = start(TestCluster::prepare_as("quorum-3m", 3, patient)).await;
     let pids: Vec<u32> = cluster.nodes.iter().map(NodeProcess::pid).collect();
     let megabytes = |label: &str| -> Vec<f64> { pids.iter().map(|pid| megabytes(*pid, label)).collect() };
