@@ -28,7 +28,7 @@ use revoada_mesh::consensus::peers::PeerLinks;
 use revoada_mesh::consensus::{BootstrapResult, Consensus};
 use revoada_mesh::disk_id::{DiskId, PresentedDisk};
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
-use revoada_mesh::transport::{Hello, NodeConnectError, NodeProtocol};
+use revoada_mesh::transport::{Hello, NodeConnectError, NodeProtocol, NodeRefusalKind};
 
 use crate::contacts::SeedSource;
 use crate::driver::DirectContacts;
@@ -216,22 +216,28 @@ async fn ask<R: Runtime>(
             Err(_) => None,
         }
     });
-    let mut answers = BTreeMap::new();
-    let mut refused = false;
+    let (mut answers, mut refused) = (BTreeMap::new(), Vec::new());
     for answer in futures::future::join_all(asked).await.into_iter().flatten() {
         match answer {
-            Ok((peer, hello)) => {
-                answers.insert(peer, hello);
-            }
-            Err((seed, error)) => {
-                refused = true;
-                let reason = causes(&error).next().map(ToString::to_string).unwrap_or_default();
-                if refusals.get(&seed) != Some(&reason) {
-                    tracing::warn!(%seed, error = &error as &dyn Error, "a seed and this node refuse each other");
-                    refusals.insert(seed, reason);
-                }
-            }
+            Ok((peer, hello)) => drop(answers.insert(peer, hello)),
+            Err(refusal) => refused.push(refusal),
         }
     }
-    (answers, refused)
+    // Where one member accepts this node, another that does not know its key has not heard of its join yet.
+    let is_accepted = answers.values().any(|hello| hello.formed);
+    for (seed, error) in refused
+        .iter()
+        .filter(|(_, error)| !(is_accepted && is_unknown_there(error)))
+    {
+        let reason = causes(error).next().map(ToString::to_string).unwrap_or_default();
+        if refusals.get(seed) != Some(&reason) {
+            tracing::warn!(%seed, error = error as &dyn Error, "a seed and this node refuse each other");
+            refusals.insert(*seed, reason);
+        }
+    }
+    (answers, !refused.is_empty())
+}
+
+fn is_unknown_there(error: &NodeConnectError) -> bool {
+    matches!(error, NodeConnectError::RefusedByPeer { source, .. } if source.kind == NodeRefusalKind::UnknownKey)
 }

@@ -464,7 +464,7 @@ impl<R: Runtime> NodeTransport<R> {
                 let refused = |source| NodeConnectError::RefusedHere { address, source };
                 let held = Arc::new(self.hold(peer, false, &said).await.map_err(refused)?);
                 let frame_bytes_max = self.admit(protocol, &peer, &said, &before).map_err(|refusal| {
-                    self.refusals.log(peer, address, &said, &refusal);
+                    self.refusals.log(&self.gate, peer, address, &said, &refusal);
                     refused(refusal)
                 })?;
                 self.refusals.accepted_by(&peer);
@@ -564,7 +564,7 @@ impl<R: Runtime> NodeTransport<R> {
         let (held, frame_bytes_max) = match admitted {
             Ok(admitted) => admitted,
             Err(refusal) => {
-                self.refusals.log(peer, address, &said, &refusal);
+                self.refusals.log(&self.gate, peer, address, &said, &refusal);
                 let answer = hello::HelloAnswer::Refused {
                     by: name,
                     refusal: refusal.clone(),

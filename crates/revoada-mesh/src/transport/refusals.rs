@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,13 +14,15 @@ use revoada_attest::NodeId;
 use revoada_core::error::ErrorChain;
 use revoada_net::handshake::RefusedHandshakeLog;
 
-use super::{Hello, NodeRefusal, NodeRefusalKind};
+use super::{ConnectionGate, Hello, NodeRefusal, NodeRefusalKind};
 use crate::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 
 /// Time until the refusal of the same node for the same reason is logged again.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The most refusals that are logged within that time.
 const LOGGED_MAX: usize = 64;
+/// Time within which a node hears of a member that has joined.
+const JOIN_NEWS_TIME: Duration = Duration::from_secs(5);
 /// Time for which `status` shows that another node has refused this one, which tries again sooner.
 const SHOWN: Duration = Duration::from_secs(10);
 
@@ -46,11 +49,27 @@ impl<R: Runtime> Default for NewestRefusals<R> {
 }
 
 impl<R: Runtime> NewestRefusals<R> {
-    /// Logs that this node refuses `peer`, unless it has logged that lately.
-    pub fn log(&self, peer: NodeId, address: SocketAddr, hello: &Hello, refusal: &NodeRefusal) {
-        if self.is_due(peer, refusal.kind) {
-            tracing::warn!(%address, peer = %peer.short(), name = %hello.name.escape_debug(), reason = %refusal.reason.replace(char::is_control, " "), "a node was refused");
+    /// Logs that this node refuses `peer`, unless it has logged that lately. An unknown key is logged only if it stays
+    /// unknown to `gate`, because a new member calls the others before they have heard of it.
+    pub fn log(
+        &self,
+        gate: &Arc<dyn ConnectionGate>,
+        peer: NodeId,
+        address: SocketAddr,
+        hello: &Hello,
+        refusal: &NodeRefusal,
+    ) {
+        if !self.is_due(peer, refusal.kind) {
+            return;
         }
+        let name = hello.name.escape_debug().to_string();
+        let reason = refusal.reason.replace(char::is_control, " ");
+        let warn = move || tracing::warn!(%address, peer = %peer.short(), %name, %reason, "a node was refused");
+        if refusal.kind != NodeRefusalKind::UnknownKey {
+            return warn();
+        }
+        let stays_unknown = stays_refused::<R>(Arc::downgrade(gate), peer);
+        R::detach(async move { stays_unknown.await.then(warn) });
     }
 
     /// Logs a TLS handshake that was refused, unless it has logged that lately; returns true if it did. A connection that
@@ -93,6 +112,12 @@ impl<R: Runtime> NewestRefusals<R> {
         refusals.retain(|_, (at, _)| elapsed::<R>(*at) < SHOWN);
         refusals.values().map(|(_, text)| text.clone()).collect()
     }
+}
+
+/// Returns true if the gate of a running node still refuses `peer` after [`JOIN_NEWS_TIME`].
+pub(super) async fn stays_refused<R: Runtime>(gate: Weak<dyn ConnectionGate>, peer: NodeId) -> bool {
+    R::sleep(JOIN_NEWS_TIME).await;
+    gate.upgrade().is_some_and(|gate| gate.keeps(&peer).is_err())
 }
 
 #[cfg(test)]

@@ -3,11 +3,14 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
-use revoada::attest::Role;
+use revoada::attest::{NodeId, NodeKey, Role};
 use revoada::core::limits;
 use revoada::store::admin::{ClusterStatus, NodeStatus};
+use revoada_mesh::disk_id::PresentedDisk;
+use revoada_mesh::transport::{ConnectionGate, Hello, KnownPositions, NodeProtocol, NodeRefusal, NodeTransport};
 
 use crate::support::{Load, PATIENCE, TestCluster, until};
 
@@ -170,6 +173,47 @@ async fn a_node_of_another_cluster_is_refused_by_name() {
     cluster.apply_patiently(0, "own", "this").await;
     assert_eq!(cluster.content(1, "own", false).await.unwrap(), "this");
     assert_eq!(other.content(0, "own", false).await.unwrap(), "other");
+}
+
+/// Accepts all nodes, and sends this hello.
+struct StrangerGate(Hello);
+
+impl ConnectionGate for StrangerGate {
+    fn hello(&self, _: &NodeId) -> Hello {
+        self.0.clone()
+    }
+
+    fn admit(&self, _: &NodeId, _: &Hello, _: &KnownPositions) -> Result<(), NodeRefusal> {
+        Ok(())
+    }
+
+    fn keeps(&self, _: &NodeId) -> Result<(), NodeRefusal> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_single_call_with_an_unknown_key_is_logged() {
+    let cluster = TestCluster::start("solo", 1).await;
+    let address = cluster.nodes[0].config.listen;
+    let gate = StrangerGate(Hello {
+        cluster: cluster.genesis.digest(),
+        name: "stranger".to_owned(),
+        version: "0".to_owned(),
+        address,
+        formed: false,
+        term: 0,
+        last_index: 0,
+        shown: PresentedDisk::default(),
+        your_first_disk: None,
+        announced: None,
+        your_address: None,
+    });
+    let stranger: NodeTransport = NodeTransport::new(&NodeKey::from_seed([9; 32]), Arc::new(gate)).unwrap();
+    let called = stranger.connect(address, None, NodeProtocol::Forward, PATIENCE).await;
+    assert!(called.is_err());
+    let words = ["WARN", "a node was refused", "of stranger: it is not a member"];
+    refused(&cluster, usize::MAX, &words).await;
 }
 
 #[tokio::test]

@@ -42,6 +42,12 @@ async fn fifty_machines_join_within_thirty_seconds() {
         }
     }
     let took = started.elapsed();
+    // The first ones have had the time to log a member that they did not know yet.
+    let logs = machines
+        .iter()
+        .map(|machine| std::fs::read_to_string(machine.folder.join("node.log")).unwrap());
+    let logs: String = logs.collect();
+    assert_eq!(logs.lines().find(|line| line.contains("refuse")), None);
     first.kill();
     let longest = writes.await.unwrap();
     println!("50 machines joined within {took:?}; the longest write took {longest:?}");
