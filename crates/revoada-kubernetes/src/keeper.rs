@@ -517,16 +517,17 @@ async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
     if current.as_ref().is_some_and(|current| current.sealed.is_for(&ids)) {
         return Ok(());
     }
-    let made_ms = current.as_ref().map_or(now_ms, |current| current.made_ms);
+    let current = current.unwrap_or_else(|| {
+        Arc::new(SealedBootstrapCredentials {
+            made_ms: now_ms,
+            by_changed_ms,
+            has_dns: true,
+            sealed: SealedSecret::default(),
+        })
+    });
     let (keys, now) = (keys(host)?, host.now());
     // The work grows with the cluster, and this node has to go on leading meanwhile.
-    let seal = move || seal_admissions(&keys, &members, current.as_ref().map(|current| &current.sealed), now);
-    let made = SealedBootstrapCredentials {
-        made_ms,
-        by_changed_ms,
-        has_dns: true,
-        sealed: task::blocking(seal).await?,
-    };
+    let made = task::blocking(move || seal_admissions(&keys, &members, &current, now)).await?;
     replace_value(&host.consensus, space::KUBERNETES_NODES, revision, &made, None).await?;
     Ok(())
 }
@@ -536,9 +537,9 @@ async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
 fn seal_admissions(
     keys: &KubernetesKeys,
     members: &BTreeMap<NodeId, String>,
-    current: Option<&SealedSecret>,
+    current: &SealedBootstrapCredentials,
     now: SystemTime,
-) -> Result<SealedSecret, KeysError> {
+) -> Result<SealedBootstrapCredentials, KeysError> {
     let certified = |user: String, group: Option<&str>| -> Result<String, KeysError> {
         let subject = CertificateSubject {
             user,
@@ -559,14 +560,12 @@ fn seal_admissions(
             dns: certified(dns::USER.to_owned(), None)?,
         })
     };
-    let holders = current.map(SealedSecret::holders).unwrap_or_default();
+    let holders = current.sealed.holders();
     let missing = members.iter().filter(|(id, _)| !holders.contains(id));
     let each = missing.map(|(id, name)| Ok((*id, admission(name)?)));
     let mut sealed = SealedSecret::seal_each(each.collect::<Result<Vec<_>, KeysError>>()?)?;
-    if let Some(current) = current {
-        sealed.take_over(current, &members.keys().copied().collect());
-    }
-    Ok(sealed)
+    sealed.take_over(&current.sealed, &members.keys().copied().collect());
+    Ok(SealedBootstrapCredentials { sealed, ..*current })
 }
 
 /// Begins a rotation as an operator's request to this node does, and checks that it has begun here.
@@ -610,13 +609,15 @@ mod tests {
         let now = SystemTime::now();
         let keys = KubernetesKeys::mint(now).unwrap();
         let [leaves, stays, joins] = [1, 2, 3].map(|byte| NodeKey::from_seed([byte; 32]));
-        let seal = |members: [&NodeKey; 2], current| {
+        let seal = |members: [&NodeKey; 2], current: &SealedBootstrapCredentials| {
             let members = members.map(|key| (key.id(), key.id().short()));
             seal_admissions(&keys, &members.into(), current, now).unwrap()
         };
-        let of = |sealed: &SealedSecret, key| sealed.open::<BootstrapCredentials>(key).ok();
-        let before = seal([&leaves, &stays], None);
-        let after = seal([&stays, &joins], Some(&before));
+        let of = |all: &SealedBootstrapCredentials, key| all.sealed.open::<BootstrapCredentials>(key).ok();
+        let none = serde_json::from_str(r#"{"made_ms": 7, "sealed": {"boxes": {}}}"#).unwrap();
+        let before = seal([&leaves, &stays], &none);
+        let after = seal([&stays, &joins], &before);
+        assert_eq!(after.made_ms, 7, "the oldest ones decide about the renewal");
         assert_eq!(of(&after, &stays).unwrap(), of(&before, &stays).unwrap());
         assert_ne!(of(&after, &joins).unwrap(), of(&after, &stays).unwrap());
         assert_eq!(of(&after, &leaves), None);

@@ -33,7 +33,7 @@ pub enum SealError {
 }
 
 /// A secret in the replicated state: an encrypted copy for each node that may have to read it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedSecret {
     boxes: BTreeMap<NodeId, String>,
 }

@@ -26,12 +26,21 @@ const JOIN_NEWS_TIME: Duration = Duration::from_secs(5);
 /// Time for which `status` shows that another node has refused this one, which tries again sooner.
 const SHOWN: Duration = Duration::from_secs(10);
 
+/// Time at which the refusal of a node was last logged.
+type LoggedTimes<R> = BTreeMap<(NodeId, NodeRefusalKind), InstantOf<R>>;
+
+/// The refusals of this node by one other, since that last accepted it.
+struct RepeatedRefusal<R: Runtime> {
+    first: InstantOf<R>,
+    last: InstantOf<R>,
+    kind: NodeRefusalKind,
+    text: String,
+}
+
 /// The newest refusals in both directions.
 pub(super) struct NewestRefusals<R: Runtime> {
-    /// Time at which the refusal of a node was last logged.
-    logged: Mutex<BTreeMap<(NodeId, NodeRefusalKind), InstantOf<R>>>,
-    /// Time and text of the refusal by each node that refuses this one.
-    by_others: Mutex<BTreeMap<NodeId, (InstantOf<R>, String)>>,
+    logged: Arc<Mutex<LoggedTimes<R>>>,
+    by_others: Mutex<BTreeMap<NodeId, RepeatedRefusal<R>>>,
     handshakes: RefusedHandshakeLog,
     /// Time of the first refused handshake, from which the time of their log counts.
     first_handshake: Mutex<Option<InstantOf<R>>>,
@@ -40,7 +49,7 @@ pub(super) struct NewestRefusals<R: Runtime> {
 impl<R: Runtime> Default for NewestRefusals<R> {
     fn default() -> Self {
         Self {
-            logged: Mutex::default(),
+            logged: Arc::default(),
             by_others: Mutex::default(),
             handshakes: RefusedHandshakeLog::default(),
             first_handshake: Mutex::default(),
@@ -65,11 +74,17 @@ impl<R: Runtime> NewestRefusals<R> {
         let name = hello.name.escape_debug().to_string();
         let reason = refusal.reason.replace(char::is_control, " ");
         let warn = move || tracing::warn!(%address, peer = %peer.short(), %name, %reason, "a node was refused");
-        if refusal.kind != NodeRefusalKind::UnknownKey {
+        if refusal.kind != NodeRefusalKind::UnknownKey || !is_stranger(&**gate, &peer) {
             return warn();
         }
-        let stays_unknown = stays_refused::<R>(Arc::downgrade(gate), peer);
-        R::detach(async move { stays_unknown.await.then(warn) });
+        let (gate, logged) = (Arc::downgrade(gate), self.logged.clone());
+        R::detach(async move {
+            match stays_stranger::<R>(gate, peer).await {
+                true => warn(),
+                // Many joins must not keep other refusals out of the log.
+                false => drop(logged.lock().remove(&(peer, NodeRefusalKind::UnknownKey))),
+            }
+        });
     }
 
     /// Logs a TLS handshake that was refused, unless it has logged that lately; returns true if it did. A connection that
@@ -98,7 +113,19 @@ impl<R: Runtime> NewestRefusals<R> {
     /// `peer` has refused this node.
     pub fn refused_by(&self, peer: NodeId, name: &str, refusal: &NodeRefusal) {
         let text = format!("{name} refuses this node: {refusal}");
-        self.by_others.lock().insert(peer, (InstantOf::<R>::now(), text));
+        let (last, kind) = (InstantOf::<R>::now(), refusal.kind);
+        let mut refusals = self.by_others.lock();
+        let before = refusals.get(&peer).filter(|before| elapsed::<R>(before.last) < SHOWN);
+        let first = before.map_or(last, |before| before.first);
+        refusals.insert(
+            peer,
+            RepeatedRefusal {
+                first,
+                last,
+                kind,
+                text,
+            },
+        );
     }
 
     /// `peer` has accepted this node.
@@ -106,18 +133,26 @@ impl<R: Runtime> NewestRefusals<R> {
         self.by_others.lock().remove(peer);
     }
 
-    /// Describes the present refusals by other nodes.
+    /// Describes the present refusals by other nodes, except by those that may not have heard of this node's join yet.
     pub fn by_others(&self) -> Vec<String> {
         let mut refusals = self.by_others.lock();
-        refusals.retain(|_, (at, _)| elapsed::<R>(*at) < SHOWN);
-        refusals.values().map(|(_, text)| text.clone()).collect()
+        refusals.retain(|_, refusal| elapsed::<R>(refusal.last) < SHOWN);
+        let lasting = refusals.values().filter(|refusal| {
+            refusal.kind != NodeRefusalKind::UnknownKey || refusal.first + JOIN_NEWS_TIME <= refusal.last
+        });
+        lasting.map(|refusal| refusal.text.clone()).collect()
     }
 }
 
-/// Returns true if the gate of a running node still refuses `peer` after [`JOIN_NEWS_TIME`].
-pub(super) async fn stays_refused<R: Runtime>(gate: Weak<dyn ConnectionGate>, peer: NodeId) -> bool {
+/// Returns true if `peer` is neither a member nor an untrusted node.
+fn is_stranger(gate: &dyn ConnectionGate, peer: &NodeId) -> bool {
+    gate.keeps(peer).is_err() && !gate.is_untrusted(peer)
+}
+
+/// Returns true if `peer` is a stranger to the gate of a running node after [`JOIN_NEWS_TIME`].
+pub(super) async fn stays_stranger<R: Runtime>(gate: Weak<dyn ConnectionGate>, peer: NodeId) -> bool {
     R::sleep(JOIN_NEWS_TIME).await;
-    gate.upgrade().is_some_and(|gate| gate.keeps(&peer).is_err())
+    gate.upgrade().is_some_and(|gate| is_stranger(&*gate, &peer))
 }
 
 #[cfg(test)]
@@ -151,6 +186,21 @@ mod tests {
         assert_eq!(refusals.by_others(), ["node-2 refuses this node: a copy"]);
         tokio::time::advance(SHOWN).await;
         assert!(refusals.by_others().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_does_not_know_this_one_is_reported_only_if_that_lasts() {
+        let refusals = NewestRefusals::<Tokio>::default();
+        let refusal = NodeRefusal {
+            kind: NodeRefusalKind::UnknownKey,
+            reason: "no member".to_owned(),
+        };
+        let refuse = || refusals.refused_by(NodeId::from_bytes([1; 32]), "node-1", &refusal);
+        refuse();
+        tokio::time::advance(JOIN_NEWS_TIME).await;
+        assert!(refusals.by_others().is_empty());
+        refuse();
+        assert_eq!(refusals.by_others(), ["node-1 refuses this node: no member"]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -293,7 +293,7 @@ async fn callers_who_say_nothing_keep_no_node_out() {
 async fn a_key_that_becomes_known_soon_after_its_refusal_is_not_reported() {
     let (gate, _transport) = gated(1, 1);
     let shared: Arc<dyn ConnectionGate> = gate.clone();
-    let is_reported = |n| refusals::stays_refused::<Tokio>(Arc::downgrade(&shared), key(n).id());
+    let is_reported = |n| refusals::stays_stranger::<Tokio>(Arc::downgrade(&shared), key(n).id());
     let join = async {
         tokio::time::sleep(SOON).await;
         gate.known.lock().push(key(8).id());

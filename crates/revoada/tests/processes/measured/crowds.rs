@@ -42,15 +42,15 @@ async fn fifty_machines_join_within_thirty_seconds() {
         }
     }
     let took = started.elapsed();
-    // The first ones have had the time to log a member that they did not know yet.
-    let logs = machines
-        .iter()
-        .map(|machine| std::fs::read_to_string(machine.folder.join("node.log")).unwrap());
-    let logs: String = logs.collect();
-    assert_eq!(logs.lines().find(|line| line.contains("refuse")), None);
     first.kill();
     let longest = writes.await.unwrap();
     println!("50 machines joined within {took:?}; the longest write took {longest:?}");
     assert!(took <= Duration::from_secs(30), "{took:?}");
     assert!(longest <= Duration::from_millis(500), "{longest:?}");
+    // The nodes have had the time to log the first joins as refusals.
+    for machine in &machines {
+        let log = std::fs::read_to_string(machine.folder.join("node.log")).unwrap();
+        let is_refusal = |line: &&str| line.contains("a node was refused") || line.contains("refuse each other");
+        assert_eq!(log.lines().find(is_refusal), None);
+    }
 }
