@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -49,8 +50,11 @@ pub fn target() -> Result<PathBuf> {
 pub fn command(target: &Path, arguments: &[&str]) -> Command {
     let mut command = bare();
     command.args(arguments).env("CARGO_TARGET_DIR", target);
-    if in_ci() {
-        // Nobody edits or debugs a clone of CI. A panic still names its line.
+    // Decided once, so that all steps of a run share their builds.
+    static IS_EDITED: LazyLock<bool> =
+        LazyLock::new(|| !in_ci() && self::target().is_ok_and(|target| has_incremental_build(&target)));
+    if !*IS_EDITED {
+        // Incremental state and line tables pay only for somebody who edits and debugs. A panic still names its line.
         // Each unit of a crate compiles its own copies of inline functions, and two crates at a time keep all cores busy.
         let units = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         command
@@ -59,6 +63,16 @@ pub fn command(target: &Path, arguments: &[&str]) -> Command {
             .env("CARGO_PROFILE_DEV_DEBUG", "false");
     }
     command
+}
+
+/// Returns true if somebody has built the product in `target` with cargo's own commands, as people do who work on it.
+fn has_incremental_build(target: &Path) -> bool {
+    let crates = std::fs::read_dir(target.join("debug/incremental"))
+        .into_iter()
+        .flatten();
+    crates
+        .flatten()
+        .any(|entry| entry.file_name().to_string_lossy().starts_with("revoada"))
 }
 
 /// Runs `cargo metadata` with the lock file as it is.
@@ -133,4 +147,20 @@ fn bare() -> Command {
         }
     }
     command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_build_of_xtask_itself_is_no_sign_of_work_on_the_product() {
+        let target = tempfile::tempdir().unwrap();
+        let build = |name: &str| std::fs::create_dir_all(target.path().join("debug/incremental").join(name)).unwrap();
+        assert!(!has_incremental_build(target.path()));
+        build("xtask-1wnvx5g4bqs0y");
+        assert!(!has_incremental_build(target.path()));
+        build("revoada_core-0f3cmjqk2vh7z");
+        assert!(has_incremental_build(target.path()));
+    }
 }

@@ -29,7 +29,8 @@ usage: cargo xtask COMMAND; docs, sim, faults, soak, package and peers explain m
   tidy                 checks the crate graph, purity, names, comments, texts, licences, formatting and lints
   test [--long] [--only STEP]…
                        runs everything that CI runs; with --long also what takes hours; STEP: a part of the
-                       names that it prints behind ==>, to repeat those steps alone
+                       names that it prints behind ==>, to repeat those steps alone; it shares the build of
+                       `cargo test` if there is one, and else builds without incremental state and line tables
   long                 runs drills in rows, and ten minutes of full load
   docs [--write] [PAGE]…
                        runs the commands of the manual, or writes the reference of the declaration
