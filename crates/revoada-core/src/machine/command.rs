@@ -165,6 +165,27 @@ pub type CommandReply = Result<CommandResult, CommandRefused>;
 pub struct DecodeError(String);
 
 impl ClusterCommand {
+    /// Returns true if it changes the members or their chain. The time to apply it does not follow from its size then.
+    pub const fn is_about_members(&self) -> bool {
+        match self {
+            Self::Transit(_)
+            | Self::Note(_)
+            | Self::Witness { .. }
+            | Self::Roster(_)
+            | Self::Permit(_)
+            | Self::Join(_)
+            | Self::Untrusted(_) => true,
+            Self::Keyspace(_)
+            | Self::Stage { .. }
+            | Self::RestoreStaged { .. }
+            | Self::RaiseLevel(_)
+            | Self::Declare(_)
+            | Self::ReplaceHttpsAuthority { .. }
+            | Self::Authored { .. }
+            | Self::Reported(_) => false,
+        }
+    }
+
     /// Encodes commands as one entry.
     pub fn encode_batch(commands: &[Self]) -> Bytes {
         let capacity = commands.iter().map(Self::size_hint).sum();

@@ -149,7 +149,7 @@ impl<R: Runtime> RaftStateMachine<RaftTypes<R>> for ClusterStateMachine<R> {
     where
         S: Stream<Item = io::Result<EntryResponder<RaftTypes<R>>>> + Unpin + OptionalSend,
     {
-        let mut bytes = 0;
+        let (mut bytes, mut about_members) = (0, 0);
         while let Some((entry, responder)) = entries.try_next().await? {
             failpoints::hit(Point::BeforeApply);
             let term = entry.log_id.committed_leader_id().term;
@@ -159,6 +159,8 @@ impl<R: Runtime> RaftStateMachine<RaftTypes<R>> for ClusterStateMachine<R> {
                     EntryPayload::Blank => CommandReplies::default(),
                     EntryPayload::Normal(batch) => {
                         let commands = ClusterCommand::decode_batch(&batch.0).map_err(io::Error::other)?;
+                        bytes += batch.0.len();
+                        about_members += commands.iter().filter(|command| command.is_about_members()).count();
                         let context = CommandPosition {
                             index: entry.log_id.index,
                             term,
@@ -182,12 +184,9 @@ impl<R: Runtime> RaftStateMachine<RaftTypes<R>> for ClusterStateMachine<R> {
             if let Some(responder) = responder {
                 responder.send(replies);
             }
-            if let EntryPayload::Normal(batch) = &entry.payload {
-                bytes += batch.0.len();
-            }
             // A node that catches up has much to apply, and its network traffic shares this thread.
-            if bytes >= limits::APPLY_BYTES_PER_TURN {
-                bytes = 0;
+            if bytes >= limits::APPLY_BYTES_PER_TURN || about_members >= limits::APPLY_MEMBER_COMMANDS_PER_TURN {
+                (bytes, about_members) = (0, 0);
                 self.shared.publish(applied(&self.shared.state.read()));
                 R::yield_now().await;
             }

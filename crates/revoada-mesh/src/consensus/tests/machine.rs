@@ -1,5 +1,6 @@
 use openraft::EntryPayload;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use revoada_core::roles::RoleNote;
 
 use super::super::types::{CommandBatch, Entry};
 use super::*;
@@ -10,10 +11,10 @@ fn machine(folder: &Path) -> ClusterStateMachine {
     ClusterStateMachine::new(&genesis(), Arc::new(checkpoints), loaded, nobodys_seats())
 }
 
-/// Applies entries that each put one value.
-async fn apply(machine: &mut ClusterStateMachine, entries: std::ops::RangeInclusive<u64>, value_bytes: usize) {
-    let entries = entries.map(|index| {
-        let batch = ClusterCommand::encode_batch(&[put(&format!("key-{index}"), &vec![7; value_bytes])]);
+/// Applies the entries from 1 to `last`, each with the command for its index.
+async fn apply(machine: &mut ClusterStateMachine, last: u64, command: impl Fn(u64) -> ClusterCommand + Sync) {
+    let entries = (1..=last).map(|index| {
+        let batch = ClusterCommand::encode_batch(&[command(index)]);
         let entry = Entry {
             log_id: log_id(1, index),
             payload: EntryPayload::Normal(CommandBatch(batch)),
@@ -23,8 +24,8 @@ async fn apply(machine: &mut ClusterStateMachine, entries: std::ops::RangeInclus
     machine.apply(futures::stream::iter(entries)).await.unwrap();
 }
 
-#[tokio::test]
-async fn others_have_their_turn_while_much_is_applied() {
+/// Returns the number of turns that another task gets while a machine applies these entries.
+async fn turns_of_others(entries: u64, command: impl Fn(u64) -> ClusterCommand + Sync) -> u64 {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = machine(dir.path());
     let turns = Arc::new(Mutex::new(0));
@@ -35,18 +36,32 @@ async fn others_have_their_turn_while_much_is_applied() {
             tokio::task::yield_now().await;
         }
     });
-    let entries = 40;
-    apply(&mut machine, 1..=entries, limits::APPLY_BYTES_PER_TURN / 4).await;
+    apply(&mut machine, entries, command).await;
     other.abort();
-    assert!(*turns.lock() >= entries / 4, "{} turns", turns.lock());
     assert_eq!(machine.shared().applied().borrow_watched().index, entries);
+    *turns.lock()
+}
+
+#[tokio::test]
+async fn others_have_their_turn_while_much_is_applied() {
+    let value = vec![7; limits::APPLY_BYTES_PER_TURN / 4];
+    let turns = turns_of_others(40, |index| put(&format!("key-{index}"), &value)).await;
+    assert!(turns >= 10, "{turns} turns");
+}
+
+#[tokio::test]
+async fn short_commands_yield_to_others_only_if_they_are_about_members() {
+    let entries = 10 * limits::APPLY_MEMBER_COMMANDS_PER_TURN as u64;
+    let turns = turns_of_others(entries, |_| ClusterCommand::Note(RoleNote::Confirm { node: id(1) })).await;
+    assert!(turns >= 10, "{turns} turns");
+    assert_eq!(turns_of_others(entries, |_| put("key", b"value")).await, 0);
 }
 
 #[tokio::test]
 async fn a_checkpoint_that_was_written_keeps_nothing_of_the_state_in_memory() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = machine(dir.path());
-    apply(&mut machine, 1..=10, 10).await;
+    apply(&mut machine, 10, |index| put(&format!("key-{index}"), b"value")).await;
     let mut builder = machine.get_snapshot_builder().await;
     let snapshot = builder.build_snapshot().await.unwrap();
     assert_eq!(snapshot.meta.last_log_id, Some(log_id(1, 10)));
