@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::keys::{CertificateSubject, KeysError, KubernetesKeys, NODES, user_of_node};
+use super::keys::{CertificateSubject, GRACE, KeysError, KubernetesKeys, NODES, user_of_node};
 use super::programs::KubernetesMinorVersion;
 use super::{KubernetesHost, dns, in_full};
 use revoada_node::FEATURE_VERBS;
@@ -88,6 +88,14 @@ struct SealedBootstrapCredentials {
     #[serde(default)]
     has_dns: bool,
     sealed: SealedSecret,
+}
+
+impl SealedBootstrapCredentials {
+    /// Returns true if they are old, or not valid yet because a leader whose clock was ahead has created them.
+    fn is_due(&self, now_ms: u64) -> bool {
+        let (made, now) = (Duration::from_millis(self.made_ms), Duration::from_millis(now_ms));
+        !(made.saturating_sub(GRACE)..made + limits::KUBERNETES_LEAF_RENEWED).contains(&now)
+    }
 }
 
 /// The bootstrap credentials of all members, as this node has last read them.
@@ -509,10 +517,7 @@ async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
         Some((revision, found)) => (revision, found.ok()),
         None => (0, None),
     };
-    let current = found.filter(|found| {
-        let age = Duration::from_millis(now_ms.abs_diff(found.made_ms));
-        age < limits::KUBERNETES_LEAF_RENEWED && found.by_changed_ms == by_changed_ms && found.has_dns
-    });
+    let current = found.filter(|found| !found.is_due(now_ms) && found.by_changed_ms == by_changed_ms && found.has_dns);
     let ids = members.keys().copied().collect();
     if current.as_ref().is_some_and(|current| current.sealed.is_for(&ids)) {
         return Ok(());
@@ -621,5 +626,20 @@ mod tests {
         assert_eq!(of(&after, &stays).unwrap(), of(&before, &stays).unwrap());
         assert_ne!(of(&after, &joins).unwrap(), of(&after, &stays).unwrap());
         assert_eq!(of(&after, &leaves), None);
+    }
+
+    #[test]
+    fn credentials_are_renewed_when_they_are_old_or_not_valid_yet() {
+        const HOUR_MS: u64 = 3_600_000;
+        let made = SealedBootstrapCredentials {
+            made_ms: 1_000 * HOUR_MS,
+            by_changed_ms: 0,
+            has_dns: true,
+            sealed: SealedSecret::default(),
+        };
+        for (age_hours, is_due) in [(-25, true), (-23, false), (0, false), (239, false), (240, true)] {
+            let now_ms = made.made_ms.strict_add_signed(age_hours * HOUR_MS.cast_signed());
+            assert_eq!(made.is_due(now_ms), is_due, "at an age of {age_hours} hours");
+        }
     }
 }

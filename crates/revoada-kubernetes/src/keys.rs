@@ -26,7 +26,7 @@ use rustls::server::WebPkiClientVerifier;
 use serde::{Deserialize, Serialize};
 
 /// Time before its issue from which on a certificate is valid, because clocks differ.
-const GRACE: Duration = Duration::from_secs(86_400);
+pub(super) const GRACE: Duration = Duration::from_secs(86_400);
 
 /// The group of administrators.
 pub(super) const ADMINISTRATORS: &str = "system:masters";
