@@ -1,7 +1,11 @@
 //! The simulation finds every planted bug, and every oracle finds at least one.
 #![cfg(feature = "planted")]
 
+mod old_disk;
+
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
 
 use revoada_attest::planted::{Bug, plant};
 use revoada_sim::oracles::NAMES;
@@ -54,71 +58,60 @@ fn needs_assertions(bug: Bug) -> bool {
     bug == Bug::TrustsOldProgress
 }
 
+/// Returns the oracles that report the bug in the first seed that reveals it; none if no seed does.
+fn search(name: &str, bug: Bug) -> Vec<&'static str> {
+    let mut options = SimulationOptions {
+        scenario: scenario(bug),
+        ..SimulationOptions::default()
+    };
+    let run = match bug {
+        Bug::AdmitsForgetful => old_disk::run,
+        _ => run,
+    };
+    plant(Some(bug));
+    let Some((seed, first)) = (1..=SEEDS_MAX).find_map(|seed| Some((seed, run(seed, &options).violation?))) else {
+        return Vec::new();
+    };
+    // Once more, beyond the first violation, so that other oracles can report theirs.
+    options.to_the_end = true;
+    let violations = [first].into_iter().chain(run(seed, &options).also);
+    let oracles: Vec<_> = violations.map(|violation| violation.oracle).collect();
+    plant(None);
+    assert_eq!(run(seed, &options).violation, None, "seed {seed} without {name}");
+    println!("{name}: seed {seed}, found by {}", oracles.join(", "));
+    oracles
+}
+
+/// `REVOADA_SIM_PLANTED` names a single bug to search for.
 #[test]
 fn every_planted_bug_is_found() {
-    let mut missed = Vec::new();
-    let mut never: BTreeSet<&str> = NAMES.into_iter().collect();
-    println!("| bug | scenario | seeds | at drawn paces | found by | and then by |");
     let only = std::env::var("REVOADA_SIM_PLANTED").ok();
-    let wanted = |name: &str| only.as_deref().is_none_or(|only| only == name);
     let asserts = cfg!(debug_assertions);
-    for (name, bug) in Bug::ALL
-        .into_iter()
-        .filter(|(name, bug)| wanted(name) && *bug != Bug::TrustsEveryNode)
-    {
-        if needs_assertions(bug) && !asserts {
-            println!("{name}: looked for where assertions are on, which they are not in this build");
-            continue;
-        }
-        let options = SimulationOptions {
-            scenario: scenario(bug),
-            ..SimulationOptions::default()
-        };
-        let with_bug = |seed, options: &SimulationOptions| {
-            plant(Some(bug));
-            let outcome = run(seed, options);
-            plant(None);
-            outcome
-        };
-        let find = |options: &SimulationOptions| {
-            (1..=SEEDS_MAX).find_map(|seed| {
-                let outcome = with_bug(seed, options);
-                outcome.violation.map(|violation| (seed, violation.oracle))
-            })
-        };
-        let found = find(&options);
-        let (scenario, _) = Scenario::ALL
-            .into_iter()
-            .find(|(_, known)| *known == options.scenario)
-            .unwrap();
-        let Some((seed, oracle)) = found else {
-            missed.push(name);
-            continue;
-        };
-        // The result of a long run of many seeds, most of which are slow clusters.
-        let drawn = find(&SimulationOptions {
-            cadences_vary: true,
-            ..options.clone()
-        });
-        let drawn = drawn.map_or_else(|| format!("not in {SEEDS_MAX}"), |(seed, _)| seed.to_string());
-        // Once more, beyond the first violation, so that other oracles can report theirs.
-        let whole = with_bug(
-            seed,
-            &SimulationOptions {
-                to_the_end: true,
-                ..options
-            },
-        );
-        let also: Vec<_> = whole.also.iter().map(|violation| violation.oracle).collect();
-        never.retain(|name| *name != oracle && !also.contains(name));
-        println!(
-            "| {name} | {scenario} | {seed} | {drawn} | {oracle} | {} |",
-            also.join(", ")
-        );
-    }
-    assert_eq!(missed, Vec::<&str>::new(), "not found within {SEEDS_MAX} seeds");
+    let is_wanted = |(name, bug): &(&str, Bug)| {
+        let can_be_found = *bug != Bug::TrustsEveryNode && (asserts || !needs_assertions(*bug));
+        can_be_found && only.as_deref().is_none_or(|only| only == *name)
+    };
+    let bugs: Vec<_> = Bug::ALL.into_iter().filter(is_wanted).collect();
+    assert!(!bugs.is_empty(), "this build cannot search for {only:?}");
+
+    let next = AtomicUsize::new(0);
+    let search_the_rest = || -> Vec<_> {
+        let rest = std::iter::from_fn(|| bugs.get(next.fetch_add(1, Ordering::Relaxed)));
+        rest.map(|&(name, bug)| (name, search(name, bug))).collect()
+    };
+    let found: Vec<_> = thread::scope(|scope| {
+        let count = thread::available_parallelism().map_or(1, usize::from);
+        let threads: Vec<_> = (0..count).map(|_| scope.spawn(search_the_rest)).collect();
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+
+    let missed = found.iter().filter(|(_, oracles)| oracles.is_empty());
+    let missed: Vec<_> = missed.map(|(name, _)| name).collect();
+    assert!(missed.is_empty(), "not found within {SEEDS_MAX} seeds: {missed:?}");
     if only.is_none() && asserts {
-        assert_eq!(never, BTreeSet::new(), "oracles that found nothing");
+        let is_idle = |oracle: &&str| !found.iter().any(|(_, oracles)| oracles.contains(oracle));
+        let idle: Vec<_> = NAMES.into_iter().filter(is_idle).collect();
+        assert!(idle.is_empty(), "oracles that found nothing: {idle:?}");
     }
 }
 

@@ -1,5 +1,7 @@
 //! A fixed set of seeds, and the determinism of a seed.
 
+mod old_disk;
+
 use std::process::Command;
 
 use revoada_sim::plan::Scenario;
@@ -208,6 +210,14 @@ fn a_standby_with_an_empty_disk_gets_the_log_again() {
     let options = options(Scenario::Amnesia);
     for seed in [9, 100, 101, 102, 103] {
         assert_eq!(run(seed, &options).violation, None, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_voter_with_an_old_disk_elects_no_node_that_lacks_committed_entries() {
+    let options = options(Scenario::Amnesia);
+    for seed in 1..=4 {
+        assert_eq!(old_disk::run(seed, &options).violation, None, "seed {seed}");
     }
 }
 
