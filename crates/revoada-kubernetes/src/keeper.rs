@@ -79,7 +79,7 @@ pub(super) struct BootstrapCredentials {
 /// The bootstrap credentials of all members.
 #[derive(Serialize, Deserialize)]
 struct SealedBootstrapCredentials {
-    /// The time at which the oldest were created.
+    /// The time of issue in all their certificates, also in those that were added later.
     made_ms: u64,
     /// The `changed_ms` of the keys that signed them.
     #[serde(default)]
@@ -148,7 +148,8 @@ impl StoredKubernetesKeys {
 
     /// Returns true if a node that could open the keys was `removed`, and no rotation ends soon that replaces them.
     fn is_exposed(&self, now_ms: u64, removed: &BTreeSet<NodeId>) -> bool {
-        let soon_ms = now_ms + limits::KUBERNETES_OVERLAP_REMOVED.as_millis() as u64;
+        // A leader whose clock was ahead may have taken the last step.
+        let soon_ms = now_ms.max(self.changed_ms) + limits::KUBERNETES_OVERLAP_REMOVED.as_millis() as u64;
         self.due_ms.is_none_or(|due_ms| due_ms > soon_ms) && !self.all_holders().is_disjoint(removed)
     }
 
@@ -530,9 +531,9 @@ async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
             sealed: SealedSecret::default(),
         })
     });
-    let (keys, now) = (keys(host)?, host.now());
+    let keys = keys(host)?;
     // The work grows with the cluster, and this node has to go on leading meanwhile.
-    let made = task::blocking(move || seal_admissions(&keys, &members, &current, now)).await?;
+    let made = task::blocking(move || seal_admissions(&keys, &members, &current)).await?;
     replace_value(&host.consensus, space::KUBERNETES_NODES, revision, &made, None).await?;
     Ok(())
 }
@@ -543,8 +544,8 @@ fn seal_admissions(
     keys: &KubernetesKeys,
     members: &BTreeMap<NodeId, String>,
     current: &SealedBootstrapCredentials,
-    now: SystemTime,
 ) -> Result<SealedBootstrapCredentials, KeysError> {
+    let issued = SystemTime::UNIX_EPOCH + Duration::from_millis(current.made_ms);
     let certified = |user: String, group: Option<&str>| -> Result<String, KeysError> {
         let subject = CertificateSubject {
             user,
@@ -553,7 +554,7 @@ fn seal_admissions(
         };
         let key = KeyPair::generate()?;
         let valid = limits::KUBERNETES_LEAF_VALID;
-        let cert = keys.signers.cluster.certify(&subject, &key, now, valid)?;
+        let cert = keys.signers.cluster.certify(&subject, &key, issued, valid)?;
         Ok(cert + &key.serialize_pem())
     };
     let admission = |name: &str| -> Result<BootstrapCredentials, KeysError> {
@@ -607,25 +608,49 @@ pub async fn put_keys_of(nodes: &[NodeId], consensus: &Consensus) {
 
 #[cfg(test)]
 mod tests {
+    use rustls::pki_types::CertificateDer;
+    use rustls::pki_types::pem::PemObject as _;
+    use x509_cert::der::Decode as _;
+
     use super::*;
 
     #[test]
     fn a_change_of_the_members_leaves_the_credentials_of_the_others_as_they_are() {
-        let now = SystemTime::now();
-        let keys = KubernetesKeys::mint(now).unwrap();
+        let keys = KubernetesKeys::mint(SystemTime::now()).unwrap();
         let [leaves, stays, joins] = [1, 2, 3].map(|byte| NodeKey::from_seed([byte; 32]));
         let seal = |members: [&NodeKey; 2], current: &SealedBootstrapCredentials| {
             let members = members.map(|key| (key.id(), key.id().short()));
-            seal_admissions(&keys, &members.into(), current, now).unwrap()
+            seal_admissions(&keys, &members.into(), current).unwrap()
         };
         let of = |all: &SealedBootstrapCredentials, key| all.sealed.open::<BootstrapCredentials>(key).ok();
-        let none = serde_json::from_str(r#"{"made_ms": 7, "sealed": {"boxes": {}}}"#).unwrap();
+        let none: SealedBootstrapCredentials =
+            serde_json::from_str(r#"{"made_ms": 86407000, "sealed": {"boxes": {}}}"#).unwrap();
         let before = seal([&leaves, &stays], &none);
         let after = seal([&stays, &joins], &before);
-        assert_eq!(after.made_ms, 7, "the oldest ones decide about the renewal");
+        assert_eq!(after.made_ms, none.made_ms, "a join does not put off the renewal");
+        let added = CertificateDer::from_pem_slice(of(&after, &joins).unwrap().kubelet.as_bytes()).unwrap();
+        let added = x509_cert::Certificate::from_der(&added).unwrap();
+        let valid_from = added.tbs_certificate().validity().not_before.to_unix_duration();
+        assert_eq!(valid_from.as_secs(), 7, "the present clock has no part in them");
         assert_eq!(of(&after, &stays).unwrap(), of(&before, &stays).unwrap());
         assert_ne!(of(&after, &joins).unwrap(), of(&after, &stays).unwrap());
         assert_eq!(of(&after, &leaves), None);
+    }
+
+    #[test]
+    fn a_removal_shortens_a_rotation_once_even_if_its_last_step_lies_in_the_future() {
+        let (now, day) = (SystemTime::now(), Duration::from_secs(86_400));
+        let mut keys = KubernetesKeys::mint(now).unwrap();
+        let now_ms = keys.changed_ms;
+        let removed = BTreeSet::from([NodeKey::from_seed([1; 32]).id()]);
+        let is_exposed = |keys: &KubernetesKeys| {
+            let stored = StoredKubernetesKeys::of(keys, &BTreeSet::new(), &removed);
+            stored.unwrap().is_exposed(now_ms, &removed)
+        };
+        keys.begin_change(limits::KUBERNETES_OVERLAP, now + 3 * day).unwrap();
+        assert!(is_exposed(&keys));
+        change(&mut keys, true, now).unwrap();
+        assert!(!is_exposed(&keys));
     }
 
     #[test]
