@@ -99,7 +99,7 @@ impl<R: Runtime> NewestRefusals<R> {
     }
 
     /// Returns true once per interval for each node and kind of refusal.
-    fn is_due(&self, peer: NodeId, kind: NodeRefusalKind) -> bool {
+    pub(super) fn is_due(&self, peer: NodeId, kind: NodeRefusalKind) -> bool {
         let mut logged = self.logged.lock();
         // Anybody can make a new key, so the number of entries must not depend on their number.
         logged.retain(|_, at| elapsed::<R>(*at) < LOG_INTERVAL);
@@ -150,7 +150,7 @@ fn is_stranger(gate: &dyn ConnectionGate, peer: &NodeId) -> bool {
 }
 
 /// Returns true if `peer` is a stranger to the gate of a running node after [`JOIN_NEWS_TIME`].
-pub(super) async fn stays_stranger<R: Runtime>(gate: Weak<dyn ConnectionGate>, peer: NodeId) -> bool {
+async fn stays_stranger<R: Runtime>(gate: Weak<dyn ConnectionGate>, peer: NodeId) -> bool {
     R::sleep(JOIN_NEWS_TIME).await;
     gate.upgrade().is_some_and(|gate| is_stranger(&*gate, &peer))
 }

@@ -290,13 +290,21 @@ async fn callers_who_say_nothing_keep_no_node_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_that_becomes_known_soon_after_its_refusal_is_not_reported() {
+async fn a_refused_key_counts_against_the_limit_of_the_log_unless_it_becomes_known_soon() {
     let (gate, _transport) = gated(1, 1);
     let shared: Arc<dyn ConnectionGate> = gate.clone();
-    let is_reported = |n| refusals::stays_stranger::<Tokio>(Arc::downgrade(&shared), key(n).id());
-    let join = async {
-        tokio::time::sleep(SOON).await;
-        gate.known.lock().push(key(8).id());
+    let refusals = refusals::NewestRefusals::<Tokio>::default();
+    let refusal = NodeRefusal {
+        kind: NodeRefusalKind::UnknownKey,
+        reason: "not for this protocol".to_owned(),
     };
-    assert_eq!(tokio::join!(is_reported(8), is_reported(9), join), (false, true, ()));
+    let [member, joins, stranger] = [2, 8, 9].map(|n| key(n).id());
+    for peer in [member, joins, stranger] {
+        refusals.log(&shared, peer, gate.hello.address, &gate.hello, &refusal);
+    }
+    tokio::time::sleep(SOON).await;
+    gate.known.lock().push(joins);
+    tokio::time::sleep(2 * SOON).await;
+    let counts = [member, joins, stranger].map(|peer| !refusals.is_due(peer, refusal.kind));
+    assert_eq!(counts, [true, false, true]);
 }
