@@ -300,8 +300,8 @@ pub const ROLE_CHANGE_INTERVAL_MS: u64 = 60_000;
 pub const APPEND_ENTRIES_MAX: u64 = 512;
 /// Bytes of commands that are applied before the other tasks of the thread get their turn: some milliseconds.
 pub const APPLY_BYTES_PER_TURN: usize = 256 * 1024;
-/// Number of commands about members that are applied in one such turn. They are short, but each copies all members or
-/// verifies signatures.
+/// Number of commands about members after which such a turn ends with the present entry. They are short, but each copies
+/// all members or verifies signatures.
 pub const APPLY_MEMBER_COMMANDS_PER_TURN: usize = 16;
 /// Number of log entries that are kept behind a checkpoint, so that a node that was down for a short time needs no
 /// checkpoint.

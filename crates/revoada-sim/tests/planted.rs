@@ -87,6 +87,9 @@ fn search(name: &str, bug: Bug) -> Vec<&'static str> {
 fn every_planted_bug_is_found() {
     let only = std::env::var("REVOADA_SIM_PLANTED").ok();
     let asserts = cfg!(debug_assertions);
+    if !asserts {
+        println!("this build has no assertions, and leaves out the bugs that only they reveal");
+    }
     let is_wanted = |(name, bug): &(&str, Bug)| {
         let can_be_found = *bug != Bug::TrustsEveryNode && (asserts || !needs_assertions(*bug));
         can_be_found && only.as_deref().is_none_or(|only| only == *name)

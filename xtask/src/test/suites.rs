@@ -131,7 +131,7 @@ impl CargoSuites {
         Ok(())
     }
 
-    /// Runs the simulation with one bug after the other in it, for which every crate is built once more.
+    /// Runs the simulation with each planted bug, for which every crate is built once more.
     pub fn planted_bugs(&self, report: &mut TestRunReport) -> Result<()> {
         let arguments = ["--features", "revoada-sim/planted", "--test", "planted"];
         suite(report, PLANTED_BUGS, lanes::in_spare_time(&self.command(&arguments)))

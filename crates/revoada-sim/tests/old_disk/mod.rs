@@ -1,13 +1,13 @@
 //! A schedule in which a voter with an old disk could elect a node that lacks committed entries.
 //!
-//! Fewer than one in a hundred seeds of the scenario `Amnesia` draw such a sequence.
+//! The scenario `Amnesia` draws such a sequence too rarely.
 
 use revoada_sim::pace::ClusterPace;
 use revoada_sim::plan::{FaultTarget, InjectedFault, PlannedFault, old_disk_off_ms};
 use revoada_sim::run::{SimulationOptions, SimulationOutcome, run_plan};
 
-/// Runs three voters. The second and third cannot reach each other, so one of them misses what the leader commits with
-/// the first. Then the first loses these entries, and the leader dies just before it is back.
+/// Runs three voters. The second and third cannot reach each other, so if one of them leads, the other misses what it
+/// commits with the first. Then the first loses these entries, and the leader dies just before it is back.
 pub fn run(seed: u64, options: &SimulationOptions) -> SimulationOutcome {
     let (copied_ms, lost_ms) = (3_000, 2_000);
     let cut_ms = lost_ms + old_disk_off_ms(ClusterPace::PRESCRIBED);
