@@ -77,8 +77,8 @@ pub fn program() -> Result<PathBuf> {
     let arguments = [
         "test",
         "--locked",
-        "-p",
-        "revoada",
+        // With one package, cargo would choose other features than for the tests, and compile most crates again.
+        "--workspace",
         "--test",
         "processes",
         "--no-run",
