@@ -56,7 +56,7 @@ pub use revoada_store::admin::kubernetes::{
 pub use revoada_supervise::guard;
 pub use revoada_supervise::{LogPart, LogPosition, log_begin, log_part};
 pub use roster::{ElectionTiming, EtcdMemberSettings};
-pub use served::unserved;
+pub use served::{unserved, unserved_content};
 
 /// The name of [`ClusterNode`] in the first release.
 #[deprecated(since = "0.2.0", note = "use `ClusterNode`")]

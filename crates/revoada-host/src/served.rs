@@ -1,7 +1,7 @@
 //! The declarations that this build supports. It refuses all others, with the name of the unsupported part, before
 //! anything starts.
 
-use revoada_core::declaration::{BackendKind, ClusterDeclaration, FaceKind};
+use revoada_core::declaration::{BackendKind, ClusterDeclaration, FabricStrategy, FaceKind};
 
 /// Returns the reason why this build cannot start a cluster of `nodes` nodes with this declaration, or none if it can.
 pub fn unserved(declaration: &ClusterDeclaration, nodes: usize) -> Option<String> {
@@ -34,6 +34,14 @@ pub fn unserved(declaration: &ClusterDeclaration, nodes: usize) -> Option<String
     }
 }
 
+/// Returns the reason why this build ignores the declared `strategy.content`, or none if it does not. A new cluster is
+/// refused for it, and an existing one starts with a warning.
+pub fn unserved_content(declaration: &ClusterDeclaration) -> Option<String> {
+    let is_declared = declaration.strategy().content != FabricStrategy::prescribed_homelab().content;
+    (is_declared && !cfg!(feature = "content"))
+        .then(|| "strategy.content has no effect in this build: remove it, or enable the feature `content`".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use revoada_core::declaration::{
@@ -59,6 +67,13 @@ mod tests {
         let memory = declared(|draft| draft.backend = BackendSpec::new(BackendConfig::Memory));
         assert!(unserved(&memory, 3).unwrap().contains("memory"));
         assert_eq!(unserved(&memory, 1), None);
+    }
+
+    #[test]
+    fn settings_for_content_need_a_build_with_content() {
+        assert_eq!(unserved_content(&declared(|_| {})), None);
+        let changed = declared(|draft| draft.strategy.content.retention *= 2);
+        assert_eq!(unserved_content(&changed).is_none(), cfg!(feature = "content"));
     }
 
     #[test]

@@ -25,6 +25,7 @@ pub struct BackendSpec {
     /// start. Only for a backend that is another system.
     // The default is omitted: the digest of its declaration identifies a cluster, and older ones do not have the field.
     #[serde(default = "patient", skip_serializing_if = "is_patient")]
+    #[schemars(extend("default" = true))]
     pub patient: bool,
 }
 

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::ContentSurroundings;
 use crate::boot::BootError;
+use crate::served::unserved_content;
 
 pub(crate) fn with_record_reads(features: &NodeFeatures, _: &Arc<RaftKeyspace>) -> NodeFeatures {
     features.clone()
@@ -20,7 +21,10 @@ pub(crate) fn with_record_reads(features: &NodeFeatures, _: &Arc<RaftKeyspace>) 
 pub(crate) enum NoContent {}
 
 impl NoContent {
-    pub async fn start(_: ContentSurroundings<'_>) -> Result<Option<Self>, BootError> {
+    pub async fn start(node: ContentSurroundings<'_>) -> Result<Option<Self>, BootError> {
+        if let Some(why) = unserved_content(node.genesis.declaration()) {
+            tracing::warn!("{why}");
+        }
         Ok(None)
     }
 

@@ -326,8 +326,9 @@ fn found(declaration: &ClusterDeclaration, folder: &Path, nodes: usize) -> Resul
         source,
     };
     // A cluster that exists goes on with such a value; a new one would not be what was declared.
-    if let Some(finding) = declaration.not_served().next() {
-        let what = format!("{}: {}: {}", finding.path, finding.message, finding.remedy);
+    let finding = declaration.not_served().next();
+    let ignored = finding.map(|finding| format!("{}: {}: {}", finding.path, finding.message, finding.remedy));
+    if let Some(what) = ignored.or_else(|| revoada_host::unserved_content(declaration)) {
         return Err(ClusterRuntimeError::NotServed { what });
     }
     let mut founders = Vec::new();

@@ -8,6 +8,7 @@ use crate::declaration::duration;
 use crate::declaration::strategy::{FabricStrategy, Placement};
 
 const PLACEMENT: &str = "strategy.placement";
+const PATIENT: &str = "backend.patient";
 
 impl DeclarationValidator<'_> {
     /// Finds the values that differ from their default and have no effect.
@@ -29,6 +30,11 @@ impl DeclarationValidator<'_> {
         if strategy.placement == Placement::LatencyAware {
             let message = "this version measures no latency, and places voters as with `none`";
             self.is_not_served(PLACEMENT, message, "use zone-aware, rack-aware, spread or none");
+        }
+        let backend = self.parts.backend;
+        if !backend.patient && !backend.kind().is_foreign() && self.read(&["backend.kind"]) {
+            let message = format!("the backend {} has no other system to wait for", backend.kind().name());
+            self.is_not_served(PATIENT, &message, "remove it, or write the default, true");
         }
     }
 

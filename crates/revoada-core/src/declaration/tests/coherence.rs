@@ -654,6 +654,16 @@ fn the_names_that_users_know_are_there() {
     assert_eq!(declared(Arc::new(Pair::with_witness("third"))).witness(), Some("third"));
 }
 
+#[test]
+fn only_a_backend_that_is_another_system_can_be_impatient() {
+    let own = judged(&with(&[("backend", json!({"kind": "openraft", "patient": false}))]));
+    let found: Vec<_> = own.findings.iter().map(|one| (one.code, &*one.path)).collect();
+    assert_eq!(found, [(FindingCode::NotServed, "backend.patient")]);
+    let etcd = json!({"kind": "etcd", "endpoints": ["http://127.0.0.1:2379"], "patient": false});
+    let face = json!({"kind": "pure-raft"});
+    assert_eq!(judged(&with(&[("backend", etcd), ("face", face)])).findings, []);
+}
+
 /// The rule is younger than the first release, which called such values coherent.
 #[test]
 fn a_cluster_that_exists_keeps_values_that_are_not_served() {

@@ -98,9 +98,9 @@ fn with_support(mut verdict: DeclarationValidation) -> DeclarationValidation {
         verdict.declaration = None;
         verdict.findings.push(DeclarationFinding::new(
             FindingCode::NotServed,
-            "",
+            "backend.kind",
             message,
-            "declare an API and a backend that this build supports",
+            "the backend openraft supports every topology, and the APIs pure-raft, etcd, kubernetes and nomad",
         ));
     }
     verdict
