@@ -61,6 +61,19 @@ pub async fn accept<L: StreamListener>(listener: &mut L) -> L::Accepted {
     }
 }
 
+/// Accepts a connection that waits at a non-blocking listener, for a process that polls and has no runtime. It pauses after
+/// an error, as [`accept`] does, because the listener stays readable.
+pub fn accept_waiting(listener: &std::os::unix::net::UnixListener) -> Option<std::os::unix::net::UnixStream> {
+    match listener.accept() {
+        Ok((stream, _)) => Some(stream),
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => None,
+        Err(_) => {
+            std::thread::sleep(PAUSE);
+            None
+        }
+    }
+}
+
 /// The connections of a listener, a limited number at a time.
 #[derive(Debug)]
 pub struct Connections<L: StreamListener> {

@@ -127,7 +127,7 @@ pub(crate) fn guard_main(device: &Path) -> io::Result<()> {
         if runs.look(now_ms(), &TaskRun::kill) {
             drop(watchdog.feed());
         }
-        new = listener.accept().ok().map(|(stream, _)| LineConnection::new(stream));
+        new = revoada_net::listener::accept_waiting(&listener).map(LineConnection::new);
     }
     Box::new(watchdog).disarm()
 }

@@ -23,6 +23,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use revoada_core::jobs::limits::{TASK_MESSAGE_BYTES_MAX, TASKS_OUTLIVE_NODE};
+use revoada_net::backoff::Backoff;
+use revoada_net::listener::accept_waiting;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
 use rustix::time::{self, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
@@ -329,11 +331,11 @@ impl TaskSupervisor {
     }
 
     fn kill_all(&mut self) {
-        let mut pause_ms = 1;
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(KILL_PAUSE_MS_MAX));
         self.reap();
         while self.kill() {
+            let pause_ms = u64::try_from(backoff.next_pause().as_millis()).unwrap_or(KILL_PAUSE_MS_MAX);
             self.serve_while(now_ms() + pause_ms, &|_| true);
-            pause_ms = KILL_PAUSE_MS_MAX.min(2 * pause_ms);
         }
     }
 
@@ -420,7 +422,7 @@ impl TaskSupervisor {
     }
 
     fn accept(&mut self) {
-        let Ok((stream, _)) = self.listener.accept() else {
+        let Some(stream) = accept_waiting(&self.listener) else {
             return;
         };
         let mut connection = LineConnection::new(stream);
