@@ -162,12 +162,12 @@ impl RunningBackend {
     /// Reads the ConfigMaps and Secrets of a resource: from the same request, or else from the store.
     async fn referenced_by(&self, resource: &Resource, beside: &[Resource]) -> Result<ReferencedDocuments, StoreError> {
         let mut documents = ReferencedDocuments::new();
-        for (kind, name) in PodJob::references(&resource.content) {
+        for reference in PodJob::references(&resource.content) {
             let wanted = ResourceRef {
                 group: String::new(),
-                kind: kind.clone(),
+                kind: reference.kind.clone(),
                 namespace: resource.reference.namespace.clone(),
-                name: name.clone(),
+                name: reference.name.clone(),
             };
             let content = match beside.iter().rfind(|other| other.reference == wanted) {
                 Some(other) => other.content.clone(),
@@ -177,7 +177,7 @@ impl RunningBackend {
                     Err(error) => return Err(error),
                 },
             };
-            documents.insert((kind, name), content);
+            documents.insert(reference, content);
         }
         Ok(documents)
     }

@@ -19,4 +19,4 @@ pub use admission::{AdmittedJob, InvalidJob, JobTarget, admit_job, canonical_job
 pub use diff::diff_jobs;
 pub use job_file::{JobFileVariables, parse_job_file};
 pub use periodic::next_launch_ns;
-pub use pods::{PodJob, ReferencedDocuments, job_of_resource, runs_kind};
+pub use pods::{DocumentReference, PodJob, ReferencedDocuments, job_of_resource, runs_kind};

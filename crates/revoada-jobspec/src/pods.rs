@@ -37,8 +37,24 @@ const DEPLOYMENT_FIELDS: &str = "replicas:number selector:map template:map strat
 const STATEFUL_SET_FIELDS: &str = "replicas:number selector:map template:map updateStrategy:map minReadySeconds:number \
     volumeClaimTemplates:list ~serviceName ~podManagementPolicy ~revisionHistoryLimit ~persistentVolumeClaimRetentionPolicy";
 
-/// ConfigMaps and Secrets of a resource's namespace, by kind and name.
-pub type ReferencedDocuments = BTreeMap<(String, String), Value>;
+/// A ConfigMap or a Secret in the namespace of the resource that refers to it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DocumentReference {
+    /// `ConfigMap` or `Secret`.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+}
+
+impl DocumentReference {
+    fn new(kind: &str, name: &str) -> Self {
+        let (kind, name) = (kind.to_owned(), name.to_owned());
+        Self { kind, name }
+    }
+}
+
+/// The contents of ConfigMaps and Secrets.
+pub type ReferencedDocuments = BTreeMap<DocumentReference, Value>;
 
 /// The job that runs a resource.
 #[derive(Debug, Clone)]
@@ -59,8 +75,8 @@ impl PodJob {
         reader.found.into_warnings()
     }
 
-    /// Returns the kinds and names of the ConfigMaps and Secrets that a resource refers to.
-    pub fn references(resource: &Value) -> Vec<(String, String)> {
+    /// Returns the ConfigMaps and Secrets that a resource refers to.
+    pub fn references(resource: &Value) -> Vec<DocumentReference> {
         let pod = &template_of(resource)["spec"];
         let mut names = Vec::new();
         for container in items(&pod["initContainers"]).iter().chain(items(&pod["containers"])) {
@@ -78,7 +94,7 @@ impl PodJob {
             .into_iter()
             .flat_map(|pair| ["ConfigMap", "Secret"].into_iter().zip(pair));
         let unique: BTreeSet<_> = named
-            .filter_map(|(kind, name)| Some((kind.to_owned(), name.as_str()?.to_owned())))
+            .filter_map(|(kind, name)| Some(DocumentReference::new(kind, name.as_str()?)))
             .collect();
         unique.into_iter().collect()
     }

@@ -300,7 +300,7 @@ fn network_flags(task: &TaskContext, engine: &EngineClient, flags: &mut EngineFl
     }
     flags.publish(&own_ports(task)?);
     flags.set_each("hostname", options.text("hostname")?.as_slice());
-    for (name, mut address) in extra_hosts(options)? {
+    for ExtraHost { name, mut address } in extra_hosts(options)? {
         // podman knows this word only from version 5.3 on.
         if engine.is_podman && address == HOST_GATEWAY {
             address = task.of.settings.address.to_string();
@@ -321,14 +321,22 @@ pub(super) fn is_host_name(name: &str) -> bool {
     (1..=253).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
-/// Returns the names and addresses of `extra_hosts`.
-pub(super) fn extra_hosts(options: ContainerOptions<'_>) -> Result<Vec<(String, String)>, String> {
+/// An entry of `extra_hosts`.
+pub(super) struct ExtraHost {
+    pub name: String,
+    /// An IP address, or [`HOST_GATEWAY`].
+    pub address: String,
+}
+
+/// Returns the entries of `extra_hosts`.
+pub(super) fn extra_hosts(options: ContainerOptions<'_>) -> Result<Vec<ExtraHost>, String> {
     let entry = |text: &String| {
         let pair = text.split_once([':', '=']);
         pair.map(|(name, address)| (name.to_owned(), address.trim_matches(['[', ']']).to_owned()))
             .filter(|(name, address)| {
                 is_host_name(name) && (address == HOST_GATEWAY || address.parse::<IpAddr>().is_ok())
             })
+            .map(|(name, address)| ExtraHost { name, address })
             .ok_or_else(|| format!("extra_hosts has {text:?}, which is not NAME:ADDRESS"))
     };
     options.list("extra_hosts")?.iter().map(entry).collect()

@@ -296,10 +296,10 @@ fn is_gone(error: &io::Error) -> bool {
 }
 
 /// Returns a hosts file with `extra_hosts`, and then the engine's own lines.
-fn fixed_hosts(description: &str, extra: &[(String, String)]) -> String {
+fn fixed_hosts(description: &str, extra: &[arguments::ExtraHost]) -> String {
     let (gateway, of_engine) = description.split_once(' ').unwrap_or_default();
     let mut hosts = String::new();
-    for (name, address) in extra {
+    for arguments::ExtraHost { name, address } in extra {
         hosts.extend([
             if address == HOST_GATEWAY { gateway } else { address },
             "\t",

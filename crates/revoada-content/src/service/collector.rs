@@ -16,7 +16,7 @@ use revoada_store::Consistency;
 use tokio::time::Instant;
 
 use self::graph::RecordGraph;
-use self::plan::{CollectionPlan, plan_collection};
+use self::plan::{CollectionPlan, RecordMark, plan_collection};
 use super::limits::{CLOCK_STEP_MS_MAX, CLOCK_STORED_EVERY_MS, NEEDS_WAIT_MAX, RECORDS_PAGE, REST_FACTOR};
 use super::reader::{page_of, read_view};
 use super::record::{ContentChange, RecordBody, RecordLife, RecordSlot, put_record};
@@ -158,7 +158,7 @@ impl GarbageCollector {
         }
         for page in plan.marks.chunks(RECORDS_PAGE) {
             let mut change = fenced();
-            for (index, life) in page {
+            for RecordMark { index, life } in page {
                 change.push(marking(RecordSlot::of(&graph.entries[*index])?, *life).into_operation());
             }
             if !service.apply(change).await? {

@@ -12,11 +12,18 @@ use revoada_nomad::WorkFailure;
 use super::{CommandAnswer, QueuedCommand};
 use crate::limits::RECORD_BYTES_MIN;
 
+/// The result of a command, which holds once its batch is committed.
+pub struct ExecutedCommand {
+    /// The receiver of the result, if a caller waits for it.
+    pub answer: Option<CommandAnswer>,
+    pub result: Result<WorkOutcome, WorkFailure>,
+}
+
 /// A batch whose changes are not committed yet.
 pub struct ExecutedBatch {
     /// The state after it.
     pub state: WorkState,
-    pub results: Vec<(Option<CommandAnswer>, Result<WorkOutcome, WorkFailure>)>,
+    pub results: Vec<ExecutedCommand>,
     /// The commands that wait for the next commit.
     pub deferred: Vec<QueuedCommand>,
     /// The time at which the scheduler has something to do.
@@ -51,12 +58,13 @@ impl ExecutedBatch {
             let (changes, more) = take_changes(&mut next);
             if more > command_bytes_max {
                 let why = format!("the change has {more} bytes, and the limit is {command_bytes_max}");
-                results.push((answer, Err(WorkFailure::NotStored(why))));
+                let result = Err(WorkFailure::NotStored(why));
+                results.push(ExecutedCommand { answer, result });
                 continue;
             }
             (state, bytes) = (next, bytes + more);
             written.extend(changes);
-            results.push((answer, result));
+            results.push(ExecutedCommand { answer, result });
         }
         let mut records_max = SETTLE_RECORDS_MAX;
         loop {
@@ -112,7 +120,7 @@ mod tests {
                     .chain(executed.changes)
                     .map(|record| (record.key, record.value)),
             );
-            refusals += executed.results.iter().filter(|(_, result)| result.is_err()).count();
+            refusals += executed.results.iter().filter(|one| one.result.is_err()).count();
             (state, batch) = (executed.state, executed.deferred);
             if batch.is_empty() && executed.due_ns != Some(1) {
                 let mut records = stored

@@ -35,7 +35,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 pub(crate) use self::agents::connected_allocation;
-use self::batch::ExecutedBatch;
+use self::batch::{ExecutedBatch, ExecutedCommand};
 pub(crate) use self::storage::WorkStorage;
 pub(crate) use self::term::LeadingTerm;
 use self::term::TermState;
@@ -282,7 +282,7 @@ impl TermLoop {
         let committed = match has_changes {
             true => self.term.storage.commit(changes).await,
             // A refusal is a read.
-            false if results.iter().any(|(answer, _)| answer.is_some()) => Ok(self.term.confirm().await.is_ok()),
+            false if results.iter().any(|one| one.answer.is_some()) => Ok(self.term.confirm().await.is_ok()),
             false => Ok(true),
         };
         let failure = match committed {
@@ -299,7 +299,7 @@ impl TermLoop {
             }
             (self.working, self.due_ns, self.is_refused) = (state, due_ns, false);
         }
-        for (answer, result) in results {
+        for ExecutedCommand { answer, result } in results {
             let result = failure.clone().map_or(result, Err);
             drop(answer.map(|answer| answer.send(result)));
         }

@@ -9,8 +9,8 @@ use revoada_core::jobs::StringMap;
 use revoada_core::jobs::limits::JOB_BYTES_MAX;
 use serde_json::Value;
 
-use super::ReferencedDocuments;
 use super::environment::PodTextPart;
+use super::{DocumentReference, ReferencedDocuments};
 use crate::admission::{JobFindings, is_zero, text};
 use crate::duration::SECOND_NS;
 
@@ -152,7 +152,7 @@ impl<'a> PodReader<'a> {
 
     fn document(&mut self, source: PodDataSource<'_>, field: &str) -> Option<&'a Value> {
         let PodDataSource { kind, name, .. } = source;
-        let document = self.referenced.get(&(kind.to_owned(), name.to_owned()));
+        let document = self.referenced.get(&DocumentReference::new(kind, name));
         if document.is_none() && !source.is_optional {
             self.refuse(
                 field,

@@ -17,7 +17,7 @@ fn translate(resource: &Value) -> Result<PodJob, InvalidJob> {
         ),
         ("Secret", "login", json!({"data": {"password": "aHVudGVyMg=="}})),
     ];
-    let referenced = documents.map(|(kind, name, document)| ((kind.to_owned(), name.to_owned()), document));
+    let referenced = documents.map(|(kind, name, document)| (DocumentReference::new(kind, name), document));
     job_of_resource(resource, &referenced.into())
 }
 

@@ -31,11 +31,19 @@ pub struct GraphRecord {
     pub referrers: Vec<usize>,
 }
 
+/// The next life of one record.
+#[derive(Debug, PartialEq, Eq)]
+pub struct RecordMark {
+    /// The position of the record in the graph.
+    pub index: usize,
+    pub life: RecordLife,
+}
+
 /// The changes of one collection.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct CollectionPlan {
     /// Records that get a mark, lose theirs, or stay beyond the grace of their push.
-    pub marks: Vec<(usize, RecordLife)>,
+    pub marks: Vec<RecordMark>,
     /// Records to delete, each before its parts: the collection may stop anywhere.
     pub deletions: Vec<usize>,
     /// A record waits for a later time, so the clock has to run.
@@ -70,7 +78,7 @@ pub fn plan_collection(records: &[GraphRecord], now_ms: u64, retention_ms: u64) 
             kept_until_ms: record.life.kept_until_ms.filter(|_| is_pushed(record)),
         };
         if kept[index] && life != record.life {
-            plan.marks.push((index, life));
+            plan.marks.push(RecordMark { index, life });
         }
         plan.is_waiting |= is_pushed(record) || kept[index] && !maybe_needed[index];
     }
@@ -169,7 +177,7 @@ mod tests {
 
         #[test]
         fn all_garbage_is_deleted_one_retention_after_one_pass_and_then_nothing_is_written(mut records in graphs()) {
-            for (index, life) in plan_collection(&records, 200, RETENTION_MS).marks {
+            for RecordMark { index, life } in plan_collection(&records, 200, RETENTION_MS).marks {
                 records[index].life = life;
             }
             let later = plan_collection(&records, 200 + RETENTION_MS * 9 / 8, RETENTION_MS);

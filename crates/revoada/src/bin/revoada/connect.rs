@@ -71,6 +71,21 @@ pub struct CommandContext {
     pub login: OnceLock<Arc<ActiveLogin>>,
 }
 
+/// A node that a command may talk to.
+#[derive(Clone)]
+pub struct CandidateNode {
+    /// Its name, its URL if it is of a context, or a description.
+    pub name: String,
+    pub endpoint: Endpoint,
+}
+
+impl CandidateNode {
+    fn new(name: &str, endpoint: Endpoint) -> Self {
+        let name = name.to_owned();
+        Self { name, endpoint }
+    }
+}
+
 /// A node that answered, and its status.
 pub struct RespondingNode {
     /// Its client.
@@ -230,21 +245,24 @@ impl CommandContext {
     }
 
     /// The nodes that may be talked to, by name; those of a context by URL.
-    pub fn candidates(&self) -> Result<Vec<(String, Endpoint)>, CliError> {
+    pub fn candidates(&self) -> Result<Vec<CandidateNode>, CliError> {
         if let Some(endpoint) = &self.endpoint {
-            return Ok(vec![("the endpoint".to_owned(), self.named_endpoint(endpoint)?)]);
+            return Ok(vec![CandidateNode::new("the endpoint", self.named_endpoint(endpoint)?)]);
         }
         if let Some(login) = self.chosen_login()? {
-            let named = |url: String| login.endpoint(&url).map(|endpoint| (url, endpoint));
+            let named = |url: String| login.endpoint(&url).map(|endpoint| CandidateNode::new(&url, endpoint));
             return login.urls().into_iter().map(named).collect();
         }
         if let Some(control) = self.machine_control() {
-            return Ok(vec![("the node of this machine".to_owned(), Endpoint::socket(control))]);
+            return Ok(vec![CandidateNode::new(
+                "the node of this machine",
+                Endpoint::socket(control),
+            )]);
         }
         let (folder, record) = self.local()?;
         let nodes = record.nodes.iter();
         Ok(nodes
-            .map(|node| (node.name.clone(), Endpoint::socket(folder.control(&node.name))))
+            .map(|node| CandidateNode::new(&node.name, Endpoint::socket(folder.control(&node.name))))
             .collect())
     }
 
@@ -391,7 +409,7 @@ pub fn is_elsewhere_possible(error: &ClientError) -> bool {
 }
 
 /// Asks nodes for their status until one answers from inside a working cluster.
-pub async fn probe(candidates: &[(String, Endpoint)]) -> Result<RespondingNode, Vec<(String, ClientError)>> {
+pub async fn probe(candidates: &[CandidateNode]) -> Result<RespondingNode, Vec<(String, ClientError)>> {
     let ask = async |name: &str, endpoint: &Endpoint| {
         let answer = async {
             let client = Client::new(endpoint.clone(), options())?;
@@ -409,10 +427,10 @@ pub async fn probe(candidates: &[(String, Endpoint)]) -> Result<RespondingNode, 
     let mut fallback: Option<RespondingNode> = None;
     let mut failures = Vec::new();
     let mut deadline = Instant::now() + PROBE_LIMIT;
-    let mut unanswered: Vec<String> = candidates.iter().map(|(name, _)| name.clone()).collect();
+    let mut unanswered: Vec<String> = candidates.iter().map(|node| node.name.clone()).collect();
     loop {
         match waiting.next() {
-            Some((name, endpoint)) => asked.push(ask(name, endpoint)),
+            Some(CandidateNode { name, endpoint }) => asked.push(ask(name, endpoint)),
             None if asked.is_empty() => break,
             None => {}
         }
@@ -449,7 +467,7 @@ pub async fn probe(candidates: &[(String, Endpoint)]) -> Result<RespondingNode, 
         Some(found) => Ok(found),
         None => {
             failures.extend(unanswered.into_iter().filter_map(|name| {
-                let (_, endpoint) = candidates.iter().find(|(candidate, _)| *candidate == name)?;
+                let endpoint = &candidates.iter().find(|node| node.name == name)?.endpoint;
                 let error = ClientError::NoAnswerInTime {
                     endpoint: endpoint.to_string(),
                     mutation: false,

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use revoada::client::message::ListResources;
-use revoada::client::{Client, ClientError, Endpoint};
+use revoada::client::{Client, ClientError};
 use revoada_core::error::ErrorKind;
 use revoada_core::payloads::{KUBE_APISERVER, ProgramState};
 use revoada_store::admin::{ClusterStatus, NodeStatus, QuorumState};
 use tokio::time::Instant;
 
 use super::process::has_not_booted;
-use crate::connect::{CommandContext, RespondingNode, on_one_line, options, probe};
+use crate::connect::{CandidateNode, CommandContext, RespondingNode, on_one_line, options, probe};
 use crate::failure::CliError;
 use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
@@ -81,8 +81,8 @@ pub async fn wait(
 }
 
 /// Returns the errors of the nodes that could not start or have exited. The nodes that wait for them do not know these.
-async fn excuses(folder: &LocalClusterFolder, candidates: &[(String, Endpoint)]) -> Vec<String> {
-    let asked = candidates.iter().map(async |(name, endpoint)| {
+async fn excuses(folder: &LocalClusterFolder, candidates: &[CandidateNode]) -> Vec<String> {
+    let asked = candidates.iter().map(async |CandidateNode { name, endpoint }| {
         let client = Client::new(endpoint.clone(), options()).ok()?;
         let answer = tokio::time::timeout(EXCUSE_LIMIT, client.status()).await.ok()?;
         let error = answer.err()?;

@@ -33,7 +33,7 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
 
 /// Asks the one node of the command for its own status, which only an untrusted node has.
 async fn of_untrusted_node(context: &CommandContext) -> Option<LocalUntrustedStatus> {
-    let (_, endpoint) = context.candidates().ok()?.pop()?;
+    let endpoint = context.candidates().ok()?.pop()?.endpoint;
     let client = Client::new(endpoint, connect::options()).ok()?;
     client.local_status().await.ok()
 }

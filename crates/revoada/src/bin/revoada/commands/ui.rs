@@ -52,11 +52,15 @@ pub async fn run(context: &CommandContext, arguments: UiArguments) -> CommandOut
     }
     let node_of = |candidate: &str| nodes.iter().find(|node| is_candidate(node, candidate));
     let mut candidates = context.candidates()?;
-    candidates.retain(|(name, _)| node_of(name).zip(wanted).is_none_or(|(node, name)| node.name == name));
-    candidates.sort_by_key(|(name, _)| node_of(name).map_or([true; 5], drawbacks));
+    candidates.retain(|one| {
+        node_of(&one.name)
+            .zip(wanted)
+            .is_none_or(|(node, name)| node.name == name)
+    });
+    candidates.sort_by_key(|one| node_of(&one.name).map_or([true; 5], drawbacks));
     let mut first_error = None;
-    for (_, endpoint) in candidates.into_iter().take(NODES_ASKED_MAX) {
-        match ask(endpoint).await {
+    for candidate in candidates.into_iter().take(NODES_ASKED_MAX) {
+        match ask(candidate.endpoint).await {
             Ok(ticket) if wanted.is_none_or(|name| name == ticket.node) => return print(context, &ticket),
             Ok(_) => {}
             Err(error) => first_error = first_error.or(Some(error)),

@@ -17,7 +17,7 @@ use clap::{Args, ValueEnum};
 use revoada::client::{ClientOptions, Endpoint};
 use revoada_store::admin::ClusterStatus;
 
-use crate::connect::{CommandContext, is_candidate};
+use crate::connect::{CandidateNode, CommandContext, is_candidate};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::OutputFormat;
 
@@ -207,7 +207,7 @@ async fn endpoint(context: &CommandContext) -> Result<Endpoint, CliError> {
     }
     let ClusterStatus { cluster, nodes, .. } = &found.status;
     let leader = nodes.iter().find(|node| Some(&node.name) == cluster.leader.as_ref());
-    let is_leader = |(name, _): &(String, Endpoint)| leader.is_some_and(|leader| is_candidate(leader, name));
+    let is_leader = |node: &CandidateNode| leader.is_some_and(|leader| is_candidate(leader, &node.name));
     let named = candidates.into_iter().find(is_leader);
-    Ok(named.map_or_else(|| found.client.endpoint().clone(), |(_, endpoint)| endpoint))
+    Ok(named.map_or_else(|| found.client.endpoint().clone(), |node| node.endpoint))
 }

@@ -10,8 +10,8 @@ mod writers;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use revoada::client::Client;
 use revoada::client::message::ListResources;
-use revoada::client::{Client, Endpoint};
 use revoada_core::TransitionKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::MemberLiveness;
@@ -285,11 +285,8 @@ impl RunningDrill<'_> {
         what: &str,
         is_there: impl Fn(&ClusterStatus) -> bool,
     ) -> Result<ClusterStatus, CliError> {
-        let candidates: Vec<(String, Endpoint)> = self.context.candidates()?;
-        let candidates: Vec<_> = candidates
-            .into_iter()
-            .filter(|(name, _)| !left_out.contains(&name.as_str()))
-            .collect();
+        let mut candidates = self.context.candidates()?;
+        candidates.retain(|node| !left_out.contains(&node.name.as_str()));
         let mut client: Option<Client> = None;
         let mut last = None;
         while began.elapsed() < ROUND_LIMIT {

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::connect::CandidateNode;
 use crate::failure::CliError;
 use crate::local::make::random_hex;
 
@@ -79,12 +80,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl DrillWriters {
     /// Starts `count` writers over the control sockets of the nodes.
-    pub fn start(nodes: Vec<(String, Endpoint)>, count: u32) -> Result<Self, CliError> {
+    pub fn start(nodes: Vec<CandidateNode>, count: u32) -> Result<Self, CliError> {
         let random = random_hex().map_err(|error| {
             CliError::because(ErrorKind::Unavailable, "the system provides no random bytes", &error)
         })?;
-        let nodes = nodes.into_iter().map(|(_, endpoint)| DrillNode {
-            endpoint,
+        let nodes = nodes.into_iter().map(|node| DrillNode {
+            endpoint: node.endpoint,
             connection: Mutex::default(),
         });
         let shared = Arc::new(DrillWritersState {
