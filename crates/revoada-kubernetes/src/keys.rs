@@ -117,7 +117,7 @@ pub(crate) struct KubernetesKeySet {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(u64, u64)", into = "(u64, u64)")]
 pub(crate) struct AuthorityValidity {
-    /// Its begin, in milliseconds since 1970.
+    /// The time of its creation, in milliseconds since 1970.
     pub from_ms: u64,
     /// Its end, in milliseconds since 1970.
     pub until_ms: u64,
@@ -282,7 +282,8 @@ fn since_1970_ms(time: SystemTime) -> u64 {
 impl CertificateAuthority {
     fn mint(name: &str, now: SystemTime) -> Result<Self, KeysError> {
         let mut parameters = Self::parameters(name);
-        parameters.not_before = (now - GRACE).into();
+        // The leader's clock may be ahead, and nothing can replace a CA that is not valid yet.
+        parameters.not_before = SystemTime::UNIX_EPOCH.into();
         parameters.not_after = (now + limits::KUBERNETES_AUTHORITY_VALID).into();
         let key = KeyPair::generate()?;
         Ok(Self {
@@ -386,6 +387,16 @@ mod tests {
         assert_eq!(certified(&keys.cluster, &server), (true, false));
         assert_eq!(certified(&keys.cluster, &client), (false, true));
         assert_eq!(certified(&keys.front_proxy, &server), (false, false));
+    }
+
+    #[test]
+    fn a_ca_is_valid_at_once_even_if_its_creators_clock_was_ahead() {
+        let now = SystemTime::now();
+        let authority = CertificateAuthority::mint("kubernetes", now + 400 * GRACE).unwrap();
+        let der = CertificateDer::from_pem_slice(authority.cert.as_bytes()).unwrap();
+        let cert = <x509_cert::Certificate as x509_cert::der::Decode>::from_der(&der).unwrap();
+        let valid_from = cert.tbs_certificate().validity().not_before.to_unix_duration();
+        assert!(SystemTime::UNIX_EPOCH + valid_from < now, "{valid_from:?}");
     }
 
     #[test]
