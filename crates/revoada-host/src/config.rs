@@ -29,7 +29,8 @@ pub struct NodeConfig {
     pub name: String,
     /// Its data folder.
     pub folder: PathBuf,
-    /// The cluster file.
+    /// The cluster file. It is written as `genesis`, the only name that older versions read.
+    #[serde(rename(deserialize = "cluster_file"), alias = "genesis")]
     pub genesis: PathBuf,
     /// Address for connections from other nodes.
     pub listen: SocketAddr,

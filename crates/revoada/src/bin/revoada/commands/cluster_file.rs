@@ -20,7 +20,7 @@ use crate::output::TextTable;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
-  revoada cluster-file show genesis.json
+  revoada cluster-file show lab.json
 
 `revoada cluster-file create --help` explains how a cluster is created on your
 own servers.")]
@@ -33,13 +33,15 @@ pub struct ClusterFileArguments {
 #[derive(Debug, Subcommand)]
 pub enum ClusterFileCommand {
     /// Creates a cluster file from a declaration and the initial members' keys
+    #[command(override_usage = "revoada cluster-file create [OPTIONS] --declaration <FILE>
+           --member <NAME=ID[,zone=Z]> --out <FILE>")]
     #[command(after_help = "\
 Example:
   revoada cluster-file create --declaration cluster.yaml \\
     --member node-1=$(ssh one revoada key /var/lib/revoada/node.key),zone=a \\
     --member node-2=$(ssh two revoada key /var/lib/revoada/node.key),zone=b \\
     --member node-3=$(ssh three revoada key /var/lib/revoada/node.key),zone=c \\
-    --out genesis.json --token token
+    --out lab.json --token token
 
 Copy the file to every initial member; its digest is the cluster's identity.")]
     Create(ClusterFileCreateArguments),

@@ -38,7 +38,7 @@ Example:
 A configuration, in YAML or JSON; relative paths start from its folder:
   name: node-1
   folder: /var/lib/revoada
-  genesis: /etc/revoada/genesis.json     # the cluster file
+  cluster_file: /etc/revoada/lab.json    # older versions call it `genesis`
   listen: 10.0.0.1:7100
   seeds: [\"10.0.0.2:7100\", \"10.0.0.3:7100\"]
   http:                                  # optional: the native API over TLS
