@@ -52,6 +52,15 @@ impl QuorumState {
             Self::NoQuorum => "no-quorum",
         }
     }
+
+    /// Returns a sentence for people.
+    pub const fn sentence(self) -> &'static str {
+        match self {
+            Self::Forming => "the cluster is bootstrapping",
+            Self::Formed => "the cluster has a quorum",
+            Self::NoQuorum => "the cluster has no quorum",
+        }
+    }
 }
 
 /// Voters of the cluster, and the failures that it tolerates.

@@ -423,7 +423,7 @@ impl<'a> DeclarationValidator<'a> {
                 self.say(
                     FindingCode::TopologyTooSmallForQuorum,
                     "topology.kind",
-                    format!("{name} needs only {nodes_min} nodes, fewer than the {size} voters to start from"),
+                    format!("{name} can start with fewer nodes ({nodes_min}) than the {size} initial voters"),
                     format!("set {SIZE} to {}{or}", if nodes_min < 3 { 1 } else { 3 }),
                 );
             }

@@ -267,7 +267,7 @@ impl<'a> PlanDraft<'a> {
         for record in members {
             match &record.quarantined {
                 None if record.is_flapping() => {
-                    let reason = format!("flapping: lost {} times within 10 minutes", record.losses_ms.len());
+                    let reason = format!("flapping: down {} times within 10 minutes", record.losses_ms.len());
                     self.commit(&record, TransitionKind::Quarantine, Some(record.role), reason);
                 }
                 Some(quarantine) if quarantine.by == QuarantinedBy::Flapping => {
@@ -300,7 +300,7 @@ impl<'a> PlanDraft<'a> {
                 self.note(RoleNote::Confirm { node: record.id });
             }
             if record.role == Role::Bootstrap && votes && record.is_fit() && self.is_alive(&record.id) {
-                let reason = "the first quorum has formed".to_owned();
+                let reason = "the cluster is bootstrapped".to_owned();
                 self.commit(&record, TransitionKind::Promote, Some(Role::ControlPlane), reason);
             }
         }

@@ -302,7 +302,7 @@ impl<'a> VoterChoice<'a> {
             match victim {
                 Some(index) if full && draft.is_ready(&asker.id) && !asker.is_damped(draft.now_ms) => {
                     let victim = self.stay.remove(index);
-                    let reason = format!("an operator asked for {} in its place", asker.name);
+                    let reason = format!("an operator asked for {} to replace it", asker.name);
                     self.dropped.push((victim, asker.as_requested(reason)));
                     self.fill.push(asker);
                 }
@@ -362,7 +362,7 @@ impl<'a> VoterChoice<'a> {
                 break;
             };
             let reason = match half_done {
-                Some(chosen) => format!("{} was promoted in its place", chosen.name),
+                Some(chosen) => format!("{} has replaced it", chosen.name),
                 None if removes => format!(
                     "{}, without the one that an operator removes",
                     wanted_by(draft, self.declared, nodes)
@@ -444,7 +444,7 @@ impl<'a> VoterChoice<'a> {
         }
         self.spreads = true;
         let victim = self.stay.remove(index);
-        let reason = format!("{} stands where fewer voters are", record.name);
+        let reason = format!("the location of {} has fewer voters", record.name);
         self.dropped.push((victim, reason));
         self.fill.push(record);
     }
@@ -484,10 +484,7 @@ impl<'a> VoterChoice<'a> {
         let hope = if self.prepare.is_empty() { "" } else { " yet" };
         self.why.extend(kept.iter().map(|record| {
             let ails = what_ails(draft, record);
-            format!(
-                "{} keeps its vote ({ails}): nobody can take its place{hope}",
-                record.name
-            )
+            format!("{} keeps its vote ({ails}): no node can replace it{hope}", record.name)
         }));
         let staying = self.stay.iter().chain(&self.fill).chain(&kept);
         let voters = staying.map(|record| record.id).collect();
@@ -505,7 +502,7 @@ impl<'a> VoterChoice<'a> {
         let half = self.stay.iter().position(|record| is_half_done(self.draft, record));
         if let Some(index) = half {
             let record = self.stay.remove(index);
-            let reason = "the node that was to vote with it is lost".to_owned();
+            let reason = "the node that was to vote with it is down".to_owned();
             self.dropped.push((record, reason));
         }
     }
@@ -542,7 +539,7 @@ impl<'a> VoterChoice<'a> {
             .iter()
             .map(|record| {
                 let alone = if self.released.contains(&record.id) {
-                    ", and nobody can take its place"
+                    ", and no node can replace it"
                 } else {
                     ""
                 };
@@ -569,7 +566,7 @@ impl<'a> VoterChoice<'a> {
             if let Some(record) = self.fill.get(index) {
                 let reason = match goer {
                     Some((goer, _)) if self.spreads => {
-                        format!("replaces {}, which stands where more voters are", goer.name)
+                        format!("replaces {}, whose location has more voters", goer.name)
                     }
                     Some((goer, _)) if wants_in(record) => {
                         record.as_requested(format!("an operator asked for it; replaces {}", goer.name))
@@ -653,9 +650,9 @@ fn with_cause(draft: &PlanDraft<'_>, voter: &NodeRecord, reason: String) -> Stri
 /// Returns the reason why a voter leaves.
 fn what_ails(draft: &PlanDraft<'_>, record: &NodeRecord) -> &'static str {
     if draft.went_back(&record.id) {
-        "lost, its log went back"
+        "down, its log went back"
     } else if draft.is_lost(&record.id) {
-        "lost"
+        "down"
     } else if record.leaving {
         "removed by an operator"
     } else if record.quarantined.is_some() {

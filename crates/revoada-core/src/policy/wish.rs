@@ -56,7 +56,7 @@ pub enum OperatorRequestRefused {
         node: NodeId,
     },
     /// It is in the requested state already, and not about to leave it.
-    #[error("{name} is {what} already")]
+    #[error("{name} is already {what}")]
     AlreadySo {
         /// Its name.
         name: String,
@@ -76,19 +76,19 @@ pub enum OperatorRequestRefused {
         name: String,
     },
     /// It is not alive, and such a node is not promoted.
-    #[error("{name} is not alive: a lost node is never promoted")]
+    #[error("{name} is not alive: a node that is down is never promoted")]
     NotAlive {
         /// Its name.
         name: String,
     },
     /// It is the only voter, and no other node can become one.
-    #[error("{name} is the only control plane and no other node can take its place")]
+    #[error("{name} is the only control plane and no other node can replace it")]
     OnlyControlPlane {
         /// Its name.
         name: String,
     },
     /// Without it there would be fewer voters than the topology requires.
-    #[error("{topology} wants {declared} voters, and no alive worker can take the place of {name}")]
+    #[error("{topology} wants {declared} voters, and no alive worker can replace {name}")]
     NobodyCanReplace {
         /// Its name.
         name: String,
@@ -187,7 +187,7 @@ pub fn admissible(
         return Err(match wish.kind {
             OperatorRequestKind::Remove => OperatorRequestRefused::AlreadySo {
                 name,
-                what: "on its way out",
+                what: "being removed",
             },
             _ => OperatorRequestRefused::Leaving { name },
         });
@@ -281,7 +281,7 @@ fn demote(draft: &PlanDraft<'_>, record: &NodeRecord) -> Result<PlanStep, Operat
     if record.wish.is_some() {
         return Err(OperatorRequestRefused::AlreadySo {
             name: record.name.clone(),
-            what: "on its way to a demotion",
+            what: "being demoted",
         });
     }
     refuse_irreplaceable(draft, record, draft.roles.staying())?;

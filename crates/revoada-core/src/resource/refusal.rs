@@ -219,7 +219,7 @@ pub enum ManifestRefusal {
     #[error("there is something after the end of the document; remove it")]
     TrailingBytes,
     /// The labels of an HCL block contradict its body.
-    #[error("the label says {label:?} and {field} says {value:?}; leave one out")]
+    #[error("the label is {label:?}, but {field} is {value:?}; leave one out")]
     Contradiction {
         /// The path of the field.
         field: &'static str,

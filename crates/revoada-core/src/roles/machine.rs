@@ -198,7 +198,7 @@ pub enum TransitionRefused {
         name: String,
     },
     /// The node is unreachable, and such a node is never promoted.
-    #[error("{name} is lost")]
+    #[error("{name} is unreachable")]
     Lost {
         /// Its name.
         name: String,

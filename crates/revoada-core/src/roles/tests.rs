@@ -139,7 +139,11 @@ fn a_refused_transition_says_why_and_changes_nothing() {
             ErrorKind::Conflict,
             "n5 is draining",
         ),
-        (transition(Promote, 6, WORKER, VOTER), ErrorKind::Conflict, "n6 is lost"),
+        (
+            transition(Promote, 6, WORKER, VOTER),
+            ErrorKind::Conflict,
+            "n6 is unreachable",
+        ),
         (
             transition(Demote, 2, WORKER, Some(Role::Observer)),
             ErrorKind::Invalid,

@@ -253,11 +253,11 @@ impl<'a> BoltDatabase<'a> {
         let at = id.saturating_mul(self.page_bytes);
         let malformed = |what| BoltError::Malformed { what, at };
         if id < 2 || id >= self.pages {
-            return Err(malformed("a page that is not there"));
+            return Err(malformed("a page id that is out of range"));
         }
         let header = self.read(at, PAGE_HEADER_BYTES, "a page")?;
         if u64_at(&header, 0) != id {
-            return Err(malformed("a page that says that it is another one"));
+            return Err(malformed("a page with the id of another one"));
         }
         let bytes = (u64::from(u32_at(&header, 12)) + 1).saturating_mul(self.page_bytes);
         if bytes > PAGE_BYTES_MAX {

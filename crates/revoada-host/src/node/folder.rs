@@ -176,7 +176,7 @@ pub(super) fn check_key(
         Some(name) => format!(": this key is {name}'s"),
         None => match founders.iter().find(|(_, founder)| founder.name == config.name) {
             Some((id, _)) => format!(
-                ": {0} has the key {id}; restore the file node.key in its folder, or let a new machine take its place by \
+                ": {0} has the key {id}; restore the file node.key in its folder, or let a new machine replace it by \
                  `revoada join-token create --replace {0}`",
                 config.name
             ),

@@ -235,7 +235,7 @@ impl<'a> ComposeSection<'a> {
 impl Drop for ComposeSection<'_> {
     fn drop(&mut self) {
         for key in self.unread.take() {
-            self.field.child(key).refuse("is not a key that revoada knows");
+            self.field.child(key).refuse("is an unknown key");
         }
     }
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::FeatureLevel;
@@ -458,7 +458,12 @@ pub(super) async fn append<R: Runtime>(raft: &Raft<R>, batch: Bytes) -> AppendAt
     match raft.client_write(CommandBatch(batch)).await {
         Ok(written) => AppendAttempt::Done(written.data.0),
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
-            AppendAttempt::Again(format!("this node does not lead ({:?})", to.reason))
+            let why = match to.reason {
+                ForwardReason::NotLeader => "this node does not lead",
+                ForwardReason::LeadershipTransfer => "the leader is handing over to another node",
+                ForwardReason::LeaseExpired => "a majority of the voters does not answer the leader",
+            };
+            AppendAttempt::Again(why.to_owned())
         }
         Err(RaftError::APIError(error @ ClientWriteError::LogEntryDiscarded(_))) => AppendAttempt::Failed(
             ProposeError::OutcomeUnknown(format!("the leader changed while it was written: {error}")),

@@ -138,7 +138,7 @@ fn formed(cluster: &ClusterSummary) -> HealthCheck {
     HealthCheck {
         name: "state".to_owned(),
         ok: cluster.state == QuorumState::Formed,
-        detail: format!("the cluster is {}", cluster.state.name()),
+        detail: cluster.state.sentence().to_owned(),
     }
 }
 
@@ -178,6 +178,7 @@ fn there(nodes: &[NodeStatus]) -> HealthCheck {
         name: "nodes".to_owned(),
         ok: missing.is_empty(),
         detail: match missing.as_slice() {
+            [] if nodes.len() == 1 => "the only node is up".to_owned(),
             [] => format!("all {} nodes are up", nodes.len()),
             missing => missing.join("; "),
         },

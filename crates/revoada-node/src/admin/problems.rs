@@ -39,8 +39,8 @@ pub(super) fn outage(
             "its disk was almost full: free space there, and start its machine if the node does not return by itself".to_owned()
         }
         false if reaches_nobody => {
-            "this machine reaches no other node: check its network. If the others have new addresses, `revoada join --to \
-             ADDRESS` finds them; if they are lost for good, see `revoada recover --help`"
+            "this machine reaches no other node: start them, or check its network. If they have new addresses, `revoada \
+             join --to ADDRESS` finds them; if they are lost for good, see `revoada recover --help`"
                 .to_owned()
         }
         false if needed => {
@@ -50,7 +50,7 @@ pub(super) fn outage(
         }
         false => format!(
             "start its machine or its service. If it is lost for good, `revoada join-token create --replace {name}` lets \
-             another machine take its place"
+             another machine replace it"
         ),
     };
     NodeOutage {

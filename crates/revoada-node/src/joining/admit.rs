@@ -389,7 +389,7 @@ pub(crate) async fn admit<R: Runtime>(
     }
     let mut transitions = replaced.map_or_else(Vec::new, |record| removal(record, &name, user));
     let reason = match replaced {
-        Some(record) => format!("it joined in the place of {}, which is lost", record.id.short()),
+        Some(record) => format!("it replaces {}, which is down", record.id.short()),
         None if newcomer.permit == node => "an operator admitted its key".to_owned(),
         None => format!("it joined with the token {}", newcomer.permit.short()),
     };
@@ -473,7 +473,7 @@ fn free_name(roles: &Roles, untrusted: &UntrustedNodes) -> String {
 
 /// Returns the transitions that remove a dead node.
 fn removal(record: &NodeRecord, successor: &str, user: Option<&str>) -> Vec<Transition> {
-    let reason = with_requester(format!("lost, and a new machine takes its place as {successor}"), user);
+    let reason = with_requester(format!("down, and a new machine replaces it as {successor}"), user);
     let transition = |kind, from, to| Transition {
         node: record.id,
         name: record.name.clone(),

@@ -197,7 +197,7 @@ impl UntrustedNode {
                 Err(why) => drop(first_error.get_or_insert(why)),
             }
         }
-        Err(first_error.unwrap_or_else(|| "this node knows no address of a member".to_owned()))
+        Err(first_error.unwrap_or_else(|| "this node has no address of a member".to_owned()))
     }
 
     /// Asks at one address. Only the answer of a member counts, and only if that member is not behind.
@@ -213,7 +213,7 @@ impl UntrustedNode {
             .await;
         let (id, answer) = asked.map_err(|error| ErrorChain(&error).to_string())?;
         let name = self.member_name(&id);
-        let name = name.ok_or_else(|| format!("the node at {address} is not a member that this node knows"))?;
+        let name = name.ok_or_else(|| format!("the node at {address} is not in this node's list of members"))?;
         let blocks = self.known.read().directory.blocks;
         match serde_json::from_slice(&answer) {
             Err(_) => Err(format!("{name} runs another version of revoada")),
@@ -291,6 +291,6 @@ impl ConnectionGate for UntrustedNode {
     fn keeps(&self, peer: &NodeId) -> Result<(), NodeRefusal> {
         let name = self.member_name(peer);
         name.map(drop)
-            .ok_or_else(|| self.refusal("knows no member with this key"))
+            .ok_or_else(|| self.refusal("has no member with this key"))
     }
 }

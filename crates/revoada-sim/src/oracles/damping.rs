@@ -24,7 +24,7 @@ pub fn check(state: &ReplicatedState) -> Result<(), Violation> {
 fn judge(changes: &[TimedTransition<'_>]) -> Result<(), Violation> {
     let losses: Vec<u64> = changes
         .iter()
-        .filter(|(_, transition)| transition.kind == TransitionKind::Demote && transition.reason.contains("lost"))
+        .filter(|(_, transition)| transition.kind == TransitionKind::Demote && transition.reason.contains("down"))
         .map(|(at, _)| *at)
         .collect();
     let mut changed: BTreeMap<NodeId, u64> = BTreeMap::new();
@@ -41,19 +41,19 @@ fn judge(changes: &[TimedTransition<'_>]) -> Result<(), Violation> {
         let reason = &transition.reason;
         let fills = transition.kind == TransitionKind::Promote && open > 0;
         open -= usize::from(fills);
-        open += usize::from(reason.contains("lost") && reason.ends_with("nobody can take its place"));
+        open += usize::from(reason.contains("down") && reason.ends_with("no node can replace it"));
         let asked = reason.contains("operator") || reason.contains("asked");
         // Both halves of an exchange are committed together, unless the leader fails in between. The next leader
         // completes the exchange, even if the failed voter is back by then and another one has to go. The exemption of
         // the first half applies to the second, too. Seed 13055: an operator requested a voter, the leader died between
         // the halves, and the next one chose another node to demote.
-        let ends = reason.strip_suffix(" was promoted in its place");
+        let ends = reason.strip_suffix(" has replaced it");
         let replaces = fills
-            || reason.contains("lost")
+            || reason.contains("down")
             || losses.iter().any(|loss| loss.abs_diff(at) < SLACK_MS)
             || ends.is_some_and(|promoted| exempt.contains(promoted));
         match transition.kind {
-            TransitionKind::Promote if asked || reason.contains("lost") => exempt.insert(&transition.name),
+            TransitionKind::Promote if asked || reason.contains("down") => exempt.insert(&transition.name),
             _ => exempt.remove(transition.name.as_str()),
         };
         let since = before.map(|before| before.abs_diff(at));
@@ -111,9 +111,9 @@ mod tests {
     fn a_replacement_is_ended_by_the_next_leader_whoever_goes() {
         let first = change(4, TransitionKind::Promote, "node-5 was added");
         let half = |reason| change(3, TransitionKind::Promote, reason);
-        let end = change(4, TransitionKind::Demote, "node-3 was promoted in its place");
+        let end = change(4, TransitionKind::Demote, "node-3 has replaced it");
         let judged = |half: &Transition| judge(&[(1_000, &first), (20_000, half), (30_000, &end)]);
-        assert_eq!(judged(&half("node-1 is lost")), Ok(()));
+        assert_eq!(judged(&half("node-1 is down")), Ok(()));
         assert!(judged(&half("node-3 fits better")).is_err());
     }
 
@@ -124,7 +124,7 @@ mod tests {
         let back = change(1, TransitionKind::Promote, "mesh-all-peers wants 5 of 5 nodes to vote");
         let judged = |lost: &Transition| judge(&[(1_000, lost), (12_000, &back)]);
         assert_eq!(
-            judged(&lost("lost, its log went back, and nobody can take its place")),
+            judged(&lost("down, its log went back, and no node can replace it")),
             Ok(())
         );
         assert!(judged(&lost("mesh-all-peers wants 3 of 4 nodes to vote")).is_err());

@@ -47,7 +47,7 @@ mod tests {
             to: None,
             reason: reason.to_owned(),
         };
-        let (wrong, dead) = (demoted("lost, its log went back"), demoted("lost"));
+        let (wrong, dead) = (demoted("down, its log went back"), demoted("down"));
         assert!(judge([&dead, &wrong].into_iter(), &BTreeSet::new()).is_err());
         assert_eq!(judge([&dead, &wrong].into_iter(), &BTreeSet::from([node])), Ok(()));
         assert_eq!(judge([&dead].into_iter(), &BTreeSet::new()), Ok(()));

@@ -105,7 +105,7 @@ impl PageAction {
     const fn words(&self) -> (&'static str, &'static str) {
         match self {
             Self::Node(RoleRequest::Promote, _) => ("Promote", "Makes it a voter; another voter steps down for it."),
-            Self::Node(RoleRequest::Demote, _) => ("Demote", "Makes it a worker; another node votes in its place."),
+            Self::Node(RoleRequest::Demote, _) => ("Demote", "Makes it a worker; another node replaces it as a voter."),
             Self::Node(RoleRequest::Drain | RoleRequest::MayDrain, _) => {
                 ("Drain", "Moves its work and its vote to other nodes, for maintenance.")
             }

@@ -144,7 +144,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let problems = problems::of_cluster(visit, health);
     let (tone, headline) = match (visit.status.cluster.state, problems.count) {
         (QuorumState::NoQuorum, _) => (PageTone::Bad, "The cluster has no quorum".to_owned()),
-        (QuorumState::Forming, _) => (PageTone::Warn, "The cluster is forming".to_owned()),
+        (QuorumState::Forming, _) => (PageTone::Warn, "The cluster is bootstrapping".to_owned()),
         (QuorumState::Formed, 0) => (PageTone::Good, "The cluster is healthy".to_owned()),
         (QuorumState::Formed, count) => (
             PageTone::Warn,

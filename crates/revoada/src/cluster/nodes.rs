@@ -159,7 +159,7 @@ impl EmbeddedNodes {
                 Ok(status) if status.cluster.state == QuorumState::Formed && status.cluster.leader.is_some() => {
                     return Ok(());
                 }
-                Ok(status) => format!("the cluster is {}", status.cluster.state.name()),
+                Ok(status) => status.cluster.state.sentence().to_owned(),
                 Err(error) => error.to_string(),
             };
             let failed = self.threads.lock().iter_mut().find_map(|thread| {

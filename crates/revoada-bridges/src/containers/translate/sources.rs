@@ -55,7 +55,7 @@ impl PodSources {
     ) -> Option<&SourceValues> {
         let there = self.get(kind, name);
         if there.is_none() && !optional {
-            let missing = format!("{} {name} is not there", kind.name());
+            let missing = format!("{} {name} does not exist", kind.name());
             if !findings.missing.contains(&missing) {
                 findings.missing.push(missing);
             }

@@ -118,8 +118,7 @@ fn the_blocks_of_a_request_name_its_user_also_in_later_plans_and_those_of_a_fail
     for (kind, node) in [(Promote, 5), (Demote, 1), (Drain, 3), (Quarantine, 3), (Remove, 5)] {
         let reasons = reasons(Some(kind), id(node));
         // The demotion that completes a promotion refers to that block instead.
-        let is_named =
-            |reason: &String| reason.ends_with("; requested by a\\nn") || reason == "n5 was promoted in its place";
+        let is_named = |reason: &String| reason.ends_with("; requested by a\\nn") || reason == "n5 has replaced it";
         let are_named = reasons.iter().all(is_named) && reasons.iter().any(|reason| reason.contains("requested"));
         assert!(are_named && !reasons.is_empty(), "{kind:?}: {reasons:?}");
     }

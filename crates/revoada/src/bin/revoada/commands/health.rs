@@ -54,7 +54,7 @@ mod tests {
         let report = HealthReport {
             healthy: false,
             checks: vec![
-                check("state", true, "the cluster is formed"),
+                check("state", true, "the cluster has a quorum"),
                 check(
                     "redundancy",
                     false,
@@ -70,7 +70,7 @@ mod tests {
         let text = "\
 not healthy
 CHECK       OK   DETAIL
-state       yes  the cluster is formed
+state       yes  the cluster has a quorum
 redundancy  NO   2 of 3 declared voters are alive and caught up; the cluster
                  tolerates no further failure
 12 resources, 3 watches, data 8 ms old

@@ -49,7 +49,7 @@ pub async fn wait(
                     }
                     Vec::new()
                 }
-                Ok(false) => vec![format!("the cluster is {}", status.cluster.state.name())],
+                Ok(false) => vec![status.cluster.state.sentence().to_owned()],
                 Err(error) => vec![error.to_string()],
             },
             Err(failures) => {

@@ -519,7 +519,7 @@ node-1  kubelet                  1.36.1   ready      update to 1.36.2
         });
         status.nodes[2].quarantine = Some(NodeQuarantine {
             since: "2026-12-24T03:00:01.250Z".to_owned(),
-            reason: "flapping: lost 4 times within 10 minutes".to_owned(),
+            reason: "flapping: down 4 times within 10 minutes".to_owned(),
             ends: Some("2026-12-24T03:10:01.250Z".to_owned()),
             remedy: "`revoada restore node-3` ends the quarantine".to_owned(),
         });
@@ -528,7 +528,7 @@ node-1  kubelet                  1.36.1   ready      update to 1.36.2
 
 NODE    SINCE                     PROBLEM
 node-2  2026-12-24T03:00:00.250Z  down: `revoada start node-2` starts it
-node-3  2026-12-24T03:00:01.250Z  quarantined (flapping: lost 4 times within 10
+node-3  2026-12-24T03:00:01.250Z  quarantined (flapping: down 4 times within 10
                                   minutes): `revoada restore node-3` ends the
                                   quarantine
 ";
