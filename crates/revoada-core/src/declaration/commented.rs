@@ -9,7 +9,7 @@ use super::{ClusterDeclaration, DeclarationFormat, schema};
 /// Fields that nothing acts on. They are left out.
 const HIDDEN: [&str; 2] = ["strategy.attestation", "face.requiresOperatorSignature"];
 /// Width of a comment.
-const WIDTH: usize = 100;
+const WIDTH: usize = 80;
 
 /// The description of a field in the schema.
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::files;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, TextStyle, paint};
+use crate::output::{OutputFormat, TextStyle, indented_paragraph, paint};
 
 /// Validates a declaration, without a cluster
 #[derive(Debug, Args)]
@@ -151,16 +151,26 @@ fn explain(context: &CommandContext) -> CommandOutcome {
         .map(|code| json!({"code": code.name(), "severity": code.severity().name(), "explanation": code.explain()}))
         .collect();
     let colour = context.out.colour();
-    context.out.value(&json!({ "codes": codes }), || {
-        let lines = FindingCode::ALL.iter().map(|code| {
-            let severity = paint(code.severity().name(), style(code.severity()), colour);
-            format!(
-                "{} ({severity})\n  {}\n",
-                paint(code.name(), TextStyle::Bold, colour),
-                code.explain()
-            )
-        });
-        lines.collect::<Vec<_>>().join("\n")
-    })?;
+    context.out.value(&json!({ "codes": codes }), || explanations(colour))?;
     Ok(CommandExit::Done)
+}
+
+fn explanations(colour: bool) -> String {
+    let paragraphs = FindingCode::ALL.iter().map(|code| {
+        let name = paint(code.name(), TextStyle::Bold, colour);
+        let severity = paint(code.severity().name(), style(code.severity()), colour);
+        format!("{name} ({severity})\n{}", indented_paragraph(code.explain()))
+    });
+    paragraphs.collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::assert_fits;
+
+    #[test]
+    fn the_explanations_fit_a_terminal() {
+        assert_fits(&explanations(false));
+    }
 }

@@ -19,7 +19,7 @@ pub use differences::render_differences;
 pub use style::{TextStyle, paint};
 #[cfg(test)]
 pub use table::tests::assert_fits;
-pub use table::{TableCell, TextTable, printable};
+pub use table::{TableCell, TextTable, indented_paragraph, printable};
 
 use crate::failure::CliError;
 

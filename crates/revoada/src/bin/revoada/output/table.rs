@@ -120,6 +120,12 @@ fn wrap_last(row: &[TableCell], width: usize) -> Vec<Vec<TableCell>> {
     lines.collect()
 }
 
+/// Returns a paragraph in indented lines that fit [`COLUMNS`].
+pub fn indented_paragraph(text: &str) -> String {
+    let lines = wrap(text, COLUMNS - GAP_COLUMNS).into_iter();
+    lines.map(|line| " ".repeat(GAP_COLUMNS) + &line + "\n").collect()
+}
+
 /// Splits a text between words into lines that fit `width`, at least one. A longer word has a line of its own.
 fn wrap(text: &str, width: usize) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
