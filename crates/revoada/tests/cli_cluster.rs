@@ -648,6 +648,24 @@ fn an_up_with_fewer_nodes_names_those_that_it_removes_and_declares_a_witness_at_
 }
 
 #[test]
+fn a_removal_warns_of_lost_voters_and_up_replaces_a_node_that_was_removed_while_it_was_down() {
+    let cluster = Cluster::up(&["--topology", "quorum-3m", "--nodes", "3"]);
+    let status = cluster.whole();
+    let victim = nodes(&status).iter().find(|node| node["leader"] == false).unwrap();
+    let name = victim["name"].as_str().unwrap();
+    cluster.json(&["kill", name]);
+    let removed = cluster.run(&["remove", name]);
+    assert!(
+        removed.stderr.contains("has 1 voter instead of 3"),
+        "{}",
+        removed.stderr
+    );
+    let status = cluster.json(&["up", "--detach", "--nodes", "3", "--yes"]);
+    assert_eq!(nodes(&status).len(), 3, "{status}");
+    assert!(nodes(&status).iter().all(|node| node["id"] != victim["id"]), "{status}");
+}
+
+#[test]
 fn a_refused_up_leaves_the_running_cluster_alone() {
     let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
     for refused in [&["--nodes", "3"][..], &["--declaration", "missing.yaml"]] {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use revoada::client::Client;
 use revoada::node::joining::{JoinProgress, JoiningMachine, join_cluster};
+use revoada_core::TransitionKind;
 use revoada_core::declaration::{ClusterDeclaration, FaceKind, prescribed_for};
 use revoada_core::error::ErrorKind;
 use revoada_core::policy::PlannedNodes;
@@ -58,7 +59,8 @@ struct RequestedChange {
 
 impl ReshapedCluster<'_> {
     /// Changes what the arguments name. Returns true if anything was changed.
-    pub async fn change(&mut self, arguments: &UpArguments) -> Result<bool, CliError> {
+    pub async fn change(&mut self, arguments: &UpArguments, status: &ClusterStatus) -> Result<bool, CliError> {
+        self.retire_removed(status).await?;
         let interrupted: Vec<NodeEntry> = self
             .record
             .nodes
@@ -92,6 +94,34 @@ impl ReshapedCluster<'_> {
             self.remove(&planned.removed).await?;
         }
         Ok(true)
+    }
+
+    /// Stops the nodes that were removed while they were down, and takes them out of the record. They have not heard of it,
+    /// so `up` has started them.
+    async fn retire_removed(&mut self, status: &ClusterStatus) -> Result<(), CliError> {
+        let is_absent = |node: &&NodeEntry| status.nodes.iter().all(|seen| seen.id != node.id);
+        let mut absent: Vec<&NodeEntry> = self.record.nodes.iter().filter(is_absent).collect();
+        if absent.is_empty() {
+            return Ok(());
+        }
+        // Other absent nodes are still joining.
+        let mut removals = self.context.call(async |client| client.history().await).await?.items;
+        removals.retain(|item| item.transition == TransitionKind::Evict);
+        absent.retain(|node| removals.iter().any(|item| item.id == node.id));
+        let names: Vec<String> = absent.iter().map(|node| node.name.clone()).collect();
+        self.retire(&names).await
+    }
+
+    /// Stops removed nodes and their tasks, and takes them out of the record.
+    async fn retire(&mut self, names: &[String]) -> Result<(), CliError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let borrowed: Vec<&str> = names.iter().map(String::as_str).collect();
+        start::stop(self.folder, &borrowed).await?;
+        jobs::stop_tasks(self.folder, &borrowed).await?;
+        self.children.retain(|(name, _)| !names.contains(name));
+        members::retire(self.folder, self.record, names)
     }
 
     /// Compares the arguments with the running cluster. Returns none if it is so already.
@@ -221,15 +251,11 @@ impl ReshapedCluster<'_> {
         })
         .await?;
         for name in names {
-            if let Some(process) = LocalNodeProcess::find(self.folder, name)
-                && !process.ended_within(EXIT_LIMIT).await
-            {
-                start::stop(self.folder, &[name]).await?;
+            if let Some(process) = LocalNodeProcess::find(self.folder, name) {
+                process.ended_within(EXIT_LIMIT).await;
             }
         }
-        jobs::stop_tasks(self.folder, &names.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-        self.children.retain(|(name, _)| !names.contains(name));
-        members::retire(self.folder, self.record, names)?;
+        self.retire(names).await?;
         note(format!("removed {}", names.join(", ")));
         self.renew_token().await
     }

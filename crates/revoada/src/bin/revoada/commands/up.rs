@@ -158,7 +158,7 @@ async fn formed(
         record,
         children,
     };
-    if cluster.change(arguments).await? {
+    if cluster.change(arguments, &status).await? {
         return started(context, folder, record).await;
     }
     Ok(status)

@@ -8,9 +8,9 @@ use revoada::node::PodsLeft;
 use revoada_core::error::ErrorKind;
 use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
 
-use crate::connect::CommandContext;
+use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::note;
+use crate::output::{counted, note};
 
 /// A node, by name or id.
 #[derive(Debug, Args)]
@@ -143,6 +143,7 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     context
         .confirm_target(&format!("the node {node:?} will be removed for good"), *yes)
         .await?;
+    let voters_before = context.find().await?.status.cluster.redundancy.voters_declared;
     let asked = async |client: &Client| client.request_role(node, RoleRequest::Remove, false).await;
     let mut granted = context.call(asked).await?;
     let deadline = Instant::now() + REMOVED_WITHIN;
@@ -159,7 +160,32 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
         note("no other node has replaced it yet: `revoada status` shows when one has");
     }
     context.out.value(&granted, || told(RoleRequest::Remove, &granted))?;
+    if granted.done && !context.out.is_json() {
+        warn_of_consequences(context, voters_before).await;
+    }
     Ok(CommandExit::Done)
+}
+
+/// Warns if a removal has cost the cluster voters, or if files have no copy now. The removal has succeeded even if the
+/// cluster does not answer, or this user may not list files.
+async fn warn_of_consequences(context: &CommandContext, voters_before: u64) {
+    let Ok(RespondingNode { client, status }) = context.find().await else {
+        return;
+    };
+    let voters = status.cluster.redundancy.voters_declared;
+    if voters < voters_before {
+        let voters = counted(voters, "voter", "voters");
+        note(format!(
+            "warning: the cluster now has {voters} instead of {voters_before}, until another node joins"
+        ));
+    }
+    let files = client.files().await.unwrap_or_default();
+    if let count @ 1.. = files.iter().filter(|file| file.copies == 0).count() {
+        let files = counted(count as u64, "file", "files");
+        note(format!(
+            "warning: no running node has a copy of {files}: see `revoada content list`"
+        ));
+    }
 }
 
 pub async fn run(context: &CommandContext, wish: RoleRequest, of: &OfNode) -> CommandOutcome {
