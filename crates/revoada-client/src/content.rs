@@ -189,7 +189,7 @@ impl Client {
             .await
     }
 
-    /// Removes a file, and returns it.
+    /// Removes a file, and returns it. If `file` is one of its several names, the file only loses that name.
     pub async fn remove_file(&self, file: &str) -> Result<SharedFile, ClientError> {
         self.json(self.change(Method::DELETE, path_of(file).build())).await
     }

@@ -666,6 +666,22 @@ fn a_removal_warns_of_lost_voters_and_up_replaces_a_node_that_was_removed_while_
 }
 
 #[test]
+fn removing_one_name_of_a_file_keeps_its_other_names() {
+    let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
+    for (name, bytes) in [("settings", "old"), ("settings", "new"), ("copy", "new")] {
+        let added = cluster.run_with(&["content", "add", "-", "--name", name], bytes);
+        assert_eq!(added.code, 0, "{}", added.stderr);
+    }
+    let removed = cluster.run(&["content", "remove", "copy"]).stdout;
+    assert!(removed.ends_with("(settings) stays\n"), "{removed}");
+    assert_eq!(cluster.run(&["content", "get", "settings"]).stdout, "new");
+    assert_eq!(
+        cluster.run(&["content", "get", "copy", "-o", "json"]).error()["kind"],
+        "not-found"
+    );
+}
+
+#[test]
 fn a_refused_up_leaves_the_running_cluster_alone() {
     let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
     for refused in [&["--nodes", "3"][..], &["--declaration", "missing.yaml"]] {

@@ -116,6 +116,31 @@ impl ContentService {
         Err(contended())
     }
 
+    /// Takes `name` from a file that has other names too, and returns the file. Returns none, and changes nothing, if it is the
+    /// file's only name or none of its names.
+    pub(super) async fn remove_name(
+        &self,
+        address: ContentAddress,
+        name: &str,
+    ) -> Result<Option<FileRecord>, ContentError> {
+        for _ in 0..CHANGE_ATTEMPTS_MAX {
+            let [slot] = self.reader().await?.get([keys::file(address)]).await?;
+            let mut file = slot.file().cloned().ok_or_else(|| no_file(name))?;
+            let position = file.names.iter().position(|other| other == name);
+            let Some(position) = position.filter(|_| file.names.len() > 1) else {
+                return Ok(None);
+            };
+            file.names.remove(position);
+            let mut change = ContentChange::default();
+            change.push(TxnOp::delete(KeyRange::One(keys::name(name, address))));
+            change.put(&slot, slot.life, RecordBody::File(file.clone()));
+            if self.apply(change).await? {
+                return Ok(Some(file));
+            }
+        }
+        Err(contended())
+    }
+
     /// Removes a file, pinned or not. Its blob stays for the retention.
     pub(super) async fn remove_file(&self, address: ContentAddress) -> Result<(), ContentError> {
         let rollout = self.record(keys::ROLLOUT).await?;

@@ -7,7 +7,7 @@
 //! | `GET /files/{file}` | describe one | `get` |
 //! | `GET /files/{file}/data` | its bytes, or one `Range` of them | `get` |
 //! | `PUT` `DELETE /files/{file}/pin` | pin, unpin | `update` |
-//! | `DELETE /files/{file}` | remove | `delete` |
+//! | `DELETE /files/{file}` | remove; by one of several names, only that name | `delete` |
 //! | `GET /images?after=` | a page of the tags | `list` on `images`, by namespace |
 //!
 //! A file is one request, streamed in both directions. Rejected: uploads in parts, as in the registry, which `curl -T` could
@@ -153,8 +153,15 @@ async fn describe(State(service): State<ContentService>, caller: ContentCaller, 
 }
 
 async fn remove(State(service): State<ContentService>, caller: ContentCaller, file: FileSegment) -> RouteAnswer {
+    let text = file.as_ref().map_or_else(|_| String::new(), |text| text.0.clone());
     let file = caller.file(&service, AccessVerb::Delete, file).await?;
-    service.remove_file(file.blob.address).await?;
+    let address = file.blob.address;
+    if !address.to_string().starts_with(&text)
+        && let Some(renamed) = service.remove_name(address, &text).await?
+    {
+        return Ok(Json(service.describe_file(renamed).await).into_response());
+    }
+    service.remove_file(address).await?;
     Ok(Json(service.describe_file(file).await).into_response())
 }
 

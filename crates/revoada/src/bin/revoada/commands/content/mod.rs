@@ -74,7 +74,7 @@ pub enum ContentCommand {
     Pin(FileArgument),
     /// Lets the cluster delete a file after the retention
     Unpin(FileArgument),
-    /// Removes a file, pinned or not
+    /// Removes a file, pinned or not, or one of its several names
     Remove(FileArgument),
 }
 
@@ -96,12 +96,24 @@ pub async fn run(context: &CommandContext, arguments: ContentArguments) -> Comma
         ContentCommand::List => list::run(context).await,
         ContentCommand::Pin(of) => pin(context, &of.file, true).await,
         ContentCommand::Unpin(of) => pin(context, &of.file, false).await,
-        ContentCommand::Remove(of) => {
-            let removed = context.call(async |client| client.remove_file(&of.file).await).await;
-            removed.and_then(|file| context.out.value(&file, || format!("removed {}\n", described(&file))))
-        }
+        ContentCommand::Remove(of) => remove(context, &of.file).await,
     };
     done.map(|()| CommandExit::Done).map_err(explain_missing_route)
+}
+
+async fn remove(context: &CommandContext, text: &str) -> Result<(), CliError> {
+    let removed = context.call(async |client| client.remove_file(text).await).await;
+    let file = removed.map_err(
+        |error| match error.kind() == ErrorKind::NotFound && text.contains(':') {
+            true => error.hint("a client of the registry deletes images, such as `skopeo delete` or `crane delete`"),
+            false => error,
+        },
+    )?;
+    let is_removed = file.address.starts_with(&text.to_ascii_lowercase()) || file.names.iter().any(|name| name == text);
+    context.out.value(&file, || match is_removed {
+        true => format!("removed {}\n", described(&file)),
+        false => format!("removed the name {}; {} stays\n", printable(text), described(&file)),
+    })
 }
 
 async fn pin(context: &CommandContext, file: &str, is_pinned: bool) -> Result<(), CliError> {
