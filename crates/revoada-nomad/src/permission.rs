@@ -3,12 +3,11 @@
 //! Everything that belongs to a job is the resource `jobs` of the group `nomad.revoada.dev`. Variables are `secrets`, so that
 //! the role `view` does not read them. Rejected: Nomad's policies, a second language for the same users.
 
-use revoada_core::access::{AccessRequest, AccessVerb, GROUP, HOST_ACCESS};
+use revoada_core::access::{AccessRequest, AccessVerb, GROUP, HOST_ACCESS, JOBS_GROUP};
 use revoada_core::jobs::NamespacedName;
 use revoada_store::StoreError;
 use revoada_store::access::CallerStanding;
 
-const JOBS_GROUP: &str = "nomad.revoada.dev";
 pub(crate) const JOBS: &str = "jobs";
 pub(crate) const JOB_LOGS: &str = "jobs/log";
 pub(crate) const JOB_SCALE: &str = "jobs/scale";

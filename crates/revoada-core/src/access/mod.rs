@@ -25,6 +25,8 @@ pub use ready::ReadyRole;
 
 /// The group of users, roles, bindings and tokens, and of the resources that stand for the cluster itself.
 pub const GROUP: &str = "revoada.dev";
+/// The group of the jobs that the nodes run.
+pub const JOBS_GROUP: &str = "nomad.revoada.dev";
 /// The `apiVersion` of the documents.
 pub const API_VERSION: &str = "revoada.dev/v1";
 /// The user of the cluster's own token.

@@ -1,7 +1,10 @@
 //! `can`: asks a node for its decision about a request of a user, and prints the rule behind it.
 
 use clap::Args;
-use revoada_core::access::{ANY, AccessKind, AccessVerb, GROUP, HOST_ACCESS, cluster_resource, resource_of_kind};
+use revoada_core::access::{
+    ANY, AccessKind, AccessVerb, GROUP, HOST_ACCESS, IMAGES, JOBS_GROUP, cluster_resource, resource_of_kind,
+};
+use revoada_core::declaration::FaceKind;
 use revoada_core::resource::KindSelector;
 use revoada_store::access::users::{PermissionAnswer, PermissionQuestion};
 
@@ -70,8 +73,11 @@ pub async fn run(context: &CommandContext, arguments: CanArguments) -> CommandOu
         kind: listed.kind,
         group: listed.group,
     });
+    let id = context.find().await?.status.cluster.id;
+    let has_api = |api: &FaceKind| id.split('/').next() == Some(api.name());
+    let api = FaceKind::ALL.into_iter().find(has_api).unwrap_or(FaceKind::PureRaft);
     let mut answer: Option<PermissionAnswer> = None;
-    for RuleResource { group, resource } in meanings(typed, there.collect(), arguments.verb)? {
+    for RuleResource { group, resource } in meanings(typed, there.collect(), api, arguments.verb)? {
         if resource == "pods"
             && arguments.subresource.is_none()
             && let Some(part @ ("exec" | "log" | "attach" | "portforward")) = name.as_deref()
@@ -103,8 +109,14 @@ pub async fn run(context: &CommandContext, arguments: CanArguments) -> CommandOu
 }
 
 /// Returns the resources that a typed kind means, at least one. A kind without a group is in the groups where the cluster
-/// has it, as for the other commands. A list or a watch spans all of them, and succeeds if one is allowed.
-fn meanings(typed: &KindSelector, there: Vec<KindSelector>, verb: AccessVerb) -> Result<Vec<RuleResource>, CliError> {
+/// has it, as for the other commands. A list or a watch spans all of them, and succeeds if one is allowed. Nodes are the
+/// cluster's own unless its `api` is Kubernetes, and jobs are with Nomad's.
+fn meanings(
+    typed: &KindSelector,
+    there: Vec<KindSelector>,
+    api: FaceKind,
+    verb: AccessVerb,
+) -> Result<Vec<RuleResource>, CliError> {
     let one = |group: &str, resource: &str| {
         let (group, resource) = (group.to_owned(), resource.to_owned());
         Ok(vec![RuleResource { group, resource }])
@@ -119,18 +131,24 @@ fn meanings(typed: &KindSelector, there: Vec<KindSelector>, verb: AccessVerb) ->
         }
         (!fitting.is_empty()).then_some(fitting)
     };
-    let own = AccessKind::ALL.map(|kind| KindSelector::of(kind.reference("", "")));
+    let mut own = Vec::from(AccessKind::ALL.map(|kind| KindSelector::of(kind.reference("", ""))));
+    let selector = |kind: &str, group: &str| KindSelector {
+        kind: kind.to_owned(),
+        group: group.to_owned(),
+    };
+    own.extend((api != FaceKind::Kubernetes).then(|| selector("Node", GROUP)));
+    own.extend((api == FaceKind::Nomad).then(|| selector("Job", JOBS_GROUP)));
     let found = fitting(there)
-        .or_else(|| fitting(own.into()))
+        .or_else(|| fitting(own))
         .or_else(|| fitting(kinds::well_known().collect()));
     let Some(mut found) = found else {
         let is_plural = typed.kind.ends_with('s') && !typed.kind.contains(char::is_uppercase);
-        let resource = match is_plural {
+        let resource = match is_plural || typed.kind == cluster_resource::CONTENT {
             true => typed.kind.clone(),
             false => resource_of_kind(&typed.kind),
         };
-        let is_own =
-            typed.group.is_empty() && (cluster_resource::ALL.contains(&resource.as_str()) || resource == HOST_ACCESS);
+        let mut names = cluster_resource::ALL.into_iter().chain([HOST_ACCESS, IMAGES]);
+        let is_own = typed.group.is_empty() && names.any(|name| name == resource);
         return one(if is_own { GROUP } else { &typed.group }, &resource);
     };
     if found.len() > 1 && !matches!(verb, AccessVerb::List | AccessVerb::Watch) {
@@ -173,7 +191,7 @@ mod tests {
         let meant = |verb, typed: &str| {
             let there = "Widget.a.io Widget.b.io Service Service.systemd.revoada.dev Job.nomad.revoada.dev";
             let there = there.split(' ').map(|kind| kind.parse().unwrap()).collect();
-            let meanings = meanings(&typed.parse().unwrap(), there, verb).ok()?;
+            let meanings = meanings(&typed.parse().unwrap(), there, FaceKind::Kubernetes, verb).ok()?;
             let names = meanings.iter().map(|one| format!("{}.{}", one.resource, one.group));
             Some(names.collect::<Vec<_>>().join(" "))
         };
@@ -189,6 +207,9 @@ mod tests {
             ("nodes", "nodes."),
             ("nodes.revoada.dev", "nodes.revoada.dev"),
             ("metrics", "metrics.revoada.dev"),
+            ("content", "content.revoada.dev"),
+            ("content.revoada.dev", "content.revoada.dev"),
+            ("images", "images.revoada.dev"),
             ("RoleBinding", "rolebindings.revoada.dev"),
             ("*", "*.*"),
         ] {
@@ -196,5 +217,19 @@ mod tests {
         }
         assert_eq!(meant(AccessVerb::Delete, "Widget"), None);
         assert_eq!(meant(AccessVerb::List, "Widget").unwrap(), "widgets.a.io widgets.b.io");
+    }
+
+    #[test]
+    fn nodes_and_jobs_are_those_of_the_clusters_api() {
+        for (api, typed, group) in [
+            (FaceKind::PureRaft, "nodes", GROUP),
+            (FaceKind::Kubernetes, "nodes", ""),
+            (FaceKind::Nomad, "jobs", JOBS_GROUP),
+            (FaceKind::Nomad, "jobs.batch", "batch"),
+            (FaceKind::Kubernetes, "jobs", "batch"),
+        ] {
+            let found = meanings(&typed.parse().unwrap(), Vec::new(), api, AccessVerb::Delete).unwrap();
+            assert_eq!(found[0].group, group, "{typed} with {}", api.name());
+        }
     }
 }
