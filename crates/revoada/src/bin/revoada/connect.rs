@@ -239,6 +239,9 @@ impl CommandContext {
                     .hint("use --dir DIR instead of --endpoint or a context"),
             );
         }
+        if self.machine_control().is_some() {
+            return Err(self.machine()?.not_of_up());
+        }
         let folder = self.folder()?;
         let record = LocalClusterRecord::of(&folder)?;
         Ok((folder, record))

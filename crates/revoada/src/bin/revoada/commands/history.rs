@@ -1,11 +1,14 @@
 //! `history`: every change of a role, or the last versions of a resource; oldest first.
 
+use std::collections::BTreeMap;
+
 use revoada::client::message::Target;
 use revoada::client::versions::{ChangedBy, ListedVersions};
 use revoada_core::Role;
 use revoada_core::error::ErrorKind;
 use revoada_store::admin::{HistoryItem, TransitionHistory};
 
+use super::job::documents;
 use super::kinds::KindArgument;
 use super::target;
 use crate::connect::CommandContext;
@@ -41,7 +44,7 @@ pub async fn run(context: &CommandContext, arguments: HistoryArguments) -> Comma
         let namespace = arguments.namespace.as_deref();
         let target = versioned_target(context, kind, arguments.name.as_ref(), namespace).await?;
         let versions = context.call(async |client| client.versions(&target).await).await;
-        let versions = versions.map_err(|error| explain_absence(error, namespace))?;
+        let versions = explain_absence(context, kind, namespace, versions).await?;
         context
             .out
             .value(&versions, || render_versions(&versions, context.out.colour()))?;
@@ -67,14 +70,26 @@ pub async fn versioned_target(
 }
 
 /// Adds the next step to an error that says that a resource, or the route for its versions, was not found.
-pub fn explain_absence(error: CliError, namespace: Option<&str>) -> CliError {
-    match error.kind() {
-        ErrorKind::NotFound if error.failure.message.starts_with("there is no route") => {
-            error.hint("this node is older than 0.5.0, and records no versions")
-        }
-        ErrorKind::NotFound if namespace.is_none() => error.hint("-n NS selects a namespace"),
-        _ => error,
-    }
+pub async fn explain_absence<T>(
+    context: &CommandContext,
+    kind: &KindArgument,
+    namespace: Option<&str>,
+    answer: Result<T, CliError>,
+) -> Result<T, CliError> {
+    let error = match answer {
+        Err(error) if error.kind() == ErrorKind::NotFound => error,
+        other => return other,
+    };
+    Err(if error.failure.message.starts_with("there is no route") {
+        error.hint("this node is older than 0.5.0, and records no versions")
+    } else if documents::is_meant(context, &kind.typed).await.unwrap_or(false) {
+        CliError::new(ErrorKind::NotFound, "only Nomad's API has the versions of jobs")
+            .hint("use `nomad job history` and `nomad job revert`; `revoada job env` prints their variables")
+    } else if namespace.is_none() {
+        error.hint("-n NS selects a namespace")
+    } else {
+        error
+    })
 }
 
 /// Returns `changed by alice at …`.
@@ -139,9 +154,21 @@ fn detail(item: &HistoryItem) -> String {
     let role = |role: Option<Role>| role.map_or("-", Role::name);
     let (from, to) = (role(item.from), role(item.to));
     let detail = format!("{from} → {to}: {}; by {}", item.reason, item.proposed_by);
+    // A node that joins again has a new key, and may have its old name.
+    let mut keys: BTreeMap<&str, usize> = BTreeMap::new();
+    item.witnesses
+        .iter()
+        .for_each(|name| *keys.entry(name).or_default() += 1);
+    let described = item
+        .witnesses
+        .iter()
+        .filter_map(|name| match keys.remove(name.as_str())? {
+            1 => Some(name.clone()),
+            count => Some(format!("{name} ({count} keys)")),
+        });
     match item.witnesses.is_empty() {
         true => detail,
-        false => format!("{detail}, witnessed by {}", item.witnesses.join(", ")),
+        false => format!("{detail}, witnessed by {}", described.collect::<Vec<_>>().join(", ")),
     }
 }
 
@@ -165,14 +192,14 @@ mod tests {
             to: Some(Role::ControlPlane),
             reason: "it replaces node-11, which is down".to_owned(),
             proposed_by: "node-1".to_owned(),
-            witnesses: (2..8).map(|number| format!("node-{number}")).collect(),
+            witnesses: [2, 3, 2, 4, 5, 6].map(|number| format!("node-{number}")).into(),
             digest: Digest::from_bytes([2; 32]),
         };
         let text = render(&TransitionHistory { items: vec![item] }, false);
         assert_fits(&text);
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let expected = "117 2025-11-24T16:00:00Z node-12 promote worker → control-plane: it replaces node-11, which is \
-                        down; by node-1, witnessed by node-2, node-3,";
+                        down; by node-1, witnessed by node-2 (2 keys), node-3, node-4,";
         assert!(words.contains(expected), "{text}");
     }
 }

@@ -161,9 +161,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
             .collect();
         config.jobs.get_or_insert_default().listen = ports::choose(folders.data(), 1, &taken)?.pop();
     }
-    for address in [Some(config.listen), config.http.as_ref().map(|http| http.listen)] {
-        address.map_or(Ok(()), |address| ports::check_free("this machine", address))?;
-    }
+    ports::check_machine(&config)?;
     folders.create()?;
     let key = load_or_create(&folders.key(), random_bytes)
         .map_err(|error| CliError::because(ErrorKind::Invalid, "the key of the node cannot be used", &error))?;

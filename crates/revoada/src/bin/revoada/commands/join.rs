@@ -99,9 +99,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     }
     let mut config = former.unwrap_or_else(|| arguments.machine.config(&folders, ""));
     arguments.machine.adjust(&mut config);
-    for address in [Some(config.listen), config.http.as_ref().map(|http| http.listen)] {
-        address.map_or(Ok(()), |address| ports::check_free("this machine", address))?;
-    }
+    ports::check_machine(&config)?;
     let has_token = token.is_some();
     let joined = tokio::select! {
         joined = ask(&folders, &config, token, contacts.clone()) => Ok(joined?),

@@ -123,8 +123,8 @@ impl KindArgument {
 
     /// The same, for a command that needs one resource.
     pub fn needs_name(&self, name: Option<&String>) -> Result<String, CliError> {
-        let missing = || CliError::invalid(format!("the name behind {} is missing", self.typed));
-        let usage = "name the resource by KIND NAME or KIND/NAME";
+        let missing = || CliError::invalid(format!("{} is taken as a kind, and a name is missing", self.typed));
+        let usage = "pass KIND NAME or KIND/NAME; `revoada list KIND` shows the names, and `revoada status` the nodes";
         self.name(name)?.ok_or_else(|| missing().hint(usage))
     }
 

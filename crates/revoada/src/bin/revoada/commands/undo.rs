@@ -55,7 +55,7 @@ pub async fn run(context: &CommandContext, arguments: UndoArguments) -> CommandO
         dry_run: true,
     };
     let planned = context.call(async |client| client.undo(&request).await).await;
-    let planned = planned.map_err(|error| explain_absence(error, namespace))?;
+    let planned = explain_absence(context, &arguments.kind, namespace, planned).await?;
     if arguments.dry_run {
         out.value(&planned, || render_plan(&planned, out.colour()))?;
         return Ok(CommandExit::Done);

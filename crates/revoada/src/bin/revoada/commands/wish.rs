@@ -1,5 +1,6 @@
 //! `promote`, `demote`, `drain`, `quarantine`, `restore`: an operator's requests to change the role of a node.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -131,7 +132,13 @@ async fn patiently<T>(
 
 /// Restores a node, and lets Kubernetes schedule Pods to it again.
 pub async fn restore(context: &CommandContext, of: &OfNode) -> CommandOutcome {
-    let done = run(context, RoleRequest::Restore, of).await?;
+    let done = run(context, RoleRequest::Restore, of).await;
+    let done = done.map_err(
+        |error| match error.kind() == ErrorKind::NotFound && Path::new(&of.node).is_file() {
+            true => error.hint("`revoada snapshot restore` restores a backup"),
+            false => error,
+        },
+    )?;
     let opened = patiently(context, async |client| client.open_for_pods(&of.node).await).await;
     let by_hand = || format!("`kubectl uncordon {}` allows Pods on the node again", of.node);
     opened.map_err(|error| error.hint(by_hand()))?;

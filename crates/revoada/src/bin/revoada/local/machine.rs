@@ -229,6 +229,20 @@ impl MachineFolders {
         Err(CliError::new(ErrorKind::NotFound, message).hint(format!("run this command on the machine of {name}")))
     }
 
+    /// The error of a command for the clusters of `up`, with the way to stop and start this node.
+    pub fn not_of_up(&self) -> CliError {
+        let message = format!(
+            "this command acts on a cluster of `up`, and {} has a node of `init` or `join`",
+            self.data.display()
+        );
+        let start = "`revoada join` starts it again";
+        CliError::new(ErrorKind::Unavailable, message).hint(match self.process() {
+            _ if self.has_unit => format!("`systemctl stop {UNIT}` stops it, and `systemctl start {UNIT}` starts it"),
+            Some(process) => format!("`kill {}` stops it, and {start}", process.pid()),
+            None => format!("it does not run; {start}"),
+        })
+    }
+
     /// The error if the node does not answer, with the reason and the remedy.
     pub fn silence(&self, failures: &[(String, ClientError)]) -> CliError {
         if self.is_closed() {

@@ -84,6 +84,14 @@ pub fn check_free(node: &str, address: SocketAddr) -> Result<(), CliError> {
     }
 }
 
+/// Makes sure that the node of `init` or `join` can listen at its addresses.
+pub fn check_machine(config: &revoada::node::config::NodeConfig) -> Result<(), CliError> {
+    let addresses = [Some(config.listen), config.http.as_ref().map(|http| http.listen)];
+    let mut addresses = addresses.into_iter().flatten();
+    let checked = addresses.try_for_each(|address| check_free("this machine", address));
+    checked.map_err(|error| error.hint("pass a free address with --listen"))
+}
+
 /// Returns true if a process could listen on an address now.
 pub fn is_free(address: SocketAddr) -> bool {
     TcpListener::bind(address).is_ok()

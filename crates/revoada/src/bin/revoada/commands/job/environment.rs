@@ -7,6 +7,7 @@ use std::time::Duration;
 use revoada::client::nomad::NomadRequest;
 use revoada::node::config::{JobsConfig, NodeConfig};
 use revoada_core::error::ErrorKind;
+use revoada_store::access::users::OperatorTokenState;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -146,6 +147,7 @@ pub async fn when_ready(
         record.nodes.iter().map(|node| &*node.name).filter(is_running).collect(),
     )
     .await;
+    warn_of_refused_token(context).await;
     let environment = NomadEnvironment::of_local(folder, record);
     // Jobs run without Nomad's tools.
     Ok(environment
@@ -154,7 +156,7 @@ pub async fn when_ready(
 }
 
 /// Runs `job env`.
-pub fn run(context: &CommandContext) -> CommandOutcome {
+pub async fn run(context: &CommandContext) -> CommandOutcome {
     if context.is_remote() {
         return Err(CliError::invalid("this command reads the files of a node on this machine").hint(
             "elsewhere, NOMAD_ADDR is https:// and the `jobs.listen` of a node, and `revoada token create` makes a NOMAD_TOKEN",
@@ -168,8 +170,18 @@ pub fn run(context: &CommandContext) -> CommandOutcome {
     context.out.value(&environment, || environment.exports())?;
     if environment.nomad_token.is_none() {
         note("this machine has no token for NOMAD_TOKEN; `revoada token create` makes one");
+    } else {
+        warn_of_refused_token(context).await;
     }
     Ok(CommandExit::Done)
+}
+
+/// Warns if the cluster refuses the operator's token, which NOMAD_TOKEN has.
+async fn warn_of_refused_token(context: &CommandContext) {
+    let users = context.call(async |client| client.users().await).await;
+    if users.is_ok_and(|users| users.operator != OperatorTokenState::Valid) {
+        note("warning: the cluster refuses this NOMAD_TOKEN; `revoada token rotate operator` creates a new one");
+    }
 }
 
 #[cfg(test)]

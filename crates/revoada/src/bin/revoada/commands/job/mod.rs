@@ -28,6 +28,9 @@ use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputFormat, counted, note, printable};
 use api::{NamedJob, items, number, text};
 
+/// The remedy for a stopped job.
+const STARTS_AGAIN: &str = "`revoada apply -f FILE` starts it again";
+
 /// Lists, shows, stops and scales the jobs that the nodes run
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -155,7 +158,7 @@ pub async fn run(context: &CommandContext, mut arguments: JobArguments) -> Comma
             restart(context, &job, group.as_deref(), alloc.as_deref()).await
         }
         JobSubcommand::ReleaseData(arguments) => release_data(context, &arguments).await,
-        JobSubcommand::Env => environment::run(context),
+        JobSubcommand::Env => environment::run(context).await,
     }
 }
 
@@ -238,7 +241,18 @@ async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> Co
     let body = json!({"Count": count, "Target": {"Group": group}, "Message": "submitted by `revoada job scale`"});
     let answer = job
         .call(context, NomadRequest::put(&["job", &job.name, "scale"], &body))
-        .await?;
+        .await;
+    // The message is Nomad's.
+    let answer = answer.map_err(|error| match error.failure.message.contains("active deployment") {
+        true => error.hint(format!(
+            "try again when `revoada job status {}` shows that it has ended",
+            job.as_arguments()
+        )),
+        false => error,
+    })?;
+    if whole["Stop"] == true && !context.out.is_json() {
+        note(format!("warning: the job stays stopped; {STARTS_AGAIN}"));
+    }
     let failed = submit::unplaced(context, job, &answer).await;
     submit::warn_of_unplaced(job, &failed);
     let fields = json!({
@@ -251,6 +265,11 @@ async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> Co
 async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, alloc: Option<&str>) -> CommandOutcome {
     let whole = job.read(context).await?;
     let group = group.map(|given| group_of(&whole, Some(given))).transpose()?;
+    if whole["Stop"] == true {
+        return Err(
+            CliError::new(ErrorKind::NotFound, format!("the job {:?} is stopped", job.name)).hint(STARTS_AGAIN),
+        );
+    }
     let all = job.part(context, "allocations").await?;
     let mut running = api::current(&all);
     running.retain(|one| one["ClientStatus"] == "running" && group.is_none_or(|group| one["TaskGroup"] == group));
