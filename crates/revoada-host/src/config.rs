@@ -259,6 +259,13 @@ mod tests {
     }
 
     #[test]
+    fn the_cluster_file_is_read_by_both_names_and_written_by_the_old_one() {
+        let config = load(&LEAST.replace("genesis:", "cluster_file:")).unwrap();
+        assert!(config.genesis.ends_with("genesis.json"));
+        assert!(serde_json::to_value(&config).unwrap()["genesis"].is_string());
+    }
+
+    #[test]
     fn backups_are_every_so_often_and_twenty_are_kept() {
         let config = load(&format!("{LEAST}backup: {{ every: 6h, to: backups }}\n")).unwrap();
         let backup = config.backup.clone().unwrap();

@@ -195,7 +195,7 @@ fn a_pod_waits_for_what_it_is_made_of() {
             .await;
         let waits = |status: &Value| state(status, "waiting")["reason"] == "CreateContainerConfigError";
         let status = backend.until("p", "one that waits", waits).await;
-        assert_eq!(state(&status, "waiting")["message"], "ConfigMap later is not there");
+        assert_eq!(state(&status, "waiting")["message"], "ConfigMap later does not exist");
         backend
             .apply("kind: ConfigMap\nmetadata: {name: later}\ndata: {COLOR: green}\n")
             .await;

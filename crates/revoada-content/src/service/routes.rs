@@ -33,7 +33,7 @@ use serde_json::json;
 
 use super::ContentService;
 use super::files::{SharedName, validate_file_name};
-use super::limits::{FILE_UPLOADS_MAX, REFUSED_UPLOAD_READ_FOR, UPLOAD_STALL_MAX};
+use super::limits::{ADDRESS_PREFIX_DIGITS_MIN, FILE_UPLOADS_MAX, REFUSED_UPLOAD_READ_FOR, UPLOAD_STALL_MAX};
 use super::record::FileRecord;
 use crate::ContentError;
 
@@ -156,9 +156,8 @@ async fn remove(State(service): State<ContentService>, caller: ContentCaller, fi
     let text = file.as_ref().map_or_else(|_| String::new(), |text| text.0.clone());
     let file = caller.file(&service, AccessVerb::Delete, file).await?;
     let address = file.blob.address;
-    if !address.to_string().starts_with(&text)
-        && let Some(renamed) = service.remove_name(address, &text).await?
-    {
+    let is_address = text.len() >= ADDRESS_PREFIX_DIGITS_MIN && address.to_string().starts_with(&text);
+    if !is_address && let Some(renamed) = service.remove_name(address, &text).await? {
         return Ok(Json(service.describe_file(renamed).await).into_response());
     }
     service.remove_file(address).await?;

@@ -4,10 +4,10 @@ use clap::Args;
 use revoada_core::access::{
     ANY, AccessKind, AccessVerb, GROUP, HOST_ACCESS, IMAGES, JOBS_GROUP, cluster_resource, resource_of_kind,
 };
-use revoada_core::declaration::FaceKind;
 use revoada_core::resource::KindSelector;
 use revoada_store::access::users::{PermissionAnswer, PermissionQuestion};
 
+use super::job::runners::WorkRunners;
 use super::kinds::{self, KindArgument};
 use super::target;
 use super::user::{check_format, describe_roles, with_list_hint};
@@ -73,11 +73,9 @@ pub async fn run(context: &CommandContext, arguments: CanArguments) -> CommandOu
         kind: listed.kind,
         group: listed.group,
     });
-    let id = context.find().await?.status.cluster.id;
-    let has_api = |api: &FaceKind| id.split('/').next() == Some(api.name());
-    let api = FaceKind::ALL.into_iter().find(has_api).unwrap_or(FaceKind::PureRaft);
+    let runners = WorkRunners::of(context).await?;
     let mut answer: Option<PermissionAnswer> = None;
-    for RuleResource { group, resource } in meanings(typed, there.collect(), api, arguments.verb)? {
+    for RuleResource { group, resource } in meanings(typed, there.collect(), runners, arguments.verb)? {
         if resource == "pods"
             && arguments.subresource.is_none()
             && let Some(part @ ("exec" | "log" | "attach" | "portforward")) = name.as_deref()
@@ -109,12 +107,12 @@ pub async fn run(context: &CommandContext, arguments: CanArguments) -> CommandOu
 }
 
 /// Returns the resources that a typed kind means, at least one. A kind without a group is in the groups where the cluster
-/// has it, as for the other commands. A list or a watch spans all of them, and succeeds if one is allowed. Nodes are the
-/// cluster's own unless its `api` is Kubernetes, and jobs are with Nomad's.
+/// has it, as for the other commands. A list or a watch spans all of them, and succeeds if one is allowed. Without
+/// Kubernetes, nodes are revoada's own; in a cluster that runs jobs, so are jobs.
 fn meanings(
     typed: &KindSelector,
     there: Vec<KindSelector>,
-    api: FaceKind,
+    runners: WorkRunners,
     verb: AccessVerb,
 ) -> Result<Vec<RuleResource>, CliError> {
     let one = |group: &str, resource: &str| {
@@ -136,8 +134,8 @@ fn meanings(
         kind: kind.to_owned(),
         group: group.to_owned(),
     };
-    own.extend((api != FaceKind::Kubernetes).then(|| selector("Node", GROUP)));
-    own.extend((api == FaceKind::Nomad).then(|| selector("Job", JOBS_GROUP)));
+    own.extend((!runners.has_kubernetes()).then(|| selector("Node", GROUP)));
+    own.extend(runners.has_jobs().then(|| selector("Job", JOBS_GROUP)));
     let found = fitting(there)
         .or_else(|| fitting(own))
         .or_else(|| fitting(kinds::well_known().collect()));
@@ -184,14 +182,20 @@ fn describe(answer: &PermissionAnswer) -> String {
 
 #[cfg(test)]
 mod tests {
+    use revoada_core::declaration::{BackendKind, FaceKind};
+
     use super::*;
+
+    fn with_api(api: FaceKind) -> WorkRunners {
+        WorkRunners::declared(api, BackendKind::Openraft)
+    }
 
     #[test]
     fn a_kind_without_a_group_is_in_the_groups_where_the_cluster_has_it() {
         let meant = |verb, typed: &str| {
             let there = "Widget.a.io Widget.b.io Service Service.systemd.revoada.dev Job.nomad.revoada.dev";
             let there = there.split(' ').map(|kind| kind.parse().unwrap()).collect();
-            let meanings = meanings(&typed.parse().unwrap(), there, FaceKind::Kubernetes, verb).ok()?;
+            let meanings = meanings(&typed.parse().unwrap(), there, with_api(FaceKind::Kubernetes), verb).ok()?;
             let names = meanings.iter().map(|one| format!("{}.{}", one.resource, one.group));
             Some(names.collect::<Vec<_>>().join(" "))
         };
@@ -228,7 +232,7 @@ mod tests {
             (FaceKind::Nomad, "jobs.batch", "batch"),
             (FaceKind::Kubernetes, "jobs", "batch"),
         ] {
-            let found = meanings(&typed.parse().unwrap(), Vec::new(), api, AccessVerb::Delete).unwrap();
+            let found = meanings(&typed.parse().unwrap(), Vec::new(), with_api(api), AccessVerb::Delete).unwrap();
             assert_eq!(found[0].group, group, "{typed} with {}", api.name());
         }
     }

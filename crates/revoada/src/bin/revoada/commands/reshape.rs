@@ -109,7 +109,14 @@ impl ReshapedCluster<'_> {
         removals.retain(|item| item.transition == TransitionKind::Evict);
         absent.retain(|node| removals.iter().any(|item| item.id == node.id));
         let names: Vec<String> = absent.iter().map(|node| node.name.clone()).collect();
-        self.retire(&names).await
+        self.retire(&names).await?;
+        if !names.is_empty() && !self.context.out.is_json() {
+            note(format!(
+                "the cluster has removed {}; `up --nodes N` adds nodes",
+                names.join(", ")
+            ));
+        }
+        Ok(())
     }
 
     /// Stops removed nodes and their tasks, and takes them out of the record.

@@ -120,6 +120,10 @@ pub fn config(
     }
     for argument in &record.node_args {
         let (path, value) = parse_argument(argument)?;
+        // Both names stand for one field.
+        if path == ["cluster_file"] {
+            fields.remove("genesis");
+        }
         set(&mut fields, &path, value);
     }
     Ok(fields)
@@ -239,6 +243,7 @@ mod tests {
         };
         check(&["etcd.quota=8GiB", "etcd.auto_compaction.older_than=1h"]).unwrap();
         check(&["etcd.auto_compaction.all_but=10000"]).unwrap();
+        check(&["cluster_file=/lab.json"]).unwrap();
         assert_eq!(check(&["etcd.quota=much"]).unwrap_err().code(), 2);
     }
 

@@ -236,11 +236,13 @@ impl MachineFolders {
             self.data.display()
         );
         let start = "`revoada join` starts it again";
-        CliError::new(ErrorKind::Unavailable, message).hint(match self.process() {
+        let remedy = match self.process() {
+            _ if self.was_removed() => "its cluster has removed it".to_owned(),
             _ if self.has_unit => format!("`systemctl stop {UNIT}` stops it, and `systemctl start {UNIT}` starts it"),
             Some(process) => format!("`kill {}` stops it, and {start}", process.pid()),
-            None => format!("it does not run; {start}"),
-        })
+            None => format!("it does not run, and {start}"),
+        };
+        CliError::new(ErrorKind::Unavailable, message).hint(format!("{remedy}; `--dir DIR` selects a cluster of `up`"))
     }
 
     /// The error if the node does not answer, with the reason and the remedy.

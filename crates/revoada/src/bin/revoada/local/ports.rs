@@ -89,7 +89,7 @@ pub fn check_machine(config: &revoada::node::config::NodeConfig) -> Result<(), C
     let addresses = [Some(config.listen), config.http.as_ref().map(|http| http.listen)];
     let mut addresses = addresses.into_iter().flatten();
     let checked = addresses.try_for_each(|address| check_free("this machine", address));
-    checked.map_err(|error| error.hint("pass a free address with --listen"))
+    checked.map_err(|error| error.hint("pass another address with --listen or --http, or free this one"))
 }
 
 /// Returns true if a process could listen on an address now.

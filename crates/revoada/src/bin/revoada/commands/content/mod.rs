@@ -22,6 +22,8 @@ use crate::output::printable;
 
 /// Number of the digits of an address or a digest that tables show.
 const SHOWN_DIGITS: usize = 12;
+/// Number of the digits from which on a node takes a text for the beginning of an address.
+const ADDRESS_DIGITS_MIN: usize = 4;
 
 /// Shares files between the nodes, and lists files and images
 #[derive(Debug, Args)]
@@ -109,7 +111,8 @@ async fn remove(context: &CommandContext, text: &str) -> Result<(), CliError> {
             false => error,
         },
     )?;
-    let is_removed = file.address.starts_with(&text.to_ascii_lowercase()) || file.names.iter().any(|name| name == text);
+    let is_address = text.len() >= ADDRESS_DIGITS_MIN && file.address.starts_with(text);
+    let is_removed = is_address || file.names.iter().any(|name| name == text);
     context.out.value(&file, || match is_removed {
         true => format!("removed {}\n", described(&file)),
         false => format!("removed the name {}; {} stays\n", printable(text), described(&file)),

@@ -25,6 +25,8 @@ use crate::output::note;
 
 /// Time limit for the agents of nodes that run to register.
 const READY_LIMIT: Duration = Duration::from_secs(30);
+/// Time limit for the check of the token: a shell waits for `job env`, also while the cluster is down.
+const TOKEN_CHECK_LIMIT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The values of `NOMAD_ADDR` and its companions.
@@ -178,8 +180,11 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
 
 /// Warns if the cluster refuses the operator's token, which NOMAD_TOKEN has.
 async fn warn_of_refused_token(context: &CommandContext) {
-    let users = context.call(async |client| client.users().await).await;
-    if users.is_ok_and(|users| users.operator != OperatorTokenState::Valid) {
+    if context.out.is_json() {
+        return;
+    }
+    let users = tokio::time::timeout(TOKEN_CHECK_LIMIT, context.call(async |client| client.users().await)).await;
+    if matches!(users, Ok(Ok(users)) if users.operator != OperatorTokenState::Valid) {
         note("warning: the cluster refuses this NOMAD_TOKEN; `revoada token rotate operator` creates a new one");
     }
 }

@@ -15,7 +15,7 @@ use crate::failure::CliError;
 /// The parts of a declaration that run work.
 #[derive(Debug, Clone, Copy)]
 pub struct WorkRunners {
-    is_nomad: bool,
+    face: FaceKind,
     /// Another system stores the resources, and runs them.
     is_bridge: bool,
     is_kubernetes_bridge: bool,
@@ -34,15 +34,19 @@ impl WorkRunners {
         // tell as much, and the request that follows may work all the same.
         let name = status.backend.as_ref().map(|backend| backend.name.as_str());
         let backend = BackendKind::ALL.into_iter().find(|kind| Some(kind.name()) == name);
-        let is_nomad = status.cluster.id.starts_with(&format!("{}/", FaceKind::Nomad.name()));
-        let face = if is_nomad { FaceKind::Nomad } else { FaceKind::PureRaft };
+        let face = match &status.cluster.id {
+            id if id.starts_with(&format!("{}/", FaceKind::Nomad.name())) => FaceKind::Nomad,
+            id if id.starts_with("k8s-") => FaceKind::Kubernetes,
+            _ => FaceKind::PureRaft,
+        };
         Ok(Self::declared(face, backend.unwrap_or(BackendKind::Openraft)))
     }
 
-    fn declared(face: FaceKind, backend: BackendKind) -> Self {
+    /// Returns those of a cluster with this API and backend.
+    pub fn declared(face: FaceKind, backend: BackendKind) -> Self {
         use BackendKind as B;
         Self {
-            is_nomad: face == FaceKind::Nomad,
+            face,
             is_bridge: match backend {
                 B::KubeApiserver | B::NomadHttp | B::SystemdDbus | B::SupervisedSystemd => true,
                 B::Openraft | B::Memory | B::Folder | B::Etcd => false,
@@ -53,13 +57,18 @@ impl WorkRunners {
 
     /// Returns true if the nodes run jobs.
     pub const fn has_jobs(self) -> bool {
-        self.is_nomad
+        matches!(self.face, FaceKind::Nomad)
+    }
+
+    /// Returns true if the cluster runs Kubernetes, or stores its resources in one.
+    pub const fn has_kubernetes(self) -> bool {
+        matches!(self.face, FaceKind::Kubernetes) || self.is_kubernetes_bridge
     }
 
     /// Returns true if a stored resource is work that nothing runs.
     pub fn leave_idle(self, resource: &Resource) -> bool {
         let reference = &resource.reference;
-        let is_run = if self.is_nomad {
+        let is_run = if self.has_jobs() {
             let api_version = resource.content["apiVersion"].as_str().unwrap_or_default();
             revoada_jobspec::runs_kind(api_version, &reference.kind)
         } else if self.is_kubernetes_bridge {
