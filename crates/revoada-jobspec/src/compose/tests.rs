@@ -286,7 +286,7 @@ fn everything_that_cannot_be_translated_is_named_with_its_path() {
         ),
         ("include: [b.yaml]".to_owned(), "include: is not supported"),
         (service("extends: b"), "services.a.extends: is not supported"),
-        (service("port: 1"), "services.a.port: is not a key"),
+        (service("port: 1"), "services.a.port: is an unknown key"),
         (
             service("deploy: {resources: {limits: {disk: 1}}}"),
             "services.a.deploy.resources.limits.disk: is not a key",
