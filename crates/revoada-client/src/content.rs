@@ -61,6 +61,15 @@ pub struct TaggedImage {
     pub mirrored: bool,
 }
 
+/// The files and parts of images that the cluster would lose with some of its nodes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastCopies {
+    /// Their number.
+    pub blobs: u64,
+    /// Their size.
+    pub size_bytes: u64,
+}
+
 /// The properties of a file that is added.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileAddition {
@@ -202,6 +211,13 @@ impl Client {
     /// Lists the tags that the caller may see, by repository.
     pub async fn images(&self) -> Result<Vec<TaggedImage>, ClientError> {
         self.content_pages("/v1/content/images").await
+    }
+
+    /// Counts the blobs that no living node has but these, which are names or ids. The cluster copies a blob by itself
+    /// if only one node has it, so the count for one node falls to zero.
+    pub async fn last_copies(&self, nodes: &[&str]) -> Result<LastCopies, ClientError> {
+        let path = PathBuilder::new("/v1/content/last-copies").parameter("nodes", Some(nodes.join(",")));
+        self.json(self.read(path.build())).await
     }
 
     async fn content_pages<T: DeserializeOwned>(&self, route: &str) -> Result<Vec<T>, ClientError> {

@@ -10,6 +10,7 @@ mod collector;
 mod files;
 mod images;
 mod keys;
+mod last_copies;
 mod limits;
 mod listing;
 mod placement;

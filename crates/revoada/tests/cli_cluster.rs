@@ -666,6 +666,36 @@ fn a_removal_warns_of_lost_voters_and_up_replaces_a_node_that_was_removed_while_
 }
 
 #[test]
+fn a_file_outlives_the_removal_of_both_nodes_that_have_it() {
+    let cluster = Cluster::up(&["--nodes", "5"]);
+    cluster.whole();
+    // The node that receives a file keeps one copy, and its address decides on the other node.
+    let socket = cluster.path("cluster/nodes/node-5");
+    let is_on_node_4 = |text: &String| {
+        let arguments = [
+            "--endpoint",
+            socket.to_str().unwrap(),
+            "content",
+            "add",
+            "-",
+            "--name",
+            "kept",
+        ];
+        let address = cluster.run_with(&arguments, text).stdout;
+        let found = Command::new("find")
+            .arg(cluster.path("cluster/nodes/node-4"))
+            .output()
+            .unwrap();
+        String::from_utf8_lossy(&found.stdout).contains(&address[8..32])
+    };
+    let text = (0..100).map(|number| number.to_string()).find(is_on_node_4).unwrap();
+    let shrunk = cluster.run(&["up", "--detach", "--nodes", "3", "--topology", "quorum-3m", "--yes"]);
+    assert!(shrunk.stderr.contains("removed node-5, node-4"), "{}", shrunk.stderr);
+    let got = cluster.run(&["content", "get", "kept"]);
+    assert_eq!(got.stdout, text, "{}", got.stderr);
+}
+
+#[test]
 fn removing_one_name_of_a_file_keeps_its_other_names() {
     let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
     for (name, bytes) in [("settings", "old"), ("settings", "new"), ("copy", "new")] {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use revoada::client::{Client, Endpoint};
+use revoada::client::{Client, ClientError, Endpoint};
 use revoada::node::config::NodeConfig;
 use revoada_core::error::ErrorKind;
 use revoada_store::admin::RoleRequest;
@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::confirm::confirm;
+use super::last_copies;
 use crate::connect::{self, CommandContext};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::jobs;
@@ -27,9 +28,10 @@ Examples:
   revoada leave                 asks for a confirmation
   revoada leave --yes
 
-Another node replaces this one first, if it votes. Then the data of the node is
-deleted, and the machine can join again. `revoada remove NODE` removes a node
-from elsewhere, also a dead one.")]
+Another node replaces this one first, if it votes, and copies the files and
+images that only this one has. Then the data of the node is deleted, and the
+machine can join again. `revoada remove NODE` removes a node from elsewhere,
+also a dead one.")]
 pub struct LeaveArguments {
     /// Confirms it
     #[arg(long)]
@@ -58,13 +60,20 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
     .await?;
     if !arguments.force && !folders.was_removed() {
         let client = Client::new(Endpoint::socket(folders.control()), connect::options())?;
-        let asked = client.request_role(name, RoleRequest::Remove, false).await;
-        asked.map_err(|error| match error.kind() {
+        let explain = |error: ClientError| match error.kind() {
             ErrorKind::Unavailable => CliError::from(error).hint(format!(
                 "if this stays so, run `revoada remove {name}` on another node, and then `revoada leave --force` here"
             )),
             _ => CliError::from(error),
-        })?;
+        };
+        last_copies::wait(&context.out, name, async || {
+            client.last_copies(&[name]).await.map_err(explain)
+        })
+        .await?;
+        client
+            .request_role(name, RoleRequest::Remove, false)
+            .await
+            .map_err(explain)?;
         wait_until_removed(&folders, name).await?;
     }
     let was_removed = folders.was_removed();

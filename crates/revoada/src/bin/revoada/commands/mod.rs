@@ -35,6 +35,7 @@ pub mod join_token;
 pub mod key;
 mod kinds;
 pub mod kubeconfig;
+mod last_copies;
 pub mod leave;
 pub mod list;
 pub mod login;

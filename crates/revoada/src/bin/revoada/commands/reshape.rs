@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::confirm::confirm;
 use super::up::{SHAPES, UpArguments, face_named};
-use super::{api_token, declaration_file, declare};
+use super::{api_token, declaration_file, declare, last_copies};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::local::folder::{LocalClusterFolder, write_atomically};
@@ -248,15 +248,18 @@ impl ReshapedCluster<'_> {
         let marker = self.folder.stale_token();
         write_atomically(&marker, b"")
             .map_err(|error| CliError::file(format!("cannot write {}", marker.display()), &error))?;
-        // All requests come first, so that one change of the membership is enough.
-        for name in names {
-            let asked = async |client: &Client| client.request_role(name, RoleRequest::Remove, false).await;
-            self.context.call(asked).await?;
+        let context = self.context;
+        let ask = async |nodes: &[&str]| context.call(async |client| client.last_copies(nodes).await).await;
+        let all: Vec<&str> = names.iter().map(String::as_str).collect();
+        if last_copies::count(&async || ask(&all).await).await?.blobs == 0 {
+            // One change of the membership is enough.
+            self.evict(&all).await?;
+        } else {
+            for name in all {
+                last_copies::wait(&context.out, name, async || ask(&[name]).await).await?;
+                self.evict(&[name]).await?;
+            }
         }
-        self.until("the removed nodes are not replaced yet", |status| {
-            status.nodes.iter().all(|seen| !names.contains(&seen.name))
-        })
-        .await?;
         for name in names {
             if let Some(process) = LocalNodeProcess::find(self.folder, name) {
                 process.ended_within(EXIT_LIMIT).await;
@@ -265,6 +268,18 @@ impl ReshapedCluster<'_> {
         self.retire(names).await?;
         note(format!("removed {}", names.join(", ")));
         self.renew_token().await
+    }
+
+    /// Requests the removal of nodes, and waits until the cluster no longer has them.
+    async fn evict(&self, names: &[&str]) -> Result<(), CliError> {
+        for name in names {
+            let asked = async |client: &Client| client.request_role(name, RoleRequest::Remove, false).await;
+            self.context.call(asked).await?;
+        }
+        self.until("the removed nodes are not replaced yet", |status| {
+            status.nodes.iter().all(|seen| !names.contains(&seen.name.as_str()))
+        })
+        .await
     }
 
     /// Renews the token after a removal, which may have been interrupted.

@@ -7,8 +7,9 @@ use clap::Args;
 use revoada::client::{Client, ClientError};
 use revoada::node::PodsLeft;
 use revoada_core::error::ErrorKind;
-use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
+use revoada_store::admin::{GrantedRoleRequest, QuorumState, RoleRequest};
 
+use super::last_copies;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{counted, note};
@@ -29,10 +30,11 @@ pub struct OfNode {
 Example:
   revoada remove node-3
 
-Another node replaces it first, if it votes. Its key is refused from then on,
-and its machine can join again with `revoada join`. `revoada drain node-3` first
-moves its Pods in an orderly way. On the machine itself, `revoada leave` also
-deletes the data.")]
+Another node replaces it first, if it votes. If it runs and has the last copy of
+a file or an image, the command waits until another node has one. Its key is
+refused from then on, and its machine can join again with `revoada join`.
+`revoada drain node-3` first moves its Pods in an orderly way. On the machine
+itself, `revoada leave` also deletes the data.")]
 pub struct RemovedNode {
     /// Name or id of the node
     pub node: String,
@@ -150,7 +152,11 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     context
         .confirm_target(&format!("the node {node:?} will be removed for good"), *yes)
         .await?;
-    let voters_before = context.find().await?.status.cluster.redundancy.voters_declared;
+    let cluster = context.find().await?.status.cluster;
+    if cluster.state == QuorumState::Formed {
+        let ask = async || context.call(async |client| client.last_copies(&[node]).await).await;
+        last_copies::wait(&context.out, node, ask).await?;
+    }
     let asked = async |client: &Client| client.request_role(node, RoleRequest::Remove, false).await;
     let mut granted = context.call(asked).await?;
     let deadline = Instant::now() + REMOVED_WITHIN;
@@ -168,7 +174,7 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     }
     context.out.value(&granted, || told(RoleRequest::Remove, &granted))?;
     if granted.done && !context.out.is_json() {
-        warn_of_consequences(context, voters_before).await;
+        warn_of_consequences(context, cluster.redundancy.voters_declared).await;
     }
     Ok(CommandExit::Done)
 }
