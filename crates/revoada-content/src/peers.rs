@@ -21,6 +21,11 @@ pub trait ContentPeers: Send + Sync {
     /// Returns true if gossip reports a node alive.
     fn is_alive(&self, node: &NodeId) -> bool;
 
+    /// Returns true if a member is about to be removed.
+    fn is_leaving(&self, _node: &NodeId) -> bool {
+        false
+    }
+
     /// Returns the name of a node, for messages.
     fn name(&self, node: &NodeId) -> String;
 

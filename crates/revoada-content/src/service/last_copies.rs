@@ -2,17 +2,21 @@
 //!
 //! The repair restores the second copy of a blob after each removal, so the next removal only has to wait for that. Rejected:
 //! moving a node's blobs away before it is removed, which takes as long even if every blob has another copy.
+//!
+//! Two commands that ask at the same moment can each count on the other's node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_attest::NodeId;
+use revoada_core::error::ErrorKind;
 use serde::Serialize;
 
 use super::limits::RECORDS_PAGE;
 use super::reader::page_of;
-use super::record::RecordSlot;
+use super::record::{BlobRecord, RecordSlot};
+use super::repair::repairable;
 use super::{ContentService, keys};
-use crate::ContentError;
+use crate::{ContentAddress, ContentError};
 
 /// The blobs that only certain nodes can serve.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -22,36 +26,73 @@ pub(super) struct LastCopiesCount {
 }
 
 impl ContentService {
-    /// Counts the blobs whose holders that are alive are all among `nodes`, which are names or ids. It leaves out what no wait
-    /// can save: blobs without a living holder, those of unfinished uploads, and all if no other node is alive.
+    /// Counts the blobs that one of `nodes` confirms to have, and no node that stays. `nodes` are names or ids. It leaves out
+    /// unfinished uploads, and everything if the cluster has no other node.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unavailable`] if there are such blobs and no other node is alive.
     pub(super) async fn last_copies(&self, nodes: &[&str]) -> Result<LastCopiesCount, ContentError> {
-        let peers = self.peers();
+        // After the read, this node has applied all removals.
+        let (reader, peers) = (self.reader().await?, self.peers());
         let is_named = |node: &NodeId| nodes.contains(&&*peers.name(node)) || nodes.contains(&&*node.to_string());
-        let alive = peers.members().into_iter().filter(|node| peers.is_alive(node));
-        let (leaving, staying): (BTreeSet<NodeId>, BTreeSet<NodeId>) = alive.partition(is_named);
-        let mut count = LastCopiesCount::default();
-        if leaving.is_empty() || staying.is_empty() {
+        let (mut named, mut staying): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+            peers.members().into_iter().partition(is_named);
+        let (mut count, mut after) = (LastCopiesCount::default(), None);
+        if staying.is_empty() {
             return Ok(count);
         }
-        let (reader, mut after) = (self.reader().await?, None);
+        staying.retain(|node| peers.is_alive(node) && !peers.is_leaving(node));
+        let has_no_target = staying.is_empty();
         loop {
             let entries = reader.range(page_of(keys::blobs(), after, RECORDS_PAGE)).await?;
-            for entry in &entries {
-                let slot = RecordSlot::of(entry)?;
-                let Some(record) = slot.blob().filter(|_| slot.life.kept_until_ms.is_none()) else {
-                    continue;
-                };
-                let is_held_by = |nodes: &BTreeSet<NodeId>| record.holders.iter().any(|node| nodes.contains(node));
-                if is_held_by(&leaving) && !is_held_by(&staying) {
-                    count.blobs += 1;
-                    count.size_bytes += record.blob.size_bytes;
-                }
+            let slots = entries.iter().filter_map(|entry| RecordSlot::of(entry).ok());
+            let mut records: Vec<BlobRecord> = slots.filter_map(|slot| repairable(&slot).cloned()).collect();
+            records.retain(|record| record.holders.iter().any(|node| named.contains(node)));
+            let safe = self.confirmed_by(&mut staying, &records).await;
+            records.retain(|record| !safe.contains(&record.blob.address));
+            // A busy node may be suspect to gossip, so only its own silence counts.
+            let held = self.confirmed_by(&mut named, &records).await;
+            for record in records.iter().filter(|record| held.contains(&record.blob.address)) {
+                count.blobs += 1;
+                count.size_bytes += record.blob.size_bytes;
             }
             after = entries.get(RECORDS_PAGE - 1).map(|entry| entry.key.clone());
             if after.is_none() {
-                return Ok(count);
+                break;
             }
             tokio::task::yield_now().await;
         }
+        if count.blobs > 0 && has_no_target {
+            let message = "the node has the last copies of files or images, and no other node is up to take them";
+            return Err(ContentError::new(ErrorKind::Unavailable, message));
+        }
+        Ok(count)
+    }
+
+    /// Returns the blobs that a holder among `nodes` has. Takes the nodes that do not answer out of `nodes`.
+    async fn confirmed_by(&self, nodes: &mut BTreeSet<NodeId>, records: &[BlobRecord]) -> BTreeSet<ContentAddress> {
+        let mut asked: BTreeMap<NodeId, Vec<ContentAddress>> = BTreeMap::new();
+        for record in records {
+            for node in record.holders.iter().filter(|node| nodes.contains(node)) {
+                asked.entry(*node).or_default().push(record.blob.address);
+            }
+        }
+        let mut questions = Vec::new();
+        for (node, addresses) in &asked {
+            questions.push(self.held_by(*node, addresses));
+        }
+        let mut confirmed = BTreeSet::new();
+        for ((node, addresses), answer) in asked.iter().zip(futures::future::join_all(questions).await) {
+            match answer {
+                Some(held) => confirmed.extend(
+                    addresses
+                        .iter()
+                        .zip(held)
+                        .filter_map(|(one, is_held)| is_held.then_some(*one)),
+                ),
+                None => drop(nodes.remove(node)),
+            }
+        }
+        confirmed
     }
 }

@@ -130,14 +130,7 @@ impl CopyRepair {
         let entries = read_view(&view, &[page])?.concat();
         self.after = entries.get(REPAIR_PAGE - 1).map(|entry| entry.key.clone());
         let slots = entries.iter().filter_map(|entry| RecordSlot::of(entry).ok());
-        let records = slots.filter_map(|slot| {
-            // The commit that has recorded a blob is still copying it; if that fails, nothing refers to the blob.
-            let is_arriving = slot.life.kept_until_ms.is_some();
-            slot.blob()
-                .filter(|record| !is_arriving || record.holders.len() > 1)
-                .cloned()
-        });
-        Ok(records.collect())
+        Ok(slots.filter_map(|slot| repairable(&slot).cloned()).collect())
     }
 
     /// Asks the holders that are alive, and returns the copies that they lack.
@@ -187,6 +180,13 @@ impl CopyRepair {
             .insert(address, (Instant::now() + pauses.next_pause(), pauses));
         is_first
     }
+}
+
+/// Returns the record of a blob, unless the commit that has recorded it is still copying it; if that fails, nothing refers to
+/// the blob.
+pub(super) fn repairable(slot: &RecordSlot) -> Option<&BlobRecord> {
+    let is_arriving = slot.life.kept_until_ms.is_some();
+    slot.blob().filter(|record| !is_arriving || record.holders.len() > 1)
 }
 
 fn is_lost(service: &ContentService, since: Option<&Instant>) -> bool {

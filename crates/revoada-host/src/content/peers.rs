@@ -64,6 +64,11 @@ impl ContentPeers for MemberPeers {
                 .is_some_and(|seen| seen.membership == MemberLiveness::Alive)
     }
 
+    fn is_leaving(&self, node: &NodeId) -> bool {
+        self.consensus
+            .read(|state| state.roles().get(node).is_some_and(|record| record.leaving))
+    }
+
     fn name(&self, node: &NodeId) -> String {
         let seen = self.view.borrow().get(node).map(|seen| seen.facts.name.clone());
         let recorded = || self.consensus.read(|state| Some(state.roles().get(node)?.name.clone()));

@@ -289,7 +289,7 @@ fn everything_that_cannot_be_translated_is_named_with_its_path() {
         (service("port: 1"), "services.a.port: is an unknown key"),
         (
             service("deploy: {resources: {limits: {disk: 1}}}"),
-            "services.a.deploy.resources.limits.disk: is not a key",
+            "services.a.deploy.resources.limits.disk: is an unknown key",
         ),
         (
             service("ports: ['1-65535']"),

@@ -166,6 +166,25 @@ async fn a_file_is_found_by_address_prefix_and_name_and_a_layer_is_none() {
 }
 
 #[tokio::test]
+async fn a_last_copy_counts_only_if_its_node_has_it_and_another_node_could_take_it() {
+    let node = NodeUnderTest::start(HOUR).await;
+    let (me, other) = (node.cluster.me().to_string(), NodeId::from_bytes([2; 32]));
+    let counted = async |name: &str| node.service.last_copies(&[name]).await.unwrap().blobs;
+    let (file, _upload) = (node.commit("a").await, node.commit("b").await);
+    node.service.add_file(file, None, true).await.unwrap();
+    assert_eq!(counted(&me).await, 0, "the only node cannot be removed");
+    node.cluster.others.lock().push((other, "here"));
+    assert_eq!([counted(&me).await, counted(&other.short()).await], [1, 0]);
+    node.service
+        .0
+        .store
+        .delete(file.address, std::time::SystemTime::now() + HOUR)
+        .await
+        .unwrap();
+    assert_eq!(counted(&me).await, 0, "no wait brings it back");
+}
+
+#[tokio::test]
 async fn a_commit_prefers_another_zone_and_fails_without_a_second_node() {
     let node = NodeUnderTest::start(HOUR).await;
     let [near, far] = [2, 3].map(|byte| NodeId::from_bytes([byte; 32]));

@@ -10,11 +10,11 @@ use super::status::bytes;
 use crate::failure::CliError;
 use crate::output::{FormattedOutput, note};
 
-/// Time limit for the cluster to copy one more blob. One of 32 GiB takes that long at 230 Mbit/s.
+/// Time limit for the cluster to copy one more blob. One of 32 GiB needs 230 Mbit/s for that.
 const PROGRESS_LIMIT: Duration = Duration::from_mins(20);
 /// Time limit for an election.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(250);
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// Returns the blobs that only the nodes in question have, by asking with `ask`. There are none if the node that
 /// answers is of an older version, has no content, or refuses the question.
@@ -56,13 +56,16 @@ pub async fn wait(
                 "{node} is not removed: it has the last copy of {}",
                 bytes(left.size_bytes)
             );
-            return Err(CliError::new(ErrorKind::Unavailable, message).hint(
-                "the leader's log shows why no other node takes it; to give the data up, stop the node and remove it",
-            ));
+            return Err(CliError::new(ErrorKind::Unavailable, message).hint(format!(
+                "the leader's log shows why; to give the data up, stop the node, and run `revoada remove {node}`"
+            )));
         }
         sleep(PAUSE).await;
-        let before = std::mem::replace(&mut left, count(&ask).await?);
-        if left.blobs < before.blobs {
+        let now = match count(&ask).await {
+            Err(error) if error.kind() == ErrorKind::Unavailable => continue,
+            now => now?,
+        };
+        if now.blobs < std::mem::replace(&mut left, now).blobs {
             deadline = Instant::now() + PROGRESS_LIMIT;
         }
     }
@@ -75,11 +78,11 @@ mod tests {
 
     use super::*;
 
-    /// Waits for a cluster that copies one of three blobs per `interval`, and has no leader for the first second.
+    /// Waits for a cluster that copies one of three blobs per `interval`, and has no leader in its first second and for a minute later.
     async fn waited(interval: Duration) -> Result<u64, ErrorKind> {
         let (start, last) = (Instant::now(), Cell::new(u64::MAX));
         let ask = async || {
-            if start.elapsed() < Duration::from_secs(1) {
+            if matches!(start.elapsed().as_secs(), 0 | 60..120) {
                 return Err(CliError::new(ErrorKind::Unavailable, "no leader"));
             }
             last.set(3_u64.saturating_sub(start.elapsed().as_secs() / interval.as_secs()));

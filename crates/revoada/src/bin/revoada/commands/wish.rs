@@ -7,7 +7,7 @@ use clap::Args;
 use revoada::client::{Client, ClientError};
 use revoada::node::PodsLeft;
 use revoada_core::error::ErrorKind;
-use revoada_store::admin::{GrantedRoleRequest, QuorumState, RoleRequest};
+use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
 
 use super::last_copies;
 use crate::connect::{CommandContext, RespondingNode};
@@ -152,11 +152,9 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     context
         .confirm_target(&format!("the node {node:?} will be removed for good"), *yes)
         .await?;
-    let cluster = context.find().await?.status.cluster;
-    if cluster.state == QuorumState::Formed {
-        let ask = async || context.call(async |client| client.last_copies(&[node]).await).await;
-        last_copies::wait(&context.out, node, ask).await?;
-    }
+    let ask = async || context.call(async |client| client.last_copies(&[node]).await).await;
+    last_copies::wait(&context.out, node, ask).await?;
+    let voters_before = context.find().await?.status.cluster.redundancy.voters_declared;
     let asked = async |client: &Client| client.request_role(node, RoleRequest::Remove, false).await;
     let mut granted = context.call(asked).await?;
     let deadline = Instant::now() + REMOVED_WITHIN;
@@ -174,7 +172,7 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     }
     context.out.value(&granted, || told(RoleRequest::Remove, &granted))?;
     if granted.done && !context.out.is_json() {
-        warn_of_consequences(context, cluster.redundancy.voters_declared).await;
+        warn_of_consequences(context, voters_before).await;
     }
     Ok(CommandExit::Done)
 }
