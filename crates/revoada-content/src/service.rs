@@ -8,6 +8,7 @@ mod alone;
 mod blobs;
 mod collector;
 mod files;
+mod holders;
 mod images;
 mod keys;
 mod last_copies;

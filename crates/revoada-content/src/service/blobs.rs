@@ -164,15 +164,6 @@ impl ContentService {
         }
         Ok(())
     }
-
-    /// Asks a node, which may be this one, which of these blobs it has. Returns none if it does not answer.
-    pub(super) async fn held_by(&self, node: NodeId, addresses: &[ContentAddress]) -> Option<Vec<bool>> {
-        if node == self.peers().me() {
-            return Some(addresses.iter().map(|address| self.0.store.has(address)).collect());
-        }
-        let held = self.0.exchange.holds(node, addresses).await.ok()?;
-        (held.len() == addresses.len()).then_some(held)
-    }
 }
 
 fn source_of(blob: BlobInfo, holders: Vec<NodeId>) -> BlobSource {

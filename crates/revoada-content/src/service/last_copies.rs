@@ -5,7 +5,7 @@
 //!
 //! Two commands that ask at the same moment can each count on the other's node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
@@ -16,7 +16,7 @@ use super::reader::page_of;
 use super::record::{BlobRecord, RecordSlot};
 use super::repair::repairable;
 use super::{ContentService, keys};
-use crate::{ContentAddress, ContentError};
+use crate::ContentError;
 
 /// The blobs that only certain nodes can serve.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -48,14 +48,17 @@ impl ContentService {
             let slots = entries.iter().filter_map(|entry| RecordSlot::of(entry).ok());
             let mut records: Vec<BlobRecord> = slots.filter_map(|slot| repairable(&slot).cloned()).collect();
             records.retain(|record| record.holders.iter().any(|node| named.contains(node)));
-            let safe = self.confirmed_by(&mut staying, &records).await;
-            records.retain(|record| !safe.contains(&record.blob.address));
+            let safe = self.ask_holders(&records, &|node| staying.contains(node)).await;
+            records.retain(|record| safe.copies(record) == 0);
             // A busy node may be suspect to gossip, so only its own silence counts.
-            let held = self.confirmed_by(&mut named, &records).await;
-            for record in records.iter().filter(|record| held.contains(&record.blob.address)) {
+            let held = self.ask_holders(&records, &|node| named.contains(node)).await;
+            for record in records.iter().filter(|record| held.copies(record) > 0) {
                 count.blobs += 1;
                 count.size_bytes += record.blob.size_bytes;
             }
+            // Each further page would wait for the silent nodes again.
+            staying.retain(|node| !safe.silent.contains(node));
+            named.retain(|node| !held.silent.contains(node));
             after = entries.get(RECORDS_PAGE - 1).map(|entry| entry.key.clone());
             if after.is_none() {
                 break;
@@ -67,32 +70,5 @@ impl ContentService {
             return Err(ContentError::new(ErrorKind::Unavailable, message));
         }
         Ok(count)
-    }
-
-    /// Returns the blobs that a holder among `nodes` has. Takes the nodes that do not answer out of `nodes`.
-    async fn confirmed_by(&self, nodes: &mut BTreeSet<NodeId>, records: &[BlobRecord]) -> BTreeSet<ContentAddress> {
-        let mut asked: BTreeMap<NodeId, Vec<ContentAddress>> = BTreeMap::new();
-        for record in records {
-            for node in record.holders.iter().filter(|node| nodes.contains(node)) {
-                asked.entry(*node).or_default().push(record.blob.address);
-            }
-        }
-        let mut questions = Vec::new();
-        for (node, addresses) in &asked {
-            questions.push(self.held_by(*node, addresses));
-        }
-        let mut confirmed = BTreeSet::new();
-        for ((node, addresses), answer) in asked.iter().zip(futures::future::join_all(questions).await) {
-            match answer {
-                Some(held) => confirmed.extend(
-                    addresses
-                        .iter()
-                        .zip(held)
-                        .filter_map(|(one, is_held)| is_held.then_some(*one)),
-                ),
-                None => drop(nodes.remove(node)),
-            }
-        }
-        confirmed
     }
 }

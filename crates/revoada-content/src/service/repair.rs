@@ -15,6 +15,7 @@ use revoada_core::error::ErrorKind;
 use revoada_net::backoff::Backoff;
 use tokio::time::Instant;
 
+use super::holders::HolderAnswers;
 use super::images::parts_of;
 use super::limits::{
     CHANGE_ATTEMPTS_MAX, FAILED_REPAIRS_MAX, INDEX_PARTS_MAX, LOST_AFTER_CADENCES, MANIFESTS_PAGE, REPAIR_PAGE,
@@ -92,12 +93,14 @@ impl CopyRepair {
     /// Returns the number of blobs that it has repaired.
     async fn check_page(&mut self, service: &ContentService) -> Result<usize, ContentError> {
         let records = self.next_page(service)?;
-        let lacking = self.lacking(service, &records).await;
+        let answers = self.ask_living_holders(service, &records).await;
+        let mut counted = self.present.clone();
+        counted.retain(|node| !answers.silent.contains(node) || !is_lost(service, self.silent_since.get(node)));
         let (wanted, now) = (service.copies_wanted(), Instant::now());
         let mut missing = Vec::new();
         for record in records {
             let (address, mut holders) = (record.blob.address, record.holders.clone());
-            holders.retain(|node| self.present.contains(node) && !lacking.contains(&(*node, address)));
+            holders.retain(|node| counted.contains(node) && !answers.denies(node, &address));
             if holders.len() >= wanted {
                 self.failed.remove(&address);
             } else if self.failed.get(&address).is_none_or(|(next, _)| *next <= now) {
@@ -133,38 +136,17 @@ impl CopyRepair {
         Ok(slots.filter_map(|slot| repairable(&slot).cloned()).collect())
     }
 
-    /// Asks the holders that are alive, and returns the copies that they lack.
-    async fn lacking(
-        &mut self,
-        service: &ContentService,
-        records: &[BlobRecord],
-    ) -> BTreeSet<(NodeId, ContentAddress)> {
-        let mut asked: BTreeMap<NodeId, Vec<ContentAddress>> = BTreeMap::new();
-        for record in records {
-            for node in &record.holders {
-                if self.present.contains(node) && !self.down_since.contains_key(node) {
-                    asked.entry(*node).or_default().push(record.blob.address);
-                }
-            }
+    /// Asks the holders that are alive, and notes the time since which each has been silent.
+    async fn ask_living_holders(&mut self, service: &ContentService, records: &[BlobRecord]) -> HolderAnswers {
+        let is_alive = |node: &NodeId| self.present.contains(node) && !self.down_since.contains_key(node);
+        let answers = service.ask_holders(records, &is_alive).await;
+        for node in answers.answered() {
+            self.silent_since.remove(node);
         }
-        let mut questions = Vec::new();
-        for (node, addresses) in &asked {
-            questions.push(service.held_by(*node, addresses));
+        for node in &answers.silent {
+            self.silent_since.entry(*node).or_insert_with(Instant::now);
         }
-        let answers = futures::future::join_all(questions).await;
-        let mut lacking = BTreeSet::new();
-        for ((node, addresses), answer) in asked.into_iter().zip(answers) {
-            if answer.is_some() {
-                self.silent_since.remove(&node);
-            } else {
-                self.silent_since.entry(node).or_insert_with(Instant::now);
-            }
-            let counts = !is_lost(service, self.silent_since.get(&node));
-            let held = answer.unwrap_or_else(|| vec![counts; addresses.len()]);
-            let missing = addresses.into_iter().zip(held).filter(|(_, is_held)| !is_held);
-            lacking.extend(missing.map(|(address, _)| (node, address)));
-        }
-        lacking
+        answers
     }
 
     /// Postpones the next attempt. Returns true after the first failure.

@@ -3,15 +3,13 @@
 //! Each decision follows a linearizable read, so a node without a majority deletes nothing. Rejected: an order of the leader to
 //! delete, which a node that is down would miss.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use revoada_attest::NodeId;
 use tokio::time::Instant;
 
 use super::limits::{COLLECTION_PAUSE_MIN, COPIES, ORPHAN_GRACE_MAX, RECORDS_PAGE, REST_FACTOR, RETENTION_PARTS};
-use super::record::BlobRecord;
 use super::{ContentService, keys};
 use crate::store::StoredBlob;
 use crate::{ContentAddress, ContentError};
@@ -57,7 +55,7 @@ async fn sweep_page(service: &ContentService, page: &[StoredBlob]) -> Result<(),
         if let Some(record) = slot.blob() {
             service.0.orphans.lock().remove(&blob.address);
             if !record.holders.contains(&me) && blob.used <= unused_since {
-                cached.push(record);
+                cached.push(record.clone());
             }
             continue;
         }
@@ -72,8 +70,12 @@ async fn sweep_page(service: &ContentService, page: &[StoredBlob]) -> Result<(),
             delete(service, blob.address, orphaned_before).await;
         }
     }
-    for address in safe_elsewhere(service, &cached).await {
-        delete(service, address, unused_since).await;
+    // Unless two holders confirm a blob, this copy may be the one from which they are restored.
+    let answers = service
+        .ask_holders(&cached, &|node| service.peers().is_alive(node))
+        .await;
+    for record in cached.iter().filter(|record| answers.copies(record) >= COPIES) {
+        delete(service, record.blob.address, unused_since).await;
     }
     Ok(())
 }
@@ -86,23 +88,4 @@ async fn delete(service: &ContentService, address: ContentAddress, unused_since:
 
 fn ago(service: &ContentService, time: Duration) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis((service.0.settings.clock_ms)()).saturating_sub(time)
-}
-
-/// Returns the blobs that two holders confirm: any other copy may be the one from which they are restored.
-async fn safe_elsewhere(service: &ContentService, cached: &[&BlobRecord]) -> Vec<ContentAddress> {
-    let mut asked: BTreeMap<NodeId, Vec<ContentAddress>> = BTreeMap::new();
-    for record in cached {
-        for node in record.holders.iter().filter(|node| service.peers().is_alive(node)) {
-            asked.entry(*node).or_default().push(record.blob.address);
-        }
-    }
-    let mut copies: BTreeMap<ContentAddress, usize> = BTreeMap::new();
-    for (node, addresses) in asked {
-        let held = service.held_by(node, &addresses).await.unwrap_or_default();
-        for (address, is_held) in addresses.into_iter().zip(held) {
-            *copies.entry(address).or_default() += usize::from(is_held);
-        }
-    }
-    copies.retain(|_, count| *count >= COPIES);
-    copies.into_keys().collect()
 }
