@@ -70,6 +70,12 @@ pub struct LastCopies {
     pub size_bytes: u64,
 }
 
+/// Returns the path that counts the [`LastCopies`] of these nodes.
+pub fn last_copies_path(nodes: &[&str]) -> String {
+    let path = PathBuilder::new("/v1/content/last-copies");
+    path.parameter("nodes", Some(nodes.join(","))).build()
+}
+
 /// The properties of a file that is added.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileAddition {
@@ -216,8 +222,7 @@ impl Client {
     /// Counts the blobs that no living node has but these, which are names or ids. The cluster copies a blob by itself
     /// if only one node has it, so the count for one node falls to zero.
     pub async fn last_copies(&self, nodes: &[&str]) -> Result<LastCopies, ClientError> {
-        let path = PathBuilder::new("/v1/content/last-copies").parameter("nodes", Some(nodes.join(",")));
-        self.json(self.read(path.build())).await
+        self.json(self.read(last_copies_path(nodes))).await
     }
 
     async fn content_pages<T: DeserializeOwned>(&self, route: &str) -> Result<Vec<T>, ClientError> {

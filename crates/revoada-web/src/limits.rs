@@ -33,10 +33,10 @@ pub const READ_WITHIN: Duration = Duration::from_secs(4);
 pub const QUORUM_READ_WITHIN: Duration = Duration::from_secs(2);
 /// Time limit for an action.
 pub const ACTION_WITHIN: Duration = Duration::from_secs(30);
-/// Time that a drain waits for Pods.
-pub const EVICTION_WITHIN: Duration = Duration::from_secs(20);
-/// Interval between two attempts to evict them.
-pub const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
+/// Time that a drain waits for Pods, and a removal for copies of files and images.
+pub const PREPARATION_WITHIN: Duration = Duration::from_secs(20);
+/// Interval between two requests during that wait.
+pub const PREPARATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval between two looks for changes, while a page is open.
 pub const PULSE_INTERVAL: Duration = Duration::from_millis(50);

@@ -5,6 +5,7 @@
 
 use axum::http::Method;
 use axum::response::{IntoResponse as _, Redirect, Response};
+use revoada_client::content::{LastCopies, last_copies_path};
 use revoada_client::versions::UndoneChange;
 use revoada_client::{Failure, PathBuilder};
 use revoada_core::error::ErrorKind;
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::PageAction;
 use crate::calls::{PageCalls, nomad_path, parse};
-use crate::limits::{EVICTION_INTERVAL, EVICTION_WITHIN};
+use crate::limits::{ACTION_WITHIN, PREPARATION_INTERVAL, PREPARATION_WITHIN};
 use crate::page::SessionRequest;
 use crate::parts::{PageNotice, PageTone};
 use crate::text::{counted, listed};
@@ -95,6 +96,9 @@ async fn change_role(calls: &PageCalls, request: RoleRequest, node: &str) -> Res
         calls.change(Method::POST, &path(RoleRequest::MayDrain)).await?;
         evict_pods(calls, node).await?;
     }
+    if request == RoleRequest::Remove {
+        wait_for_copies(calls, node).await?;
+    }
     let granted: GrantedRoleRequest = parse(calls.change(Method::POST, &path(request)).await?).await?;
     if request == RoleRequest::Restore {
         ask_kubernetes(calls, node, "open").await?;
@@ -105,7 +109,7 @@ async fn change_role(calls: &PageCalls, request: RoleRequest, node: &str) -> Res
 }
 
 async fn evict_pods(calls: &PageCalls, node: &str) -> Result<(), Failure> {
-    let deadline = Instant::now() + EVICTION_WITHIN;
+    let deadline = Instant::now() + PREPARATION_WITHIN;
     loop {
         let pods = ask_kubernetes(calls, node, "empty").await?;
         if pods.is_empty() {
@@ -118,7 +122,31 @@ async fn evict_pods(calls: &PageCalls, node: &str) -> Result<(), Failure> {
             );
             return Err(Failure::new(ErrorKind::Unavailable, message));
         }
-        sleep(EVICTION_INTERVAL).await;
+        sleep(PREPARATION_INTERVAL).await;
+    }
+}
+
+/// Waits until another node has a copy of each file and image that `node` has.
+async fn wait_for_copies(calls: &PageCalls, node: &str) -> Result<(), Failure> {
+    let (path, deadline) = (last_copies_path(&[node]), Instant::now() + PREPARATION_WITHIN);
+    loop {
+        let left: LastCopies = match calls.send(Method::GET, &path, ACTION_WITHIN).await {
+            Ok(answer) => parse(answer.into_body()).await?,
+            // The node serves no content.
+            Err(failure) if matches!(failure.kind, ErrorKind::NotFound | ErrorKind::Unsupported) => return Ok(()),
+            Err(failure) => return Err(failure),
+        };
+        if left.blobs == 0 {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            let message = format!(
+                "{node} is not removed: it still has the last copies of files or images. The cluster is copying them; \
+                 remove it again later"
+            );
+            return Err(Failure::new(ErrorKind::Unavailable, message));
+        }
+        sleep(PREPARATION_INTERVAL).await;
     }
 }
 

@@ -113,10 +113,7 @@ impl PageAction {
                 ("Quarantine", "Keeps it out of the voters until it is restored.")
             }
             Self::Node(RoleRequest::Restore, _) => ("Restore", "Ends its drain or its quarantine."),
-            Self::Node(RoleRequest::Remove, _) => (
-                "Remove",
-                "Removes it for good; its key is refused from then on. Unlike the command, it waits for no copies of files.",
-            ),
+            Self::Node(RoleRequest::Remove, _) => ("Remove", "Removes it for good; its key is refused from then on."),
             Self::StopJob(_) => ("Stop", "Stops all its tasks; its volumes stay."),
             Self::RestartJob(_) | Self::RestartAllocation(..) => ("Restart", "Restarts its running tasks in place."),
             Self::Undo(..) => ("Undo", "Returns it to the version before."),

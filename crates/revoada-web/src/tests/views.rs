@@ -216,3 +216,21 @@ async fn without_a_quorum_views_are_marked_and_none_hangs() {
     let unanswered = session.read(StatusCode::SERVICE_UNAVAILABLE, "/ui/chain").await;
     assert_has(&unanswered, &["does not answer in time"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_not_removed_while_it_has_the_last_copy_of_a_file() {
+    let rig = PageRig::of(5);
+    let session = rig.as_root().await;
+    let (path, form) = ("/ui/action?do=remove&name=node-5", session.form().await);
+    *rig.last_copies.lock() = Some(1);
+    session.post(path, &form).await;
+    assert_has(&session.page("/ui/").await, &["node-5 is not removed", "last copies"]);
+    assert!(rig.cluster.requests.lock().is_empty());
+
+    let copy = async {
+        tokio::time::sleep(crate::limits::PREPARATION_WITHIN / 2).await;
+        *rig.last_copies.lock() = Some(0);
+    };
+    tokio::join!(session.post(path, &form), copy);
+    assert_eq!(*rig.cluster.requests.lock(), ["remove node-5"]);
+}
