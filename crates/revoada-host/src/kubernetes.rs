@@ -56,7 +56,8 @@ impl KubernetesEntrance {
 /// Opens the fencing of a node. The file with its session is in the node's folder.
 pub(crate) fn fencing(
     member: &ClusterMember,
-    (config, log): (&NodeConfig, &RaftLogOptions),
+    config: &NodeConfig,
+    log: &RaftLogOptions,
     genesis: &Genesis,
     clock_ms: WallClock,
 ) -> Result<Arc<Fencing>, BootError> {

@@ -137,7 +137,7 @@ async fn serve_control(
         let open = tasks.token();
         task::spawn(async move {
             let caller = ListenerCaller::Local(caller);
-            http_server::serve_local((stream, open), place, answer(slot, origins, caller), stop).await;
+            http_server::serve_local(stream, open, place, answer(slot, origins, caller), stop).await;
         });
     }
 }

@@ -58,7 +58,7 @@ fn told(host: &KubernetesHost) -> Response {
 
 fn certs_status(host: &KubernetesHost, keys: &KubernetesKeys) -> Result<CertsStatus, KeysError> {
     let mut authorities = Vec::new();
-    for (at, signers) in keys.believed().enumerate() {
+    for (at, signers) in keys.trusted().enumerate() {
         for authority in [&signers.cluster, &signers.front_proxy] {
             authorities.push(authority_status(authority, at == 0)?);
         }
@@ -73,7 +73,7 @@ fn certs_status(host: &KubernetesHost, keys: &KubernetesKeys) -> Result<CertsSta
             } else {
                 "the next CAs sign".to_owned()
             },
-            is_known: change.is_signed_by_next || host.is_next_believed(keys),
+            is_known: change.is_signed_by_next || host.is_next_trusted(keys),
             due: time(due_ms),
             waits_for: host.outdated(),
         });
@@ -108,7 +108,7 @@ pub(super) fn time_of(time: SystemTime) -> String {
 impl KubernetesHost {
     /// Returns true if the next CAs are trusted by all API servers, which reload them within moments, and by the
     /// components that had to restart for that.
-    pub(super) fn is_next_believed(&self, keys: &KubernetesKeys) -> bool {
+    pub(super) fn is_next_trusted(&self, keys: &KubernetesKeys) -> bool {
         let is_first_half = keys.change.as_ref().is_some_and(|change| !change.is_signed_by_next);
         let age_ms = (self.clock_ms)().saturating_sub(keys.changed_ms);
         is_first_half && age_ms >= limits::KUBERNETES_OVERLAP_MIN.as_millis() as u64 / 2 && self.has_nothing_outdated()
@@ -116,7 +116,7 @@ impl KubernetesHost {
 
     /// Returns the keys that sign a new kubeconfig. One that is created during a rotation of the CAs has to outlast that.
     pub(super) fn lasting_signers<'a>(&self, keys: &'a KubernetesKeys) -> &'a KubernetesKeySet {
-        let next = keys.change.as_ref().filter(|_| self.is_next_believed(keys));
+        let next = keys.change.as_ref().filter(|_| self.is_next_trusted(keys));
         next.map_or(&keys.signers, |change| &change.others)
     }
 

@@ -99,7 +99,7 @@ impl KubernetesHost {
         }
         match self.write(supplies) {
             Ok(tls) => {
-                supplies.retry.begin_anew();
+                supplies.retry.reset();
                 self.remarks.works(KUBE_APISERVER);
                 Some(tls)
             }
@@ -153,7 +153,7 @@ impl KubernetesHost {
         match files::remove(&self.folder) {
             Ok(()) => {
                 supplies.may_lie = false;
-                supplies.retry.begin_anew();
+                supplies.retry.reset();
                 self.remarks.works(KEYS);
             }
             Err(error) => {
@@ -175,7 +175,7 @@ impl KubernetesHost {
         }
         match self.renew_now(supplies) {
             Ok(is_new) => {
-                supplies.retry.begin_anew();
+                supplies.retry.reset();
                 self.remarks.works(KEYS);
                 if is_new {
                     tracing::info!("renewed the certificates of the control-plane components");

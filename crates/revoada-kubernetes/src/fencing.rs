@@ -130,11 +130,15 @@ async fn node(api: &KubernetesClient, name: &str) -> Result<Option<Value>, Kuber
 #[async_trait]
 impl FencedWork for FencedPods {
     async fn is_wanted(&self) -> Result<bool, String> {
-        let Some(admission) = self.0.heard.borrow().admission.clone() else {
+        let Some(credentials) = self.0.received.borrow().credentials.clone() else {
             return Err("this machine has no credentials yet".to_owned());
         };
         // With the rights of this machine's kubelet, which may read the Pods of its own node, and their claims.
-        let api = KubernetesClient::shown(&admission.1.kubelet, &admission.1.authority, self.0.servers.clone());
+        let api = KubernetesClient::shown(
+            &credentials.value.kubelet,
+            &credentials.value.authority,
+            self.0.servers.clone(),
+        );
         let name = &self.0.place.name;
         let asked = async {
             let path = format!(

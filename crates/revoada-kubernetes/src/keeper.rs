@@ -34,7 +34,7 @@ use super::programs::KubernetesMinorVersion;
 use super::{KubernetesHost, dns, in_full};
 use revoada_node::FEATURE_VERBS;
 use revoada_node::sealed::{SealError, SealedSecret};
-use revoada_node::stored_value::{ParsedValueCache, ReplaceValueError, read_value, replace_value};
+use revoada_node::stored_value::{ParsedValueCache, ReplaceValueError, RevisionedValue, read_value, replace_value};
 
 /// Number of the request to the leader of a node that runs Pods.
 pub(super) const KUBERNETES: u8 = FEATURE_VERBS[0];
@@ -106,7 +106,7 @@ impl BootstrapCredentialsCache {
     fn read<R: Runtime>(
         &self,
         consensus: &Consensus<R>,
-    ) -> Option<(Revision, serde_json::Result<Arc<SealedBootstrapCredentials>>)> {
+    ) -> Option<RevisionedValue<serde_json::Result<Arc<SealedBootstrapCredentials>>>> {
         self.0.read(consensus, space::KUBERNETES_NODES)
     }
 }
@@ -164,17 +164,16 @@ impl StoredKubernetesKeys {
 }
 
 /// Reads a value as [`read_value`] does.
-fn rests<T: DeserializeOwned, R: Runtime>(
+fn read_stored<T: DeserializeOwned, R: Runtime>(
     consensus: &Consensus<R>,
     key: &[u8],
-) -> Option<(Revision, Result<T, KeysError>)> {
-    let (revision, value) = read_value(consensus, key)?;
-    Some((revision, value.map_err(|_| KeysError::Damaged)))
+) -> Option<RevisionedValue<Result<T, KeysError>>> {
+    Some(read_value(consensus, key)?.map(|value| value.map_err(|_| KeysError::Damaged)))
 }
 
-/// Reads the stored keys and the revision at which they were written; none before they are created.
-pub(super) fn resting(consensus: &Consensus) -> Option<(Revision, Result<StoredKubernetesKeys, KeysError>)> {
-    rests(consensus, space::KUBERNETES_KEYS)
+/// Reads the stored keys; none before they are created.
+pub(super) fn stored_keys(consensus: &Consensus) -> Option<RevisionedValue<Result<StoredKubernetesKeys, KeysError>>> {
+    read_stored(consensus, space::KUBERNETES_KEYS)
 }
 
 /// Returns the revision at which the keys were written.
@@ -187,13 +186,13 @@ pub(super) fn written_at(consensus: &Consensus) -> Option<Revision> {
 
 /// Returns the version that all API servers have reached, if it differs from the declared one.
 pub(super) fn version_reached<R: Runtime>(consensus: &Consensus<R>) -> Option<String> {
-    rests(consensus, space::KUBERNETES_VERSION)?.1.ok()
+    read_stored(consensus, space::KUBERNETES_VERSION)?.value.ok()
 }
 
 /// Returns a warning if the CA of Kubernetes expires soon.
 pub(super) fn complaint<R: Runtime>(consensus: &Consensus<R>, now_ms: u64) -> Option<String> {
-    let (_, resting) = rests::<StoredKubernetesKeys, R>(consensus, space::KUBERNETES_KEYS)?;
-    let until_ms = resting.ok()?.valid_until_ms?;
+    let stored = read_stored::<StoredKubernetesKeys, R>(consensus, space::KUBERNETES_KEYS)?.value;
+    let until_ms = stored.ok()?.valid_until_ms?;
     // The cluster rotates it a year before.
     let is_late = now_ms + limits::KUBERNETES_AUTHORITY_CHANGED.as_millis() as u64 / 2 > until_ms;
     let until = humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + Duration::from_millis(until_ms));
@@ -211,8 +210,8 @@ pub(super) fn keys(host: &KubernetesHost) -> Result<KubernetesKeys, KeysError> {
     if !raft.voters.is_empty() && !raft.voters.contains(&host.me) && !raft.learners.contains(&host.me) {
         return Err(KeysError::NotForMe);
     }
-    let (_, resting) = resting(&host.consensus).ok_or(KeysError::NotMade)?;
-    Ok(resting?.sealed.open(&host.key)?)
+    let stored = stored_keys(&host.consensus).ok_or(KeysError::NotMade)?.value;
+    Ok(stored?.sealed.open(&host.key)?)
 }
 
 /// The leader's answer to a node that runs Pods. Most nodes of a large cluster store none of the cluster's data.
@@ -230,8 +229,8 @@ struct KubernetesNodeUpdate {
 /// The newest answer that a node has received from the leader.
 #[derive(Debug, Clone, Default)]
 pub(super) struct KubernetesNodeState {
-    /// Bootstrap credentials of its components, and the revision at which they were written.
-    pub admission: Option<Arc<(Revision, BootstrapCredentials)>>,
+    /// Bootstrap credentials of its components.
+    pub credentials: Option<Arc<RevisionedValue<BootstrapCredentials>>>,
     /// Addresses of the members.
     pub addresses: BTreeMap<NodeId, IpAddr>,
     /// Numbers of the members that are not initial ones.
@@ -251,7 +250,7 @@ pub(super) fn tell<R: Runtime>(consensus: &Consensus<R>, cache: &BootstrapCreden
 
 fn told<R: Runtime>(consensus: &Consensus<R>, cache: &BootstrapCredentialsCache, to: NodeId) -> KubernetesNodeUpdate {
     let admissions = cache.read(consensus);
-    let admission = admissions.and_then(|(revision, found)| Some((revision, found.ok()?.sealed.for_node(to))));
+    let admission = admissions.and_then(|found| Some((found.revision, found.value.ok()?.sealed.for_node(to))));
     let addresses = consensus.read(|state| {
         let address = |record: &NodeRecord| {
             let address: SocketAddr = record.location.address.parse().ok()?;
@@ -272,10 +271,10 @@ fn told<R: Runtime>(consensus: &Consensus<R>, cache: &BootstrapCredentialsCache,
 }
 
 /// Asks the leader periodically. Without a leader, the last answer stays.
-pub(super) async fn hear(host: Arc<KubernetesHost>, heard: watch::Sender<KubernetesNodeState>) {
+pub(super) async fn poll_leader(host: Arc<KubernetesHost>, received: watch::Sender<KubernetesNodeState>) {
     loop {
         if let Some(told) = ask(host.consensus.clone(), host.admissions.clone(), host.me).await {
-            heard.send_modify(|heard| heard.take_in(told, &host));
+            received.send_modify(|received| received.update(told, &host));
         }
         sleep(limits::KUBERNETES_NODES_LOOK).await;
     }
@@ -299,16 +298,16 @@ fn ask<R: Runtime>(
 }
 
 impl KubernetesNodeState {
-    fn take_in(&mut self, told: KubernetesNodeUpdate, host: &KubernetesHost) {
+    fn update(&mut self, told: KubernetesNodeUpdate, host: &KubernetesHost) {
         self.addresses = told.addresses;
         self.numbers = told.numbers;
         self.version = told.version;
-        let known = self.admission.as_ref().map(|known| known.0);
+        let known = self.credentials.as_ref().map(|known| known.revision);
         let Some((revision, sealed)) = told.admission.filter(|(revision, _)| Some(*revision) != known) else {
             return;
         };
         match sealed.open(&host.key) {
-            Ok(admission) => self.admission = Some(Arc::new((revision, admission))),
+            Ok(value) => self.credentials = Some(Arc::new(RevisionedValue { revision, value })),
             // It was written before this node was a member.
             Err(SealError::NotForMe) => {}
             Err(error) => tracing::warn!(%error, "cannot read the bootstrap credentials of this node's kubelet"),
@@ -353,18 +352,20 @@ async fn keep_keys(host: &KubernetesHost) -> Result<(), KeepError> {
         records.map(|record| record.id).collect::<BTreeSet<_>>()
     });
     let now_ms = (host.clock_ms)();
-    let is_exposed = |resting: &StoredKubernetesKeys| resting.is_exposed(now_ms, &removed);
+    let is_exposed = |stored: &StoredKubernetesKeys| stored.is_exposed(now_ms, &removed);
     let is_due =
-        |resting: &StoredKubernetesKeys| (is_exposed(resting) || resting.is_due(now_ms)) && host.has_nothing_outdated();
+        |stored: &StoredKubernetesKeys| (is_exposed(stored) || stored.is_due(now_ms)) && host.has_nothing_outdated();
     let mut former = BTreeSet::new();
-    let (revision, kept) = match resting(&host.consensus) {
+    let (revision, kept) = match stored_keys(&host.consensus) {
         None => (0, None),
-        Some((_, Ok(resting))) if resting.sealed.is_for(&holders) && !is_due(&resting) => return Ok(()),
-        Some((revision, resting)) => {
-            let opened = resting.and_then(|resting| {
-                former = resting.all_holders();
-                let keys = resting.sealed.open::<KubernetesKeys>(&host.key)?;
-                Ok((is_due(&resting), is_exposed(&resting), keys))
+        Some(RevisionedValue { value: Ok(stored), .. }) if stored.sealed.is_for(&holders) && !is_due(&stored) => {
+            return Ok(());
+        }
+        Some(RevisionedValue { revision, value }) => {
+            let opened = value.and_then(|stored| {
+                former = stored.all_holders();
+                let keys = stored.sealed.open::<KubernetesKeys>(&host.key)?;
+                Ok((is_due(&stored), is_exposed(&stored), keys))
             });
             match opened {
                 Ok((is_due, is_exposed, mut keys)) => {
@@ -393,8 +394,8 @@ async fn keep_keys(host: &KubernetesHost) -> Result<(), KeepError> {
         TxnOp::delete(KeyRange::One(nodes))
     });
     let keys = kept.map_or_else(|| KubernetesKeys::mint(host.now()), Ok)?;
-    let resting = StoredKubernetesKeys::of(&keys, &holders, &former)?;
-    replace_value(&host.consensus, space::KUBERNETES_KEYS, revision, &resting, forgotten).await?;
+    let stored = StoredKubernetesKeys::of(&keys, &holders, &former)?;
+    replace_value(&host.consensus, space::KUBERNETES_KEYS, revision, &stored, forgotten).await?;
     Ok(())
 }
 
@@ -410,9 +411,11 @@ impl KubernetesHost {
 
 /// Returns true if the Kubernetes keys exist and this node cannot open them.
 pub fn is_locked_out<R: Runtime>(consensus: &Consensus<R>, key: &NodeKey) -> bool {
-    let found = rests::<StoredKubernetesKeys, R>(consensus, space::KUBERNETES_KEYS);
-    found.is_some_and(|(_, resting)| {
-        let opened = resting.and_then(|resting| Ok(resting.sealed.open::<KubernetesKeys>(key)?));
+    let found = read_stored::<StoredKubernetesKeys, R>(consensus, space::KUBERNETES_KEYS);
+    found.is_some_and(|found| {
+        let opened = found
+            .value
+            .and_then(|stored| Ok(stored.sealed.open::<KubernetesKeys>(key)?));
         opened.is_err()
     })
 }
@@ -444,7 +447,7 @@ fn change(keys: &mut KubernetesKeys, is_exposed: bool, now: SystemTime) -> Resul
         tracing::info!("rotating the CAs of Kubernetes: they expire within a year");
         return keys.begin_change(limits::KUBERNETES_OVERLAP, now);
     }
-    keys.go_on(now);
+    keys.advance_change(now);
     match &keys.change {
         Some(_) => tracing::info!("the next CAs of Kubernetes sign from now on"),
         None => tracing::info!("the former CAs of Kubernetes are no longer trusted"),
@@ -462,13 +465,13 @@ pub(super) async fn begin_change(
 ) -> Result<(), BeginError> {
     loop {
         consensus.newest().await?;
-        let (revision, resting) = resting(consensus).ok_or(KeysError::NotMade)?;
-        let sealed = resting?.sealed;
+        let RevisionedValue { revision, value } = stored_keys(consensus).ok_or(KeysError::NotMade)?;
+        let sealed = value?.sealed;
         let mut keys: KubernetesKeys = sealed.open(key).map_err(KeysError::from)?;
         keys.begin_change(half, now)?;
-        let resting = StoredKubernetesKeys::of(&keys, &sealed.holders(), &BTreeSet::new())?;
+        let stored = StoredKubernetesKeys::of(&keys, &sealed.holders(), &BTreeSet::new())?;
         // The leader may have sealed the keys to other nodes meanwhile, as it does often while a cluster is bootstrapped.
-        let replaced = replace_value(consensus, space::KUBERNETES_KEYS, revision, &resting, None).await;
+        let replaced = replace_value(consensus, space::KUBERNETES_KEYS, revision, &stored, None).await;
         if replaced.map_err(KeepError::from)? {
             // The rotation has begun in any case; without this, a follower would not see it yet.
             drop(consensus.newest().await);
@@ -494,8 +497,8 @@ async fn keep_version(host: &KubernetesHost) -> Result<(), KeepError> {
         return Ok(());
     };
     tracing::info!(version = %lowest, "all API servers of Kubernetes have reached a newer version");
-    let before = rests::<String, _>(&host.consensus, space::KUBERNETES_VERSION);
-    let revision = before.map_or(0, |(revision, _)| revision);
+    let before = read_stored::<String, _>(&host.consensus, space::KUBERNETES_VERSION);
+    let revision = before.map_or(0, |before| before.revision);
     let version = lowest.to_string();
     replace_value(&host.consensus, space::KUBERNETES_VERSION, revision, &version, None).await?;
     Ok(())
@@ -510,12 +513,12 @@ async fn keep_admissions(host: &KubernetesHost) -> Result<(), KeepError> {
             .collect::<BTreeMap<_, _>>()
     });
     let now_ms = (host.clock_ms)();
-    let by_changed_ms = match resting(&host.consensus) {
-        Some((_, resting)) => resting?.changed_ms,
+    let by_changed_ms = match stored_keys(&host.consensus) {
+        Some(stored) => stored.value?.changed_ms,
         None => return Ok(()),
     };
     let (revision, found) = match host.admissions.read(&host.consensus) {
-        Some((revision, found)) => (revision, found.ok()),
+        Some(found) => (found.revision, found.value.ok()),
         None => (0, None),
     };
     let current = found.filter(|found| !found.is_due(now_ms) && found.by_changed_ms == by_changed_ms && found.has_dns);
@@ -580,8 +583,8 @@ fn seal_admissions(
 pub async fn begin_rotation(key: &NodeKey, consensus: &Consensus) {
     let half = limits::KUBERNETES_OVERLAP_MIN;
     begin_change(consensus, key, half, SystemTime::now()).await.unwrap();
-    let (_, resting) = resting(consensus).unwrap();
-    let keys: KubernetesKeys = resting.unwrap().sealed.open(key).unwrap();
+    let stored = stored_keys(consensus).unwrap().value;
+    let keys: KubernetesKeys = stored.unwrap().sealed.open(key).unwrap();
     assert!(keys.change.is_some(), "the rotation is not applied here yet");
 }
 
@@ -590,10 +593,10 @@ pub async fn begin_rotation(key: &NodeKey, consensus: &Consensus) {
 #[allow(clippy::unwrap_used, reason = "only tests call it")]
 pub async fn put_keys_of(nodes: &[NodeId], consensus: &Consensus) {
     let keys = KubernetesKeys::mint(SystemTime::now()).unwrap();
-    let resting = StoredKubernetesKeys::of(&keys, &nodes.iter().copied().collect(), &BTreeSet::new()).unwrap();
+    let stored = StoredKubernetesKeys::of(&keys, &nodes.iter().copied().collect(), &BTreeSet::new()).unwrap();
     let put = TxnOp::put(
         Bytes::from_static(space::KUBERNETES_KEYS),
-        serde_json::to_vec(&resting).unwrap(),
+        serde_json::to_vec(&stored).unwrap(),
     );
     let txn = Txn {
         compares: Vec::new(),

@@ -195,7 +195,7 @@ impl KubernetesKeys {
     }
 
     /// Executes the next step of a rotation.
-    pub fn go_on(&mut self, now: SystemTime) {
+    pub fn advance_change(&mut self, now: SystemTime) {
         self.change = self.change.take().and_then(|change| {
             let next = !change.is_signed_by_next;
             next.then(|| KeyRotation {
@@ -208,7 +208,7 @@ impl KubernetesKeys {
     }
 
     /// Returns all trusted sets, the one that signs first.
-    pub fn believed(&self) -> impl Iterator<Item = &KubernetesKeySet> {
+    pub fn trusted(&self) -> impl Iterator<Item = &KubernetesKeySet> {
         std::iter::once(&self.signers).chain(self.change.as_ref().map(|change| &change.others))
     }
 
@@ -221,12 +221,12 @@ impl KubernetesKeys {
 
     /// Returns the certificates of all trusted CAs for servers, components and users, in PEM.
     pub fn authorities(&self) -> String {
-        self.believed().map(|signers| signers.cluster.cert.as_str()).collect()
+        self.trusted().map(|signers| signers.cluster.cert.as_str()).collect()
     }
 
     /// Returns the certificates of all trusted CAs of the front proxy, in PEM.
     pub fn front_proxies(&self) -> String {
-        self.believed()
+        self.trusted()
             .map(|signers| signers.front_proxy.cert.as_str())
             .collect()
     }
@@ -234,7 +234,7 @@ impl KubernetesKeys {
     /// Returns the public keys that verify the tokens of service accounts, in PEM.
     pub fn accounts_public(&self) -> Result<String, KeysError> {
         let public = |signers: &KubernetesKeySet| Ok(KeyPair::from_pem(&signers.accounts)?.public_key_pem());
-        self.believed().map(public).collect()
+        self.trusted().map(public).collect()
     }
 }
 
@@ -269,9 +269,9 @@ fn certificates(pem: &str) -> BTreeSet<&str> {
     certificates.filter(|certificate| !certificate.is_empty()).collect()
 }
 
-/// Returns true if none of the CAs in `believed` is among the cluster's, which are in `now`.
-pub(super) fn is_foreign(believed: &str, now: &str) -> bool {
-    certificates(believed).is_disjoint(&certificates(now))
+/// Returns true if none of the CAs in `stored` is among the cluster's, which are in `now`.
+pub(super) fn is_foreign(stored: &str, now: &str) -> bool {
+    certificates(stored).is_disjoint(&certificates(now))
 }
 
 fn since_1970_ms(time: SystemTime) -> u64 {
@@ -350,7 +350,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_authority_certifies_is_believed_for_what_it_is_for() {
+    fn what_an_authority_certifies_is_trusted_for_its_purpose() {
         let now = SystemTime::now();
         let keys = KubernetesKeys::mint(now).unwrap().signers;
         let key = KeyPair::generate().unwrap();
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_has_an_overlap_in_which_both_are_believed() {
+    fn a_change_has_an_overlap_in_which_both_are_trusted() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
         let mut keys = KubernetesKeys::mint(now).unwrap();
         let first = keys.signers.clone();
@@ -429,10 +429,10 @@ mod tests {
         assert_eq!(is_certified(&keys), [true, true]);
         assert_eq!(keys.accounts_public().unwrap().matches("BEGIN").count(), 2);
 
-        keys.go_on(now);
+        keys.advance_change(now);
         assert!(keys.signers != first && *keys.for_servers() == first.cluster);
         assert_eq!(is_certified(&keys), [false, true]);
-        keys.go_on(now);
+        keys.advance_change(now);
         assert!(keys.change.is_none() && keys.due_ms().is_none() && *keys.for_servers() == keys.signers.cluster);
         assert_eq!(is_certified(&keys), [false, false]);
         // Keys that were kept before there were changes are read as they are.

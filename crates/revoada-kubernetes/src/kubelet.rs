@@ -151,10 +151,14 @@ pub(super) async fn look_for_pods(host: Arc<KubernetesHost>) {
 
 /// Asks with the credentials of this machine's kubelet, which may read the Pods of its own node.
 async fn is_empty(host: &KubernetesHost) -> Result<bool, KubernetesClientError> {
-    let Some(admission) = host.heard.borrow().admission.clone() else {
+    let Some(credentials) = host.received.borrow().credentials.clone() else {
         return Ok(false);
     };
-    let api = KubernetesClient::shown(&admission.1.kubelet, &admission.1.authority, host.servers.clone())?;
+    let api = KubernetesClient::shown(
+        &credentials.value.kubelet,
+        &credentials.value.authority,
+        host.servers.clone(),
+    )?;
     let name = &host.place.name;
     let node = api.get(&format!("/api/v1/nodes/{name}")).await?;
     if node["spec"]["unschedulable"] != true {

@@ -242,7 +242,7 @@ impl Kubernetes {
         let stop = CancellationToken::new();
         let (tell_servers, servers) = watch::channel(ApiServerAddresses::default());
         let (tell_knowledge, knowledge) = watch::channel(RoleKnowledge::Old);
-        let (tell_heard, heard) = watch::channel(KubernetesNodeState::default());
+        let (received_sender, received) = watch::channel(KubernetesNodeState::default());
         let face = parts.genesis.declaration().face();
         let programs = KubernetesBinaries::of(&face.spec).map(Arc::new);
         let credentials = Arc::new(LabelledCredentials::new(parts.access));
@@ -271,7 +271,7 @@ impl Kubernetes {
             payloads: payloads::payloads(face.kind()),
             programs,
             servers: servers.clone(),
-            heard,
+            received,
             admissions: BootstrapCredentialsCache::default(),
             consensus: parts.consensus,
             view: parts.view,
@@ -306,7 +306,7 @@ impl Kubernetes {
             beside.spawn_boxed(learn(running.consensus.clone(), tell_knowledge));
             beside.spawn_boxed(keeper::keep(running.clone()));
             if running.place.has_own_machine() {
-                beside.spawn_boxed(keeper::hear(running.clone(), tell_heard));
+                beside.spawn_boxed(keeper::poll_leader(running.clone(), received_sender));
                 beside.spawn_boxed(nodes::keep(running.clone()));
                 beside.spawn_boxed(kubelet::look_for_pods(running.clone()));
                 beside.spawn_boxed(fencing::keep(running.clone()));
@@ -369,7 +369,7 @@ struct KubernetesHost {
     /// The API servers of the cluster.
     servers: watch::Receiver<ApiServerAddresses>,
     /// The newest answer of the leader about the cluster.
-    heard: watch::Receiver<KubernetesNodeState>,
+    received: watch::Receiver<KubernetesNodeState>,
     admissions: BootstrapCredentialsCache,
     clock_ms: WallClock,
     /// Cancelled when the components have to stop.
@@ -484,7 +484,7 @@ impl KubernetesHost {
         let Some(programs) = &self.programs else { return };
         let known = [
             keeper::version_reached(&self.consensus),
-            self.heard.borrow().version.clone(),
+            self.received.borrow().version.clone(),
         ];
         let newest = known
             .iter()

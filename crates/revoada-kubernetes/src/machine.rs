@@ -105,7 +105,7 @@ impl PodComponents {
         let folder = host.folder.join(FOLDER);
         match self.keep(host, &runtime, &folder) {
             Ok(()) => {
-                self.retry.begin_anew();
+                self.retry.reset();
                 host.remarks.works(FILES);
             }
             Err(error) => {
@@ -119,8 +119,8 @@ impl PodComponents {
 
     fn keep(&mut self, host: &KubernetesHost, runtime: &Path, folder: &Path) -> io::Result<()> {
         let written = PodComponentFiles { folder, host, runtime };
-        let heard = host.heard.borrow().admission.clone();
-        let is_foreign = heard.as_ref().is_some_and(|heard| written.is_foreign(&heard.1));
+        let heard = host.received.borrow().credentials.clone();
+        let is_foreign = heard.as_ref().is_some_and(|heard| written.is_foreign(&heard.value));
         if is_foreign {
             let why = format!(
                 "{} had a CA of another cluster, and was replaced with all certificates that the kubelet had from there",
@@ -128,9 +128,9 @@ impl PodComponents {
             );
             host.remarks.happened("changed-authority", &why);
         }
-        if let Some(heard) = heard.filter(|heard| is_foreign || self.admission != Some(heard.0)) {
-            let begins_anew = written.admission(&heard.1)?;
-            self.admission = Some(heard.0);
+        if let Some(heard) = heard.filter(|heard| is_foreign || self.admission != Some(heard.revision)) {
+            let begins_anew = written.admission(&heard.value)?;
+            self.admission = Some(heard.revision);
             if begins_anew {
                 // Their certificates may be of a CA that is no longer trusted. The next tick starts them again.
                 self.programs.iter().for_each(SupervisedComponent::stop);

@@ -103,7 +103,7 @@ impl KubernetesHost {
     /// Returns the number of a node, from which the addresses of its Pods follow. That of a node that joined comes from
     /// the leader, because most nodes of a large cluster do not have the log.
     fn number_of(&self, node: &NodeId) -> Option<u32> {
-        let joined = self.heard.borrow().numbers.get(node).copied();
+        let joined = self.received.borrow().numbers.get(node).copied();
         let position = || self.genesis.founders().keys().position(|id| id == node);
         joined.or_else(|| position()?.try_into().ok())
     }
@@ -111,7 +111,7 @@ impl KubernetesHost {
 
 /// Sets the routes to the other nodes' Pods that are not in `routes` yet.
 async fn set_routes(host: &KubernetesHost, routes: &mut BTreeMap<u32, IpAddr>) -> Result<(), String> {
-    let members = host.heard.borrow().addresses.clone();
+    let members = host.received.borrow().addresses.clone();
     let mut failed = Ok(());
     for (id, address) in members.iter().filter(|(id, _)| **id != host.me) {
         let Some(number) = host.number_of(id) else { continue };

@@ -27,19 +27,40 @@ pub enum ReplaceValueError {
     Refused(String),
 }
 
-/// Reads a value and the revision at which it was written, from the applied state of this node; none if the key does not
-/// exist.
+/// A value as it was read.
+#[derive(Debug)]
+pub struct RevisionedValue<T> {
+    /// The revision at which it was written.
+    pub revision: Revision,
+    /// Its content.
+    pub value: T,
+}
+
+impl<T> RevisionedValue<T> {
+    /// Converts the content.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> RevisionedValue<U> {
+        RevisionedValue {
+            revision: self.revision,
+            value: convert(self.value),
+        }
+    }
+}
+
+/// Reads a value from the applied state of this node; none if the key does not exist.
 pub fn read_value<T: DeserializeOwned, R: Runtime>(
     consensus: &Consensus<R>,
     key: &[u8],
-) -> Option<(Revision, serde_json::Result<T>)> {
-    read_bytes(consensus, key).map(|(revision, value)| (revision, serde_json::from_slice(&value)))
+) -> Option<RevisionedValue<serde_json::Result<T>>> {
+    read_bytes(consensus, key).map(|read| read.map(|json| serde_json::from_slice(&json)))
 }
 
-fn read_bytes<R: Runtime>(consensus: &Consensus<R>, key: &[u8]) -> Option<(Revision, Bytes)> {
+fn read_bytes<R: Runtime>(consensus: &Consensus<R>, key: &[u8]) -> Option<RevisionedValue<Bytes>> {
     consensus.read(|state| {
         let version = state.keyspace().get(key);
-        version.map(|version| (version.mod_revision, version.value.clone()))
+        version.map(|version| RevisionedValue {
+            revision: version.mod_revision,
+            value: version.value.clone(),
+        })
     })
 }
 
@@ -59,8 +80,8 @@ impl<T: DeserializeOwned> ParsedValueCache<T> {
         &self,
         consensus: &Consensus<R>,
         key: &[u8],
-    ) -> Option<(Revision, serde_json::Result<Arc<T>>)> {
-        read_bytes(consensus, key).map(|(revision, value)| (revision, self.parse(value)))
+    ) -> Option<RevisionedValue<serde_json::Result<Arc<T>>>> {
+        read_bytes(consensus, key).map(|read| read.map(|json| self.parse(json)))
     }
 
     /// Parses JSON, unless it is the same as in the last call.

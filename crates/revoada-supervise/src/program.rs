@@ -184,7 +184,7 @@ impl ComponentSupervisor {
             };
             let Some(why) = attended else { return };
             if began.elapsed() >= limits::PROGRAM_STEADY {
-                retry.begin_anew();
+                retry.reset();
             }
             let pause = retry.failed();
             tracing::warn!(program = self.launch.name, why, "a component is not running");

@@ -33,7 +33,7 @@ impl RetryBackoff {
     }
 
     /// Starts over after a success, or with something else.
-    pub fn begin_anew(&mut self) {
+    pub fn reset(&mut self) {
         self.pauses.reset();
         self.last = None;
     }
@@ -55,7 +55,7 @@ mod tests {
         let pauses: Vec<u64> = (0..8).map(|_| retry.failed().as_secs()).collect();
         assert_eq!(pauses, [0, 1, 2, 4, 8, 16, 30, 30]);
         assert!(!retry.is_due());
-        retry.begin_anew();
+        retry.reset();
         assert!(retry.is_due());
         assert_eq!(retry.failed(), limits::PROGRAM_RETRY_MIN);
     }

@@ -18,7 +18,7 @@ use super::{Failure, NativeCaller, NativeFace};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct WishParameters {
+pub struct RoleRequestParameters {
     #[serde(default)]
     wait: QueryFlag,
 }
@@ -27,7 +27,7 @@ pub async fn wish(
     State(face): State<NativeFace>,
     NativeCaller(caller): NativeCaller,
     PathSegments((node, action)): PathSegments<(String, String)>,
-    QueryParameters(WishParameters { wait: QueryFlag(wait) }): QueryParameters<WishParameters>,
+    QueryParameters(RoleRequestParameters { wait: QueryFlag(wait) }): QueryParameters<RoleRequestParameters>,
 ) -> Result<Response, Failure> {
     let wish = match action.as_str() {
         "promote" => RoleRequest::Promote,

@@ -84,7 +84,8 @@ where
 /// As [`serve`], for a Unix socket. After `stop`, a client cannot send a request that nobody reads: the system tells it so.
 /// `open` is dropped with the connection, also if that was upgraded to another protocol.
 pub(super) fn serve_local<S, F>(
-    (io, open): (UnixStream, TaskTrackerToken),
+    io: UnixStream,
+    open: TaskTrackerToken,
     place: ConnectionPlace,
     service: S,
     stop: CancellationToken,

@@ -310,7 +310,7 @@ impl NodeServices {
         let (faces, serves_etcd) = (options.faces.clone(), !etcd.is_empty() || kubernetes.is_some());
         let look = move |keys: &KeyspaceView| faces.room(&bounds, keys);
         let (programs, passed_on) = (RunsPrograms::default(), Arc::default());
-        let fencing = kubernetes::fencing(&member, (config, &options.log), &genesis, options.clock_ms.clone())?;
+        let fencing = kubernetes::fencing(&member, config, &options.log, &genesis, options.clock_ms.clone())?;
         let runs = programs.clone();
         let features = kubernetes::features(&member, &fencing, &passed_on, kubernetes.is_some());
         let https_keeper = HttpsKeeper::new(options, &member, &genesis, gossip.view(), https.as_ref());

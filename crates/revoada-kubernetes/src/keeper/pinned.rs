@@ -15,14 +15,14 @@ fn what_nodes_of_kubernetes_begin_with_is_pinned() {
     let sealed = || serde_json::from_str::<SealedSecret>(r#"{"boxes": {}}"#).unwrap();
     let text = |text: &str| text.to_owned();
     compare_pinned("kubernetes-nodes.txt", |file| {
-        let resting = StoredKubernetesKeys {
+        let stored = StoredKubernetesKeys {
             sealed: sealed(),
             changed_ms: 1,
             due_ms: Some(2),
             valid_until_ms: Some(3),
             former_holders: BTreeSet::new(),
         };
-        pin(file, "kept keys", &resting);
+        pin(file, "kept keys", &stored);
         let admission = BootstrapCredentials {
             authority: text("a"),
             kubelet: text("k"),

@@ -82,7 +82,7 @@ impl UserWebhook {
 
     /// Accepts the tokens that these keys have signed, and no others.
     pub fn trust(&self, keys: Option<&KubernetesKeys>) {
-        let sets = keys.into_iter().flat_map(KubernetesKeys::believed);
+        let sets = keys.into_iter().flat_map(KubernetesKeys::trusted);
         *self.token_keys.lock() = sets.map(KubeconfigTokenKey::of).collect();
         if keys.is_some() {
             self.supplied.notify_one();

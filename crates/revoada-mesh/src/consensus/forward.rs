@@ -92,7 +92,8 @@ pub async fn serve<R: Runtime>(
     connection: NodeConnection<R>,
     raft: Raft<R>,
     reads: LinearizableReads<R>,
-    (renewals, receipts): (Arc<UncommittedRenewals>, WriteReceipts),
+    renewals: Arc<UncommittedRenewals>,
+    receipts: WriteReceipts,
     extra: ExtraRequestHandler,
     answering: ForwardedAnswers,
 ) {

@@ -669,7 +669,8 @@ impl<R: Runtime> Consensus<R> {
                 connection,
                 raft.clone(),
                 reads.clone(),
-                (renewals.clone(), receipts.clone()),
+                renewals.clone(),
+                receipts.clone(),
                 extra.clone(),
                 answering.clone(),
             ))

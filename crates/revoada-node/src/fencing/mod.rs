@@ -153,9 +153,9 @@ impl<R: Runtime> Fencing<R> {
 
     /// Returns the records of all armed nodes in the applied state, with their revision; none if no node was ever armed.
     fn records(&self) -> Option<(Revision, Arc<FenceRecords>)> {
-        let (revision, records) = self.parsed.read(&self.options.consensus, space::FENCES)?;
+        let read = self.parsed.read(&self.options.consensus, space::FENCES)?;
         // Nobody but this module writes them. Unreadable ones would be those of a later version, which raises the level.
-        Some((revision, records.unwrap_or_default()))
+        Some((read.revision, read.value.unwrap_or_default()))
     }
 
     /// Returns the time since this object was created, on a clock that never goes back.

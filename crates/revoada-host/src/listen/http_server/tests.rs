@@ -167,7 +167,8 @@ async fn a_server_that_stops_answers_what_was_sent_and_refuses_the_rest() {
     let stop = CancellationToken::new();
     let answer = async |_| Ok("done".into_response());
     let serving = tokio::spawn(serve_local(
-        (server, TaskTracker::new().token()),
+        server,
+        TaskTracker::new().token(),
         place,
         answer,
         stop.clone(),
