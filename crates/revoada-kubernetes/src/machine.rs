@@ -5,6 +5,8 @@
 //! a node is upgraded or killed. The components reach the cluster through the local endpoint of the API. To change the
 //! settings of a kubelet, put a `.conf` file into `kubelet.conf.d`, which upstream reads last.
 
+mod credentials;
+
 use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,19 +14,20 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use revoada_core::keyspace::Revision;
 use revoada_core::limits;
 use revoada_core::payloads::{ComponentObservations, ProgramSeen, ProgramState};
+use revoada_net::task::{self, BlockingWork};
 use revoada_supervise::{
     ComponentLaunch, ComponentLifetime, FoundBinary, ReadinessProbe, RetryBackoff, SupervisedComponent,
 };
 use serde_json::json;
 
+use self::credentials::{CredentialsFolder, FormerCredentials};
 use super::dns::{self, COREDNS};
 use super::flags::KubernetesAddresses;
-use super::keeper::BootstrapCredentials;
-use super::keys::{is_certified, is_foreign};
-use super::kubeconfig::{self, KubeconfigCredentials};
+use super::keys::is_certified;
 use super::kubelet::{KUBELET, WaitingKubelet};
 use super::{KubernetesHost, files, in_full};
 
@@ -38,8 +41,6 @@ const FOLDER: &str = "machine";
 const DROP_INS: &str = "kubelet.conf.d";
 /// Name of the condition that reports files which cannot be written.
 const FILES: &str = "kubelet-files";
-/// The last file that is written there when the node has received the credentials of these components.
-const WRITTEN_LAST: &str = "kube-proxy.kubeconfig";
 /// The folder of the certificates that the kubelet has requested, and the one in it that identifies its node.
 const PKI: &str = "pki";
 const SHOWN: &str = "kubelet-client-current.pem";
@@ -55,13 +56,20 @@ const KUBE_PROXY_HEALTH: u16 = 10_256;
 pub(super) struct PodComponents {
     programs: Vec<SupervisedComponent>,
     /// Revision of the credentials that were written last, if any were received since the start.
-    admission: Option<Revision>,
+    stored: Option<Revision>,
+    write: Option<CredentialsWrite>,
     /// The settings that were written last include the cluster's DNS; none before they are written.
     has_dns: Option<bool>,
     /// The kubelet was stopped in order to restart it.
     is_renewed: bool,
     waits: WaitingKubelet,
     retry: RetryBackoff,
+}
+
+/// A write of credentials that is under way.
+struct CredentialsWrite {
+    revision: Revision,
+    work: BlockingWork<io::Result<FormerCredentials>>,
 }
 
 impl PodComponents {
@@ -104,6 +112,8 @@ impl PodComponents {
         }
         let folder = host.folder.join(FOLDER);
         match self.keep(host, &runtime, &folder) {
+            // A write that has only begun may fail like the one before.
+            Ok(()) if self.write.is_some() => {}
             Ok(()) => {
                 self.retry.reset();
                 host.remarks.works(FILES);
@@ -117,29 +127,49 @@ impl PodComponents {
         }
     }
 
-    fn keep(&mut self, host: &KubernetesHost, runtime: &Path, folder: &Path) -> io::Result<()> {
-        let written = PodComponentFiles { folder, host, runtime };
-        let heard = host.received.borrow().credentials.clone();
-        let is_foreign = heard.as_ref().is_some_and(|heard| written.is_foreign(&heard.value));
-        if is_foreign {
-            let why = format!(
-                "{} had a CA of another cluster, and was replaced with all certificates that the kubelet had from there",
-                folder.join("ca.crt").display()
-            );
-            host.remarks.happened("changed-authority", &why);
-        }
-        if let Some(heard) = heard.filter(|heard| is_foreign || self.admission != Some(heard.revision)) {
-            let begins_anew = written.admission(&heard.value)?;
-            self.admission = Some(heard.revision);
-            if begins_anew {
+    /// Stores the newest credentials on another thread, because this one sends the heartbeats. Returns true if the
+    /// components can start.
+    fn store_credentials(&mut self, host: &KubernetesHost, path: &Path) -> io::Result<bool> {
+        let folder = CredentialsFolder {
+            path: path.to_owned(),
+            api: host.place.api,
+        };
+        if let Some(write) = &mut self.write {
+            let Some(outcome) = (&mut write.work).now_or_never() else {
+                return Ok(false);
+            };
+            let revision = write.revision;
+            self.write = None;
+            if outcome?? == FormerCredentials::Deleted {
                 // Their certificates may be of a CA that is no longer trusted. The next tick starts them again.
                 self.programs.iter().for_each(SupervisedComponent::stop);
             }
+            self.stored = Some(revision);
         }
         // Without a leader, a node that has restarted uses the credentials that it received before.
-        if !folder.join(WRITTEN_LAST).exists() {
+        let Some(received) = host.received.borrow().credentials.clone() else {
+            return Ok(folder.is_complete());
+        };
+        if folder.is_foreign(&received.value) {
+            let why = format!(
+                "{} had a CA of another cluster, and was replaced with all certificates that the kubelet had from there",
+                path.join("ca.crt").display()
+            );
+            host.remarks.happened("changed-authority", &why);
+        } else if self.stored == Some(received.revision) {
+            return Ok(folder.is_complete());
+        }
+        let (revision, now) = (received.revision, host.now());
+        let work = task::spawn_blocking(move || folder.write(&received.value, now));
+        self.write = Some(CredentialsWrite { revision, work });
+        Ok(false)
+    }
+
+    fn keep(&mut self, host: &KubernetesHost, runtime: &Path, folder: &Path) -> io::Result<()> {
+        if !self.store_credentials(host, folder)? {
             return Ok(());
         }
+        let written = PodComponentFiles { folder, host, runtime };
         let is_missing = |name| !self.programs.iter().any(|program| program.seen().name == name);
         let [kubelet_is, proxy_is, dns_is] = [KUBELET, KUBE_PROXY, COREDNS].map(is_missing);
         let has_dns = !dns_is || written.has_dns();
@@ -301,45 +331,6 @@ struct PodComponentFiles<'a> {
 }
 
 impl PodComponentFiles<'_> {
-    /// Returns true if the CAs that are stored here include none of the cluster's.
-    fn is_foreign(&self, admission: &BootstrapCredentials) -> bool {
-        let believed = fs::read_to_string(self.folder.join("ca.crt"));
-        believed.is_ok_and(|believed| is_foreign(&believed, &admission.authority))
-    }
-
-    /// Writes the trusted CAs and the credentials. Returns true if the kubelet's own certificate is no longer trusted,
-    /// as after a rotation of the CAs that it has missed, or in another cluster. In that case, all old files are
-    /// deleted.
-    fn admission(&self, admission: &BootstrapCredentials) -> io::Result<bool> {
-        fs::create_dir_all(self.folder)?;
-        let shown = fs::read_to_string(self.folder.join(PKI).join(SHOWN)).ok();
-        let is_believed = |shown: &String| is_certified(shown, &admission.authority, usize::MAX, self.host.now());
-        let begins_anew = self.is_foreign(admission) || shown.is_some_and(|shown| !is_believed(&shown));
-        if begins_anew {
-            fs::remove_dir_all(self.folder)?;
-            fs::create_dir_all(self.folder)?;
-        }
-        self.put("ca.crt", &admission.authority)?;
-        let users = [
-            (COREDNS, &admission.dns),
-            ("kubelet-first", &admission.kubelet),
-            (KUBE_PROXY, &admission.proxy),
-        ];
-        for (user, pem) in users.into_iter().filter(|(_, pem)| !pem.is_empty()) {
-            // In one file, a certificate and its key always match.
-            self.put(&format!("{user}.pem"), pem)?;
-            let pem = format!("{user}.pem");
-            let credentials = KubeconfigCredentials::Files {
-                authority: "ca.crt",
-                cert: &pem,
-                key: &pem,
-            };
-            let text = kubeconfig::render("kubernetes", user, self.host.place.api, &credentials);
-            self.put(&format!("{user}.kubeconfig"), &text)?;
-        }
-        Ok(begins_anew)
-    }
-
     /// Makes a stopped kubelet request a certificate again, unless it has one of the CA that signs now: other CAs may
     /// be removed soon.
     fn renew_kubelet(&self) -> io::Result<()> {

@@ -1,0 +1,133 @@
+//! The files with the trusted CAs and the bootstrap credentials of a machine's components.
+//!
+//! A node that restarts without a leader starts its components with them, so they have to survive a power loss. Rejected: to
+//! write them without a sync, as the files of the control plane, which each start creates again.
+
+use std::fs;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use revoada_net::durable_file::{self, FileReaders};
+
+use super::{KUBE_PROXY, PKI, SHOWN};
+use crate::dns::COREDNS;
+use crate::keeper::BootstrapCredentials;
+use crate::keys::{is_certified, is_foreign};
+use crate::kubeconfig::{self, KubeconfigCredentials};
+
+/// The last file that is written.
+const WRITTEN_LAST: &str = "kube-proxy.kubeconfig";
+
+/// The folder of these files.
+pub(super) struct CredentialsFolder {
+    pub path: PathBuf,
+    /// The local endpoint of the API.
+    pub api: SocketAddr,
+}
+
+/// The fate of the files that were in the folder before a write.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum FormerCredentials {
+    Kept,
+    /// They were deleted, because the kubelet's own certificate is no longer trusted: it has missed a rotation of the CAs,
+    /// or is of another cluster.
+    Deleted,
+}
+
+impl CredentialsFolder {
+    /// Returns true if the node has ever stored credentials here.
+    pub fn is_complete(&self) -> bool {
+        self.path.join(WRITTEN_LAST).exists()
+    }
+
+    /// Returns true if the CAs that are stored here include none of the cluster's.
+    pub fn is_foreign(&self, credentials: &BootstrapCredentials) -> bool {
+        let stored = fs::read_to_string(self.path.join("ca.crt"));
+        stored.is_ok_and(|stored| is_foreign(&stored, &credentials.authority))
+    }
+
+    /// Writes the files that differ, and blocks until they are on the disk.
+    pub fn write(&self, credentials: &BootstrapCredentials, now: SystemTime) -> io::Result<FormerCredentials> {
+        let own = fs::read_to_string(self.path.join(PKI).join(SHOWN));
+        let is_untrusted = own.is_ok_and(|own| !is_certified(&own, &credentials.authority, usize::MAX, now));
+        let former = if is_untrusted || self.is_foreign(credentials) {
+            fs::remove_dir_all(&self.path)?;
+            FormerCredentials::Deleted
+        } else {
+            FormerCredentials::Kept
+        };
+        if !self.is_complete() {
+            fs::create_dir_all(&self.path)?;
+            durable_file::sync_folder(durable_file::folder_of(&self.path))?;
+        }
+        self.put("ca.crt", &credentials.authority)?;
+        let users = [
+            (COREDNS, &credentials.dns),
+            ("kubelet-first", &credentials.kubelet),
+            (KUBE_PROXY, &credentials.proxy),
+        ];
+        for (user, pem) in users.into_iter().filter(|(_, pem)| !pem.is_empty()) {
+            // In one file, a certificate and its key always match.
+            let name = format!("{user}.pem");
+            self.put(&name, pem)?;
+            let files = KubeconfigCredentials::Files {
+                authority: "ca.crt",
+                cert: &name,
+                key: &name,
+            };
+            let text = kubeconfig::render("kubernetes", user, self.api, &files);
+            self.put(&format!("{user}.kubeconfig"), &text)?;
+        }
+        Ok(former)
+    }
+
+    /// Skips an unchanged file: each join and each removal in the cluster sends every node its credentials again.
+    fn put(&self, name: &str, text: &str) -> io::Result<()> {
+        let path = self.path.join(name);
+        if fs::read(&path).is_ok_and(|stored| stored == text.as_bytes()) {
+            return Ok(());
+        }
+        durable_file::write(&path, text.as_bytes(), FileReaders::Owner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    #[test]
+    fn only_changed_files_are_written_and_those_of_another_cluster_are_deleted() {
+        let parent = tempfile::tempdir().unwrap();
+        let folder = CredentialsFolder {
+            path: parent.path().join("machine"),
+            api: ([127, 0, 0, 1], 6443).into(),
+        };
+        let write = |authority: &str, kubelet: &str| {
+            let credentials = BootstrapCredentials {
+                authority: authority.to_owned(),
+                kubelet: kubelet.to_owned(),
+                proxy: "proxy".to_owned(),
+                dns: String::new(),
+            };
+            folder.write(&credentials, SystemTime::now()).unwrap()
+        };
+        let inode = |name: &str| fs::metadata(folder.path.join(name)).unwrap().ino();
+        assert!(!folder.is_complete());
+        assert_eq!(write("a", "first"), FormerCredentials::Kept);
+        assert!(folder.is_complete());
+
+        let (before, own) = (inode("ca.crt"), folder.path.join("kubelet.kubeconfig"));
+        fs::write(&own, "").unwrap();
+        assert_eq!(write("a", "second"), FormerCredentials::Kept);
+        assert_eq!(inode("ca.crt"), before);
+        assert_eq!(fs::read(folder.path.join("kubelet-first.pem")).unwrap(), b"second");
+        assert!(own.exists());
+
+        assert_eq!(write("b", "second"), FormerCredentials::Deleted);
+        assert!(folder.is_complete() && !own.exists());
+    }
+}
