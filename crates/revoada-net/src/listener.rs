@@ -61,8 +61,8 @@ pub async fn accept<L: StreamListener>(listener: &mut L) -> L::Accepted {
     }
 }
 
-/// Accepts a connection that waits at a non-blocking listener, for a process that polls and has no runtime. It pauses after
-/// an error, as [`accept`] does, because the listener stays readable.
+/// Accepts a connection in a process without a runtime. Returns none if a non-blocking listener has no connection, and after
+/// an error. It then pauses, as [`accept`] does, because the listener stays readable.
 pub fn accept_waiting(listener: &std::os::unix::net::UnixListener) -> Option<std::os::unix::net::UnixStream> {
     match listener.accept() {
         Ok((stream, _)) => Some(stream),

@@ -156,12 +156,14 @@ pub(super) fn serve(path: &Path) -> io::Result<()> {
     std::fs::set_permissions(path, Permissions::from_mode(0o666))?;
     let holder = Arc::new(NetworkHolder::default());
     let shared = Arc::clone(&holder);
-    // This process has no async runtime, which `revoada_net::listener` needs: each allocation would pay for one.
+    // This process has no async runtime: each allocation would pay for one.
     std::thread::Builder::new().spawn(move || {
-        for stream in listener.incoming() {
+        for stream in std::iter::repeat_with(|| revoada_net::listener::accept_waiting(&listener)).flatten() {
             let holder = Arc::clone(&shared);
-            let answering = stream.and_then(|stream| std::thread::Builder::new().spawn(move || holder.answer(stream)));
-            if answering.is_err() {
+            if std::thread::Builder::new()
+                .spawn(move || holder.answer(stream))
+                .is_err()
+            {
                 std::thread::sleep(LOOK_PERIOD_MIN);
             }
         }
