@@ -144,9 +144,9 @@ codes! {
         "Twice the heartbeat is more than the election timeout. A single late or lost heartbeat would then cause an \
          election although no node has failed.";
     PhiOutOfRange = "phi-out-of-range", Error,
-        "The phi threshold is not a finite number from 1 to 16. Phi is the negative decimal logarithm of the \
-         probability that a silent node is alive: at 1 one suspicion in ten is wrong; above 16 the detector takes so \
-         long that only the failsafe timeout would ever detect a failure.";
+        "The phi threshold is not a finite number from 1 to 16. Phi is a node's silence divided by the mean \
+         interval of its heartbeats: at 1 every late heartbeat raises a suspicion; above 16 a failure is detected too \
+         late.";
     NumberOutOfRange = "number-out-of-range", Error,
         "A number is not a number, infinite, negative, or larger than its field can hold. Durations are at most a \
          hundred years, so that a point in time plus a duration is always a point in time.";
@@ -180,14 +180,14 @@ codes! {
          name of its own. The policy relies on these rules.";
     ProgramMissing = "program-missing", Error,
         "The API runs components of Kubernetes, and the binary of one is missing: in the folder of face.programs or, \
-         without one, on the search path. `revoada` looks for it where it starts nodes, not in `check`, which may run \
-         elsewhere; it downloads nothing.";
+         without one, on the search path. `check` looks only in that folder, and `up` on the search path too. \
+         revoada downloads nothing.";
     ProgramVersion = "program-version", Error,
         "A component that the API runs has another version than face.version. Users would get another API than \
          declared, and components of one cluster whose versions differ by more than Kubernetes allows can lose data.";
     NotServed = "not-served", Error,
         "The value differs from its default, and this version does not act on it. A new cluster is refused, because \
-         it would not be what its declaration says. A cluster that exists goes on, with a warning.";
+         it would not be what its declaration says. A cluster that exists continues, with a warning.";
     PairWithoutWitness = "pair-without-witness", Warning,
         "A pair without a witness has one voter, because two voters could not tolerate a failure either. The cluster \
          stops when that voter fails; a witness, a small third node that votes, makes it tolerate one failure.";

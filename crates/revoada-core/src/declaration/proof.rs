@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::backend::{BackendConfig, BackendKind, BackendSpec};
 use super::duration;
-use super::face::{FabricFace, FaceSpec};
+use super::face::{FabricFace, FaceKind, FaceSpec};
 use super::finding::{DeclarationFinding, FindingCode};
 use super::reader::listed;
 use super::strategy::FabricStrategy;
@@ -265,15 +265,17 @@ impl<'a> DeclarationValidator<'a> {
         let lacks = rests_in.lacks(kind);
         if !lacks.is_empty() && self.read(&["face.kind", "backend.kind"]) {
             let lacks = listed(lacks.iter().map(|need| need.name()));
+            // Other backends have the capabilities that these APIs need, but no node serves them there.
+            let needs_raft = matches!(kind, FaceKind::Etcd | FaceKind::Kubernetes | FaceKind::Nomad);
             let fit = BackendKind::ALL
                 .into_iter()
-                .filter(|backend| backend.serves(kind))
+                .filter(|backend| backend.serves(kind) && (!needs_raft || *backend == BackendKind::Openraft))
                 .map(BackendKind::name);
             self.say(
                 FindingCode::FaceBackendMismatch,
                 "backend.kind",
                 format!("the API {kind} needs capabilities that the backend {rests_in} lacks: {lacks}"),
-                format!("use one of these backends: {}; or the API pure-raft", listed(fit)),
+                format!("use a backend that serves it ({}), or the API pure-raft", listed(fit)),
             );
         }
     }

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use revoada_core::declaration::{
-    self, ClusterDeclaration, DeclarationFinding, DeclarationFormat, DeclarationSyntaxError, DeclarationValidation,
-    FaceSpec, FindingCode, FindingSeverity,
+    self, BackendConfig, ClusterDeclaration, DeclarationFinding, DeclarationFormat, DeclarationSyntaxError,
+    DeclarationValidation, FaceSpec, FindingCode, FindingSeverity,
 };
 use serde_json::json;
 
@@ -49,7 +49,7 @@ pub fn run(context: &CommandContext, arguments: &CheckArguments) -> CommandOutco
     }
     let file = arguments.file.as_deref();
     let file = file.ok_or_else(|| CliError::invalid("name a declaration: `revoada check FILE`"))?;
-    let verdict = with_support(with_programs(read(file)?));
+    let verdict = with_support(with_credentials(with_programs(read(file)?)));
     let colour = context.out.colour();
     context.out.value(&verdict, || render(&verdict, colour))?;
     Ok(CommandExit::of_answer(verdict.declaration.is_some()))
@@ -87,6 +87,42 @@ fn with_programs(mut verdict: DeclarationValidation) -> DeclarationValidation {
         verdict.declaration.take_if(|_| !findings.is_empty());
         verdict.findings.extend(findings);
     }
+    verdict
+}
+
+/// Adds the errors for half a credential of etcd, with which no node can start. The declaration's own rules allow it,
+/// because the log of a cluster may contain such a change.
+fn with_credentials(mut verdict: DeclarationValidation) -> DeclarationValidation {
+    let backend = verdict
+        .declaration
+        .as_ref()
+        .map(|declaration| &declaration.backend().config);
+    let Some(BackendConfig::Etcd {
+        cert,
+        key,
+        user,
+        password_file,
+        ..
+    }) = backend
+    else {
+        return verdict;
+    };
+    let pairs = [
+        [("cert", cert), ("key", key)],
+        [("user", user), ("passwordFile", password_file)],
+    ];
+    let halves = pairs.into_iter().filter_map(|pair| match pair {
+        [(set, Some(_)), (missing, None)] | [(missing, None), (set, Some(_))] => Some(DeclarationFinding::new(
+            FindingCode::MissingField,
+            &format!("backend.{missing}"),
+            format!("`{set}` needs `{missing}`"),
+            format!("add `{missing}`, or remove `{set}`"),
+        )),
+        _ => None,
+    });
+    let findings: Vec<_> = halves.collect();
+    verdict.declaration.take_if(|_| !findings.is_empty());
+    verdict.findings.extend(findings);
     verdict
 }
 
@@ -168,6 +204,22 @@ fn explanations(colour: bool) -> String {
 mod tests {
     use super::*;
     use crate::output::assert_fits;
+
+    #[test]
+    fn half_a_credential_of_etcd_is_an_error() {
+        let missing = |fields: &str| {
+            let text = format!(
+                "{{apiVersion: revoada.dev/v1, kind: Cluster, name: a, strategy: homelab-3node, face: {{kind: pure-raft}}, \
+                 topology: {{kind: quorum-3m}}, backend: {{kind: etcd, endpoints: ['etcd:2379'], {fields}}}}}"
+            );
+            let verdict = with_credentials(declaration::check(text.as_bytes(), Some(DeclarationFormat::Yaml)).unwrap());
+            assert_eq!(verdict.declaration.is_some(), verdict.findings.is_empty());
+            Vec::from_iter(verdict.findings.into_iter().map(|finding| finding.path))
+        };
+        assert_eq!(missing("cert: c, passwordFile: p"), ["backend.key", "backend.user"]);
+        assert_eq!(missing("key: k, user: u"), ["backend.cert", "backend.passwordFile"]);
+        assert!(missing("cert: c, key: k").is_empty());
+    }
 
     #[test]
     fn the_explanations_fit_a_terminal() {
