@@ -69,9 +69,9 @@ fn certs_status(host: &KubernetesHost, keys: &KubernetesKeys) -> Result<CertsSta
         .zip(keys.due_ms())
         .map(|(change, due_ms)| CertsChange {
             next: if change.is_signed_by_next {
-                "the former CAs are no longer trusted".to_owned()
+                CertsChange::FORMER_DISTRUSTED.to_owned()
             } else {
-                "the next CAs sign".to_owned()
+                CertsChange::NEXT_SIGN.to_owned()
             },
             is_known: change.is_signed_by_next || host.is_next_trusted(keys),
             due: time(due_ms),

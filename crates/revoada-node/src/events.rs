@@ -20,6 +20,15 @@ use revoada_store::admin::{ClusterEvent, ClusterEventKind};
 
 use crate::file_warning::FileWarning;
 
+/// A fenced node whose work has moved elsewhere.
+#[derive(Debug, Clone)]
+pub struct OutOfServiceNode {
+    /// Its name.
+    pub name: String,
+    /// The time since which it is out of service, in milliseconds since 1970.
+    pub since_ms: u64,
+}
+
 /// The free space on a node's disk.
 pub(crate) struct FreeDiskSpace<'a> {
     /// The node.
@@ -60,7 +69,7 @@ pub(crate) struct ObservedEvents {
     /// Nodes whose disks are almost full.
     low_disks: BTreeSet<NodeId>,
     /// Nodes that are out of service, with their names and times; none before the first look.
-    out_of_service: Option<BTreeMap<NodeId, (String, u64)>>,
+    out_of_service: Option<BTreeMap<NodeId, OutOfServiceNode>>,
     /// The untrusted nodes whose heartbeats this node has received: true while they arrive.
     untrusted: BTreeMap<NodeId, bool>,
     /// An event is new since the last save.
@@ -175,24 +184,24 @@ impl ObservedEvents {
         }
     }
 
-    /// Compares the nodes that are out of service with those before. `out` has the name of each, and the time since which it
-    /// is.
-    pub fn see_fences(&mut self, now_ms: u64, out: BTreeMap<NodeId, (String, u64)>) {
+    /// Compares the nodes that are out of service with those before.
+    pub fn see_fences(&mut self, now_ms: u64, out: BTreeMap<NodeId, OutOfServiceNode>) {
         let Some(before) = self.out_of_service.replace(out.clone()) else {
             return;
         };
-        let mut see = |node: &NodeId, (name, since_ms): &(String, u64), event: ClusterEventKind, at_ms| {
-            self.push(ClusterEvent {
-                time: rfc3339(at_ms),
-                event,
-                node: name.clone(),
-                node_id: *node,
-                detail: String::new(),
-                id: format!("{}-{}-{since_ms}", event.name(), node.short()),
-            });
-        };
+        let mut see =
+            |node: &NodeId, OutOfServiceNode { name, since_ms }: &OutOfServiceNode, event: ClusterEventKind, at_ms| {
+                self.push(ClusterEvent {
+                    time: rfc3339(at_ms),
+                    event,
+                    node: name.clone(),
+                    node_id: *node,
+                    detail: String::new(),
+                    id: format!("{}-{}-{since_ms}", event.name(), node.short()),
+                });
+            };
         for (node, seen) in out.iter().filter(|(node, _)| !before.contains_key(node)) {
-            see(node, seen, ClusterEventKind::OutOfService, seen.1);
+            see(node, seen, ClusterEventKind::OutOfService, seen.since_ms);
         }
         for (node, seen) in before.iter().filter(|(node, _)| !out.contains_key(node)) {
             see(node, seen, ClusterEventKind::InService, now_ms);
@@ -354,7 +363,13 @@ mod tests {
     #[test]
     fn a_node_goes_out_of_service_and_returns() {
         let mut observed = ObservedEvents::default();
-        let out = BTreeMap::from([(NODE, ("node-7".to_owned(), 1_500))]);
+        let out = BTreeMap::from([(
+            NODE,
+            OutOfServiceNode {
+                name: "node-7".to_owned(),
+                since_ms: 1_500,
+            },
+        )]);
         for (now_ms, out) in [
             (1_000, BTreeMap::new()),
             (2_000, out.clone()),

@@ -15,7 +15,7 @@ use revoada_mesh::runtime::{Runtime, elapsed};
 use revoada_store::admin::{ClusterEvent, ClusterEventKind, ClusterEvents};
 
 use super::{EVENTS, NodeAdmin};
-use crate::events::{FreeDiskSpace, node_down, rfc3339};
+use crate::events::{FreeDiskSpace, OutOfServiceNode, node_down, rfc3339};
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Looks for new events. `is_thorough` includes those that take longer to find.
@@ -103,8 +103,8 @@ impl<R: Runtime> NodeAdmin<R> {
     }
 }
 
-/// Returns the members that are out of service, with their names and the time since which they are.
-fn out_of_service(state: &ReplicatedState) -> BTreeMap<NodeId, (String, u64)> {
+/// Returns the members that are out of service.
+fn out_of_service(state: &ReplicatedState) -> BTreeMap<NodeId, OutOfServiceNode> {
     let records = state.keyspace().get(space::FENCES);
     let records = records.and_then(|version| serde_json::from_slice::<FenceRecords>(&version.value).ok());
     let out = records
@@ -113,7 +113,13 @@ fn out_of_service(state: &ReplicatedState) -> BTreeMap<NodeId, (String, u64)> {
         .into_iter()
         .filter_map(|(node, record)| {
             let name = &state.roles().get(&node).filter(|record| record.is_member())?.name;
-            Some((node, (name.clone(), record.out_since_ms?)))
+            Some((
+                node,
+                OutOfServiceNode {
+                    name: name.clone(),
+                    since_ms: record.out_since_ms?,
+                },
+            ))
         });
     out.collect()
 }

@@ -91,6 +91,18 @@ pub struct CertsChange {
     pub waits_for: Vec<String>,
 }
 
+impl CertsChange {
+    /// The next step in the first half of a rotation.
+    pub const NEXT_SIGN: &str = "the next CAs sign";
+    /// The next step in its second half. Commands recognize it by its first two words.
+    pub const FORMER_DISTRUSTED: &str = "the former CAs are no longer trusted";
+
+    /// Returns true in the second half of a rotation. Older nodes end the sentence differently.
+    pub fn is_signed_by_next(&self) -> bool {
+        self.next.starts_with("the former")
+    }
+}
+
 /// The Pods that are left on a node that is being drained.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodsLeft {

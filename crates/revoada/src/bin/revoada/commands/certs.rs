@@ -185,7 +185,7 @@ fn render(status: &CertsStatus, https: Option<&HttpsStatus>, colour: bool) -> St
     let is_signed_by_next = status
         .change
         .as_ref()
-        .is_some_and(|change| change.next.starts_with("the former"));
+        .is_some_and(revoada_store::admin::kubernetes::CertsChange::is_signed_by_next);
     for authority in &status.authorities {
         let (what, style) = match (authority.signs, is_signed_by_next) {
             (true, _) => ("signing", TextStyle::Good),
