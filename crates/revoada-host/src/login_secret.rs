@@ -24,7 +24,7 @@ pub(crate) async fn keep(consensus: Consensus, entropy: EntropySource) {
             match renew(&consensus, &entropy).await {
                 Ok(true) => done = Some(now),
                 Ok(false) => {}
-                Err(error) => tracing::warn!(error, "cannot renew the secret that signs logins, and tries again"),
+                Err(error) => tracing::warn!(error, "cannot renew the secret that signs logins; retrying"),
             }
         }
         tokio::time::sleep(Duration::from_millis(limits::LOGIN_SECRET_LOOK_MS)).await;

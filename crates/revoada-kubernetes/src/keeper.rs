@@ -381,7 +381,7 @@ async fn keep_keys(host: &KubernetesHost) -> Result<(), KeepError> {
                 // All nodes that could open them are lost. `recover` has deleted them by now, unless it was
                 // interrupted.
                 Err(error) if raft.voters.len() == 1 && host.has_no_peers() => {
-                    tracing::warn!(%error, "creating new keys for Kubernetes: certificates of the old ones are void");
+                    tracing::warn!(%error, "creating new keys for Kubernetes: certificates of the old ones are no longer valid");
                     (revision, None)
                 }
                 Err(error) => return Err(error.into()),

@@ -601,7 +601,7 @@ fn servers_of<'a>(programs: impl Iterator<Item = &'a ProgramSeen>) -> ApiServerA
 fn in_full(error: &(dyn Error + 'static)) -> String {
     let root = causes(error).last().unwrap_or(error);
     let to_do = match root.downcast_ref::<io::Error>().map(io::Error::kind) {
-        Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => ": make room there",
+        Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => ": free some space there",
         Some(io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => ": let the node write there",
         _ => "",
     };
@@ -619,6 +619,9 @@ mod tests {
             source: io::Error::from(io::ErrorKind::StorageFull),
         };
         let error = control_plane::ComponentStartError::from(error);
-        assert_eq!(in_full(&error), "cannot write a: no storage space: make room there");
+        assert_eq!(
+            in_full(&error),
+            "cannot write a: no storage space: free some space there"
+        );
     }
 }

@@ -76,7 +76,7 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
 /// Connects the Pods of this machine to the network.
 async fn connect_pods(host: &KubernetesHost) -> Result<(), String> {
     let number = host.number_of(&host.me);
-    let number = number.ok_or("this node has no number yet: it has not reached the leader")?;
+    let number = number.ok_or("this node has no Pod CIDR yet: it has not reached the leader")?;
     let pods = host.place.pods_of(number).ok_or_else(|| {
         format!(
             "{} has no Pod addresses left for this node: Pods need a cluster with a larger face.podCIDR",

@@ -268,9 +268,9 @@ pub(super) async fn empty(host: &KubernetesHost, name: &str) -> Result<PodsLeft,
     let mut left = PodsLeft::default();
     for pod in pods_to_go(&api, name).await? {
         let why = match is_ending(&pod) {
-            true => "it is ending".to_owned(),
+            true => "it is terminating".to_owned(),
             false => match evict(&api, &pod["metadata"]).await {
-                Ok(_) => "it is ending".to_owned(),
+                Ok(_) => "it is terminating".to_owned(),
                 Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => continue,
                 // Mostly because of a disruption budget. The other Pods are evicted all the same.
                 Err(KubernetesClientError::Refused { said, .. }) => said,

@@ -23,11 +23,11 @@ use crate::joining::directory::StoredDirectory;
 pub type ApiTokenInForce = Arc<dyn Fn(Option<&[u8]>) -> Result<Digest, String> + Send + Sync>;
 
 const WITHDRAWN: &str = "this token is no longer valid, because a node that may have it was removed from the cluster: \
-                         `revoada api-token renew` creates a new one on a node";
+                         `revoada token rotate operator` creates a new one on a node";
 
 /// Any record without a digest revokes the token.
 const REVOKED: &str =
-    "the token of the user operator was revoked: `revoada api-token renew` creates a new one on a node";
+    "the token of the user operator was revoked: `revoada token rotate operator` creates a new one on a node";
 
 /// A renewed token.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -63,7 +63,9 @@ pub(crate) fn in_force<R: Runtime>(driver: Driver<R>, directory: Arc<StoredDirec
                 None if driver.genesis.founders().keys().any(was_removed) => Err(WITHDRAWN.to_owned()),
                 None => {
                     let first = driver.genesis.token_digest();
-                    first.ok_or_else(|| "this cluster has no token: `revoada api-token renew` creates one".to_owned())
+                    first.ok_or_else(|| {
+                        "this cluster has no token: `revoada token rotate operator` creates one".to_owned()
+                    })
                 }
             }
         })

@@ -109,7 +109,7 @@ impl DeclarationInForce {
         let started_with = self.genesis.declaration();
         // Without a readable one the node goes on with the last: a leader that stopped would help nobody.
         let declaration = self.genesis.read_declaration(text).unwrap_or_else(|error| {
-            tracing::error!(error = %ErrorChain(&error), "cannot read the declaration, and continue with the one before");
+            tracing::error!(error = %ErrorChain(&error), "cannot read the declaration; continuing with the previous one");
             let last = newest.as_ref().map(|last| &last.declaration);
             last.unwrap_or(started_with).clone()
         });

@@ -34,7 +34,7 @@ impl<R: Runtime> Driver<R> {
         if let Err(why) = &checked {
             tracing::error!(
                 why,
-                "cannot start with the changed declaration, and continue with the former one"
+                "cannot start with the changed declaration; continuing with the previous one"
             );
         }
         let checked = checked.map(|()| {

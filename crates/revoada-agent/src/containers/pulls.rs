@@ -140,7 +140,7 @@ impl ImagePulls {
             never = report(&pull.output, progress) => match never {},
             () = tokio::time::sleep(limit) => {
                 let (limit, registry) = (humantime::format_duration(limit), &source.name.registry);
-                let advice = format!("check the node's way to {registry}, or raise image_pull_timeout");
+                let advice = format!("check the node's connection to {registry}, or raise image_pull_timeout");
                 match foreign {
                     Some(foreign) => Ok(keep(foreign, &format!("the pull took over {limit}; {advice}"), progress)),
                     None => Err(recoverable(format!("Failed to pull `{name}` within {limit}; {advice}"))),
@@ -480,7 +480,7 @@ fn pull_failure(source: &ImageSource, error: &EngineCallError) -> TaskSetupError
         PullRefusal::Other if registry == "localhost" => {
             "this node does not have the image; build or load it there".to_owned()
         }
-        PullRefusal::Other => format!("check the image's name, and the node's way to {registry}"),
+        PullRefusal::Other => format!("check the image's name, and the node's connection to {registry}"),
     };
     TaskSetupError {
         message: format!("Failed to pull `{}`: {advice} ({error})", source.name.given),

@@ -128,7 +128,7 @@ fn read<'a>(raw: &'a str, meaning: Cow<'a, str>, in_section: bool) -> Result<Sta
     if meaning.trim_matches(BLANKS).starts_with('[') {
         // A section header cannot be continued: the next line would become part of the name.
         let Cow::Borrowed(line) = meaning else {
-            return Err("the name of a section goes on in the next line");
+            return Err("the name of a section continues on the next line");
         };
         let name = line
             .trim_matches(BLANKS)

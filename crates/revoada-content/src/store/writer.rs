@@ -76,8 +76,9 @@ impl BlobWriter {
                 0 => format!("{} MiB", self.bytes_max >> 20),
                 _ => format!("{} bytes", self.bytes_max),
             };
-            let message =
-                format!("the blob is larger than the limit of {limit}; raise `content.maxBlobMiB` in the declaration");
+            let message = format!(
+                "the blob is larger than the limit of {limit}; raise `strategy.content.maxBlobMiB` in the declaration"
+            );
             return Err(ContentError::new(ErrorKind::Exhausted, message));
         }
         let is_full = self.batch_bytes >= limits::WRITE_BATCH_BYTES;

@@ -109,7 +109,7 @@ impl AlternateStarts {
         self.is_tried = has_turned && !had_failed;
         if self.is_tried {
             let why = ErrorChain(error).to_string();
-            tracing::error!(why, "cannot start with one declaration, and try the other one");
+            tracing::error!(why, "cannot start with one declaration; trying the other one");
         }
         self.is_tried
     }

@@ -129,7 +129,7 @@ impl RolloutLeader {
         let cluster = self.observe(&record).await?;
         let next = plan::advance(&record, &cluster);
         if next != record {
-            tracing::info!(phase = ?next.phase, turns = next.turns.len(), failure = ?next.failure, "the rollout goes on");
+            tracing::info!(phase = ?next.phase, turns = next.turns.len(), failure = ?next.failure, "the rollout continues");
             self.write(&next, revision).await?;
         } else if !record.phase.has_ended() {
             self.wake_unknown(&cluster).await;
@@ -321,9 +321,13 @@ impl RolloutLeader {
     /// Begins a rollout. Repeating the request while that runs changes nothing.
     pub async fn start(&self, request: RolloutRequest) -> Result<(), ContentError> {
         self.content.require_level().await?;
-        let is_trial_valid = (TRIAL_MIN..=TRIAL_MAX).contains(&Duration::from_millis(request.trial_ms));
-        if !is_trial_valid || request.signature.len() > SIGNATURE_BYTES_MAX {
-            let message = "the trial has to last from a second to an hour, and the signature to be one of minisign";
+        if !(TRIAL_MIN..=TRIAL_MAX).contains(&Duration::from_millis(request.trial_ms)) {
+            let message = "the trial has to last from a second to an hour";
+            return Err(ContentError::new(ErrorKind::Invalid, message));
+        }
+        if request.signature.len() > SIGNATURE_BYTES_MAX {
+            let message =
+                format!("the signature has more than {SIGNATURE_BYTES_MAX} bytes: create it with `minisign -S`");
             return Err(ContentError::new(ErrorKind::Invalid, message));
         }
         let before = self.read().await?;

@@ -58,7 +58,7 @@ impl ProgramPreparation {
             fs::set_permissions(file.temporary_path(), Permissions::from_mode(0o755))?;
             file.commit()
         });
-        verified.await.map_err(|error| failed("take the program", error))?;
+        verified.await.map_err(|error| failed("accept the program", error))?;
         let described = timeout(PROBE_WAIT_MAX, self.probe()).await;
         let late = || format!("the program has not answered within {} s", PROBE_WAIT_MAX.as_secs());
         let program = described.map_err(|_| late())?;

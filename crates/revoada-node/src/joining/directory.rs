@@ -261,7 +261,7 @@ impl StoredDirectory {
             None => genesis,
             Some(Ok(declaration)) => genesis.continued_with(declaration),
             Some(Err(error)) => {
-                tracing::error!(error = %ErrorChain(&error), "cannot read the declaration, and start with the first one");
+                tracing::error!(error = %ErrorChain(&error), "cannot read the declaration; starting with the first one");
                 genesis
             }
         };

@@ -347,7 +347,7 @@ impl AuditLogState {
                     self.failed.get_or_init(|| failure.clone());
                 } else if !is_failing {
                     let folder = self.path.display();
-                    tracing::warn!(%folder, %error, "cannot write the audit log; requests go on without their lines");
+                    tracing::warn!(%folder, %error, "cannot write the audit log; requests continue without their lines");
                 }
             }
             is_failing = answer.is_err();

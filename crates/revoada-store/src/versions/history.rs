@@ -147,11 +147,11 @@ impl ResourceHistory {
         let Some((restored_revision, resource)) = before.and_then(|one| Some((one.revision, one.resource.as_ref()?)))
         else {
             return Err(refused(match (&undone.by, before) {
-                (None, _) => "revoada did not record it, and lacks the version before; apply that from your files",
+                (None, _) => "revoada did not record it, and lacks the previous version; apply that from your files",
                 (Some(_), Some(_)) if is_secret(reference) => {
                     "revoada keeps no values of Secrets outside the backend openraft; apply them from your files"
                 }
-                (Some(_), _) => "the version before is not kept; apply it from your files or a snapshot",
+                (Some(_), _) => "the previous version is not kept; apply it from your files or a snapshot",
             }));
         };
         Ok(UndoPlan {

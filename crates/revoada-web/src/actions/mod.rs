@@ -116,7 +116,7 @@ impl PageAction {
             Self::Node(RoleRequest::Remove, _) => ("Remove", "Removes it for good; its key is refused from then on."),
             Self::StopJob(_) => ("Stop", "Stops all its tasks; its volumes stay."),
             Self::RestartJob(_) | Self::RestartAllocation(..) => ("Restart", "Restarts its running tasks in place."),
-            Self::Undo(..) => ("Undo", "Returns it to the version before."),
+            Self::Undo(..) => ("Undo", "Reverts it to its previous version."),
             Self::Delete(..) => ("Delete", "Deletes it from the cluster."),
         }
     }

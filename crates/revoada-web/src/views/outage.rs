@@ -168,7 +168,7 @@ fn line_of(step: &OutageStep) -> OutageLine {
             let verb = if promoted.len() == 1 { "is" } else { "are" };
             match (listed(promoted), listed(demoted)) {
                 (promoted, demoted) if demoted.is_empty() => format!("{promoted} {verb} promoted."),
-                (promoted, demoted) if promoted.is_empty() => format!("The voters go on without {demoted}."),
+                (promoted, demoted) if promoted.is_empty() => format!("The voters continue without {demoted}."),
                 (promoted, demoted) => format!("{promoted} {verb} promoted in place of {demoted}."),
             }
         }

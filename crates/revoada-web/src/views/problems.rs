@@ -88,10 +88,7 @@ pub fn of_cluster(visit: &PageVisit, health: Option<Result<&HealthReport, &Failu
         .iter()
         .filter(|node| node.membership == MemberLiveness::Dead);
     problems.extend(silent.map(|node| {
-        let remedy = format!(
-            "Start it, or run `revoada remove {}` if it is gone for good.",
-            node.name
-        );
+        let remedy = format!("Start it, or run `revoada remove {}` if it will not return.", node.name);
         PageProblem::new(&format!("{} is down", node.name), &remedy)
     }));
     if status.cluster.upgrade.is_some() {
@@ -111,7 +108,7 @@ fn quorum(visit: &PageVisit) -> Option<PageProblem> {
     match visit.status.cluster.state {
         QuorumState::Formed => None,
         QuorumState::Forming => Some(PageProblem::new(
-            "The first voters have not met yet",
+            "The cluster is not bootstrapped yet",
             "Start the initial members, and check that they reach each other.",
         )),
         QuorumState::NoQuorum => Some(PageProblem::new(

@@ -92,6 +92,7 @@ pub enum CliCommand {
     /// Lets an untrusted node hold the cluster's data, vote and lead
     Trust(commands::trust::TrustArguments),
     /// Renews the token for the API over HTTPS
+    #[command(hide = true)]
     ApiToken(commands::api_token::ApiTokenArguments),
     /// Removes this machine from its cluster, and deletes its node
     Leave(commands::leave::LeaveArguments),
@@ -190,7 +191,7 @@ Examples:
     Can(commands::can::CanArguments),
     /// Shows who did what, on all nodes
     Audit(commands::audit::AuditArguments),
-    /// Returns a resource to its version before
+    /// Reverts a resource to its previous version
     Undo(commands::undo::UndoArguments),
 
     /// Makes a node a voter

@@ -63,10 +63,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "etcd",
         ],
     ),
-    (
-        "Access",
-        &["user", "token", "api-token", "login", "context", "can", "audit"],
-    ),
+    ("Access", &["user", "token", "login", "context", "can", "audit"]),
     ("Backup", &["backup", "snapshot", "migrate"]),
     (
         "Tools",

@@ -211,7 +211,7 @@ async fn a_program_that_no_trusted_key_has_signed_never_runs() {
     let header = b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0\x02\0\x16\0";
     fs::write(desk.path("s390"), header).unwrap();
     let refusal =
-        "before any node restarted\nnode-1 failed: cannot take the program: it is built for another processor";
+        "before any node restarted\nnode-1 failed: cannot accept the program: it is built for another processor";
     ends_with(&cluster, &["--to", &desk.sign("s390")], 1, refusal).await;
     assert_eq!(pid_in(&cluster.nodes[0].config.folder), pid);
 }

@@ -28,7 +28,7 @@ Examples:
   revoada history deploy web -n prod -o json
 
 `revoada chain --help` explains how somebody else can verify the changes of
-roles. `revoada undo` returns a resource to its version before.")]
+roles. `revoada undo` reverts a resource to its previous version.")]
 pub struct HistoryArguments {
     /// Kind of a resource: KIND or KIND.GROUP, also in the spelling of kubectl
     pub kind: Option<KindArgument>,

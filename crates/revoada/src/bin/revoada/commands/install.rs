@@ -72,7 +72,7 @@ fn register_only(context: &CommandContext, arguments: &InstallArguments) -> Comm
         false => register(root)?,
     };
     context.out.value(&json!({"registry": registry}), || match &registry {
-        Some(registry) => format!("podman and containerd know the registry {registry}\n"),
+        Some(registry) => format!("podman and containerd are configured for the registry {registry}\n"),
         None => "podman and containerd have no registry of revoada\n".to_owned(),
     })?;
     Ok(CommandExit::Done)
@@ -150,7 +150,9 @@ async fn install(context: &CommandContext) -> CommandOutcome {
     note("the system user is revoada");
     note("manual pages and completions are in /usr/local/share");
     if let Some(registry) = register(Path::new("/"))? {
-        note(format!("podman and containerd know the registry {registry}"));
+        note(format!(
+            "podman and containerd are configured for the registry {registry}"
+        ));
     }
     let version = env!("CARGO_PKG_VERSION");
     let (has_node, is_running) = (folders.has_node(), service::is_running().await);

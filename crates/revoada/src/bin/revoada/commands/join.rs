@@ -356,7 +356,7 @@ pub async fn contacts(given: &[String]) -> Result<Vec<SocketAddr>, CliError> {
 
 fn tell_key(id: &NodeId) {
     note(format!(
-        "the key of this machine is {id}\nto let it in, run on a node of the cluster: revoada admit {id}"
+        "the key of this machine is {id}\nto admit it, run on a node of the cluster: revoada admit {id}"
     ));
 }
 

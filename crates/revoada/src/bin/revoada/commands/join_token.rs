@@ -43,7 +43,7 @@ Examples:
   revoada join-token create --uses 200 --from 10.4.0.0/16 --name 'rack4-{}'
 
 The new machine runs `revoada join`. Whoever has the token can add a machine,
-so send it over a safe way.
+so send it over a secure channel.
 
 With --uses, the machines join as untrusted nodes: they run jobs, and hold no
 data and no vote until `revoada trust NODE`. Each sees the jobs that are placed

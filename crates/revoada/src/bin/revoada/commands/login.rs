@@ -45,9 +45,9 @@ The context has all endpoints, the CA and the place of the credential, and
 becomes the current one.
 
 On a machine with a trusted node of the cluster, it also sets podman and docker
-up for `podman push localhost:5555/NAME`, for 90 days. Without a URL it does
-only that, for the cluster that other commands use: as root on a node, or after
-`revoada up`.")]
+up for `podman push localhost:5555/NAME`, for 90 days; with a certificate, for
+one. Without a URL it does only that, for the cluster that other commands use:
+as root on a node, or after `revoada up`.")]
 pub struct LoginArguments {
     /// Any node of the cluster: https://HOST[:PORT], by default at port 7200
     pub url: Option<String>,
@@ -75,7 +75,7 @@ pub struct LoginArguments {
     /// Leaves the settings of podman and docker as they are
     #[arg(long, requires = "url")]
     pub no_registry: bool,
-    /// Takes every login that this command has given from podman and docker
+    /// Logs podman and docker out of every registry that this command has set up
     #[arg(long, conflicts_with = "url")]
     pub remove: bool,
 }

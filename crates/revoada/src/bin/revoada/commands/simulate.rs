@@ -390,8 +390,8 @@ fn render(
 fn left_out(arguments: &SimulateArguments, faults: &Faults) -> String {
     match (arguments.zones, faults.zones) {
         (None, Some(Happening { per_year, duration })) => format!(
-            "\nNot counted: zones that fail as a whole ({per_year} a year, {}), as with the\n\
-             power of a house. --zones 1 puts all nodes into one, --zones 3 into three.\n",
+            "\nNot counted: zones that fail as a whole ({per_year} a year, {}), as in a\n\
+             power outage. --zones 1 puts all nodes into one, --zones 3 into three.\n",
             length(duration.as_millis() as f64)
         ),
         _ => String::new(),

@@ -13,7 +13,7 @@ use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::{OutputFormat, note, printable, render_differences};
 
-/// Returns a resource to its version before
+/// Reverts a resource to its previous version
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

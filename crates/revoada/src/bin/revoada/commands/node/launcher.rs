@@ -181,7 +181,7 @@ impl NodeLauncher {
         }
         if choice.program.is_some() {
             let error = self.replace_process(choice.program, LaunchStep::Serve);
-            tracing::error!(%error, "cannot start the program of the last rollout, and run the installed one");
+            tracing::error!(%error, "cannot start the program of the last rollout; running the installed one");
             // Without a choice, the node fetches the program again.
             if let Err(error) = fs::remove_file(self.programs.choice_file()) {
                 tracing::warn!(%error, "cannot delete the choice of that program");

@@ -73,7 +73,7 @@ pub async fn start(context: &CommandContext, program: &Path, arguments: &Rollout
     let signature = read_signature(program, arguments.signature.as_deref())?;
     let RespondingNode { client, status } = context.find().await?;
     if !has_rollouts(&status) {
-        let message = "this cluster cannot take a program yet: that needs feature level 6";
+        let message = "this cluster does not support `upgrade --to` yet: that needs feature level 6";
         return Err(CliError::new(ErrorKind::Unsupported, message).hint(
             "upgrade it by hand this time, as `revoada upgrade status` shows, and run `revoada upgrade finish`",
         ));
@@ -187,7 +187,7 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
     let lost = |message: &str| CliError::new(ErrorKind::OutcomeUnknown, message).hint("see `revoada upgrade status`");
     let mut status = parse(first)?.ok_or_else(|| lost("the cluster has no rollout"))?;
     if detach {
-        let text = "the rollout goes on in the cluster: `revoada upgrade status` shows it\n";
+        let text = "the rollout continues in the cluster: `revoada upgrade status` shows it\n";
         context.out.value(&status, || text.to_owned())?;
         return Ok(CommandExit::Done);
     }
@@ -196,7 +196,7 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
             note(printable(&line));
         }
     };
-    tell("the cluster goes on if you interrupt this command".to_owned());
+    tell("the rollout continues if you interrupt this command".to_owned());
     let (mut narrator, mut answered) = (RolloutNarrator::default(), Instant::now());
     let outage_max = silence_max(Duration::from_millis(status.trial_ms)) + OUTAGE_MAX;
     let mut ended = None;
@@ -214,7 +214,7 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
         match context.call(async |client| client.rollout().await).await {
             Ok(newer) => {
                 let newer = parse(newer)?.filter(|newer| newer.id == status.id);
-                status = newer.ok_or_else(|| lost("another rollout has taken the place of this one"))?;
+                status = newer.ok_or_else(|| lost("another rollout has replaced this one"))?;
                 answered = Instant::now();
             }
             // Nodes restart, also the one that this command talks to.
