@@ -135,12 +135,12 @@ fn render(report: &ChainReport, colour: bool) -> String {
     } else {
         paint("NOT VALID", TextStyle::Bad, colour)
     };
-    let head = report.head.map_or_else(String::new, |head| format!(", head {head}"));
+    let head = report.head.map_or_else(String::new, |head| format!("  head {head}\n"));
     let awaiting = match report.awaiting_witness {
         0 => String::new(),
         blocks => format!(", the newest {blocks} not witnessed yet"),
     };
-    format!("{text}{verdict}: {} blocks{head}{awaiting}\n", report.blocks)
+    format!("{text}{verdict}: {} blocks{awaiting}\n{head}", report.blocks)
 }
 
 async fn trust(context: &CommandContext) -> CommandOutcome {

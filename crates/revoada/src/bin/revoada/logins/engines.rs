@@ -50,7 +50,7 @@ impl EngineLoginRecord {
     /// Returns the sentence that reports it.
     pub fn describe(&self) -> String {
         let (registry, user) = (self.registry(), &self.user);
-        format!("podman and docker push to {registry} as {user:?}: `podman push {registry}/NAME:TAG`\n")
+        format!("podman and docker push to {registry} as {user:?}:\n  podman push {registry}/NAME:TAG\n")
     }
 
     fn file(&self) -> Result<PathBuf, CliError> {

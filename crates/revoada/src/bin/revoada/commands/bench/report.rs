@@ -140,7 +140,8 @@ impl BenchReport {
             (None, _) => String::new(),
         };
         format!(
-            "{}: {:.0} per second ({} in {:.1} s; {} clients on {} connections, {} bytes)\n\
+            "{}: {:.0} per second\n\
+             {} in {:.1} s; {} clients on {} connections, {} bytes\n\
              latency in ms: p50 {p50:.2}, p90 {p90:.2}, p99 {p99:.2}, p99.9 {p999:.2}, max {max:.2}{errors}\n",
             self.op, self.ops_per_second, self.ops, self.seconds, self.clients, self.connections, self.size_bytes,
         )

@@ -145,7 +145,7 @@ impl RunningDrill<'_> {
                 DrillKind::KillAll => self.kill_all(writers).await?,
                 _ => self.one(writers, &before, number).await?,
             };
-            note(format!("round {} of {times}: {round}", number + 1));
+            note(format!("{}/{times}: {round}", number + 1));
             rounds.push(round);
         }
         self.whole(&[]).await?;

@@ -63,7 +63,7 @@ impl fmt::Display for DrillRound {
             .map_or_else(String::new, |name| format!(", {name} promoted"));
         write!(
             f,
-            "{} failed{promoted}; writes resumed after {:.0} ms, redundancy after {:.0} ms",
+            "{} failed{promoted}; write gap {:.0} ms, redundancy {:.0} ms",
             self.victim, self.write_gap_ms, self.redundancy_ms
         )
     }
