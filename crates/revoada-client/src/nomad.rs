@@ -202,9 +202,7 @@ pub fn refusal(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> ClientEr
     if let Ok(FailureBody { error }) = serde_json::from_slice(body) {
         return ClientError::Refused(error);
     }
-    let named = headers.get(ERROR_KIND_HEADER).and_then(|kind| kind.to_str().ok());
-    let named = named.and_then(|kind| serde_json::from_value(kind.into()).ok());
-    let kind = named.unwrap_or(match status.as_u16() {
+    let kind = named_error_kind(headers).unwrap_or(match status.as_u16() {
         400 => ErrorKind::Invalid,
         403 => ErrorKind::Denied,
         404 => ErrorKind::NotFound,
@@ -218,6 +216,12 @@ pub fn refusal(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> ClientEr
     let mut failure = Failure::new(kind, lines.next().unwrap_or(status.as_str()).trim_end_matches(':'));
     failure.causes = lines.map(|line| line.trim_start_matches("* ").to_owned()).collect();
     ClientError::Refused(failure)
+}
+
+/// Returns the kind of error that a node has named in the headers of a refusal.
+pub fn named_error_kind(headers: &HeaderMap) -> Option<ErrorKind> {
+    let named = headers.get(ERROR_KIND_HEADER)?.to_str().ok()?;
+    serde_json::from_value(named.into()).ok()
 }
 
 #[cfg(test)]

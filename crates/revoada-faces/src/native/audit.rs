@@ -8,7 +8,7 @@
 //! | `GET /v1/audit/{node}` | a page of any member's log; parameters `user`, `kind`, `since_ms`, `client_ms`, `cursor`, `raw` |
 
 use axum::extract::{Request, State};
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::{Method, Uri};
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
@@ -116,7 +116,7 @@ impl AuditedRequest {
             (true, "snapshot", ..) => (Refused, "snapshot", "Cluster", ""),
             (false, "snapshot", ..) => (Refused, "restore", "Cluster", ""),
             (true, ..) | (_, "can" | "versions", ..) | (_, "nodes", _, "may-drain") => (Refused, plain, path, ""),
-            (_, "content", _, "") => (Always, "create", "File", uri.query().unwrap_or_default()),
+            (_, "content", _, "") => (Always, "create", "File", parameter(uri, "name")),
             (_, "content", _, name) if fourth.is_empty() => (Always, plain, "File", name),
             (_, "content", _, name) if *method == Method::DELETE => (Always, "unpin", "File", name),
             (_, "content", _, name) => (Always, "pin", "File", name),
@@ -145,9 +145,21 @@ impl AuditedRequest {
     }
 }
 
-/// Returns the kind of error that a status stands for; none for a success.
-fn error_of(status: StatusCode) -> Option<ErrorKind> {
+/// Returns a parameter of the query as it was sent; empty if there is none.
+fn parameter<'a>(uri: &'a Uri, name: &str) -> &'a str {
+    let mut parameters = uri.query().unwrap_or_default().split('&');
+    let value = parameters.find_map(|parameter| parameter.strip_prefix(name)?.strip_prefix('='));
+    value.unwrap_or_default()
+}
+
+/// Returns the kind of error that a response stands for; none for a success.
+fn error_of(response: &Response) -> Option<ErrorKind> {
     use ErrorKind::{Conflict, Denied, Exhausted, NotFound, OutcomeUnknown, Unauthenticated, Unavailable, Unsupported};
+    // Nomad's API answers most refusals with 500.
+    if let Some(named) = revoada_client::nomad::named_error_kind(response.headers()) {
+        return Some(named);
+    }
+    let status = response.status();
     let kinds = [
         NotFound,
         Conflict,
@@ -205,7 +217,7 @@ pub(super) async fn record(
         false => answer(request).await,
     };
 
-    let error = error_of(response.status());
+    let error = error_of(&response);
     let mut records = records_success || error.is_some() && matches!(when, RecordedWhen::Failed | RecordedWhen::Before);
     match response.extensions().get::<AuditRemark>() {
         Some(AuditRemark::DryRun) => records = false,
@@ -224,6 +236,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_refusal_of_nomads_api_is_recorded_by_its_kind_and_not_as_an_unknown_outcome() {
+        let failed = || Response::builder().status(500);
+        let error = |response: axum::http::response::Builder| error_of(&response.body("".into()).unwrap());
+        assert_eq!(error(failed()), Some(ErrorKind::OutcomeUnknown));
+        assert_eq!(
+            error(failed().header("x-revoada-error", "invalid")),
+            Some(ErrorKind::Invalid)
+        );
+        assert_eq!(error(Response::builder()), None);
+    }
+
+    #[test]
     fn changes_of_the_cluster_and_unknown_routes_are_recorded_and_polls_are_not() {
         let cases = [
             ("POST /v1/nodes/node-2/drain", "Always drain Node node-2"),
@@ -237,7 +261,7 @@ mod tests {
                 "Always create Kubeconfig user=ann",
             ),
             ("DELETE /v1/users/ann", "Failed delete User ann"),
-            ("POST /v1/content/files?name=a", "Always create File name=a"),
+            ("POST /v1/content/files?pin=true&name=a", "Always create File a"),
             ("DELETE /v1/content/files/a", "Always delete File a"),
             ("DELETE /v1/content/files/a/pin", "Always unpin File a"),
             ("POST /v1/shutdown", "Before shutdown Node"),
