@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use revoada::client::message::{DeleteResource, GetResource, Target};
+use revoada_core::error::ErrorKind;
 use revoada_core::resource::ResourceFormat;
 use serde::Serialize;
 
@@ -56,6 +57,8 @@ struct DeletionTarget {
     /// The resource; for a job, the one that may be stored under its name instead.
     target: Target,
     job: Option<NamedJob>,
+    /// The hint if it does not exist.
+    hint: Option<&'static str>,
 }
 
 impl DeletionTarget {
@@ -66,7 +69,11 @@ impl DeletionTarget {
             namespace: namespace.unwrap_or_default().to_owned(),
             name: job.name.clone(),
         };
-        Self { target, job: Some(job) }
+        Self {
+            target,
+            job: Some(job),
+            hint: None,
+        }
     }
 }
 
@@ -153,7 +160,8 @@ async fn targets(context: &CommandContext, arguments: &DeleteArguments) -> Resul
                 group: kind.group_to_change(),
                 ..one
             };
-            Ok(vec![DeletionTarget { target, job }])
+            let hint = kind.other_commands();
+            Ok(vec![DeletionTarget { target, job, hint }])
         }
         None => targets_in_files(context, arguments).await,
     }
@@ -174,7 +182,11 @@ async fn targets_in_files(
             .then(|| name_of_job_file(&resource))
             .transpose()?;
         let target = resource.reference.into();
-        targets.push(DeletionTarget { target, job });
+        targets.push(DeletionTarget {
+            target,
+            job,
+            hint: None,
+        });
     }
     for (position, document) in compose.iter().rev() {
         if !has_jobs {
@@ -189,10 +201,14 @@ async fn targets_in_files(
 async fn delete_any(
     context: &CommandContext,
     arguments: &DeleteArguments,
-    DeletionTarget { target, job }: DeletionTarget,
+    DeletionTarget { target, job, hint }: DeletionTarget,
 ) -> Result<DeletionResult, CliError> {
     let Some(job) = job else {
-        return delete(context, arguments, target).await;
+        let deleted = delete(context, arguments, target).await;
+        return deleted.map_err(|error| match (error.kind(), hint) {
+            (ErrorKind::NotFound, Some(hint)) => error.hint(hint),
+            _ => error,
+        });
     };
     match Box::pin(submit::purge(context, &job, arguments.if_revision, arguments.dry_run)).await? {
         Some(revision) => Ok(DeletionResult {
@@ -206,7 +222,7 @@ async fn delete_any(
         None => delete(context, arguments, target)
             .await
             .map_err(|error| match error.kind() {
-                revoada_core::error::ErrorKind::NotFound => job.missing(),
+                ErrorKind::NotFound => job.missing(),
                 _ => error,
             }),
     }
@@ -234,7 +250,7 @@ async fn delete(
                 "the resource was expected at revision {expected}, and is at revision {}",
                 got.revision
             );
-            return Err(CliError::new(revoada_core::error::ErrorKind::Conflict, message));
+            return Err(CliError::new(ErrorKind::Conflict, message));
         }
         got.revision
     } else {

@@ -174,8 +174,21 @@ impl ResolvedKind {
         is_core.then(String::new).or_else(|| target::group(&self.kind))
     }
 
-    /// Names the kinds that the cluster has, if this one is not among them.
+    /// Names the commands for the cluster's nodes or its declaration, if the kind means those and no resource has it.
+    pub fn other_commands(&self) -> Option<&'static str> {
+        match self.kind.kind.to_lowercase().as_str() {
+            _ if self.is_there => None,
+            "node" => Some("`revoada status` shows the cluster's nodes, and `revoada remove NODE` removes one"),
+            "cluster" | "clusters" => Some("`revoada get Cluster` prints the cluster's declaration"),
+            _ => None,
+        }
+    }
+
+    /// Names the kinds that the cluster has, if this one is not among them; or the commands that are meant.
     pub fn others(&self) -> Option<String> {
+        if let Some(commands) = self.other_commands() {
+            return Some(commands.to_owned());
+        }
         if self.is_there || self.there.is_empty() {
             return None;
         }
@@ -293,6 +306,17 @@ mod tests {
         resolved
             .map(|resolved| resolved.kind.to_string())
             .map_err(|error| error.failure.message)
+    }
+
+    #[test]
+    fn nodes_that_are_no_resources_lead_to_their_own_commands() {
+        let others = |there: &str| {
+            resolve(&"nodes".parse().unwrap(), vec![there.parse().unwrap()])
+                .unwrap()
+                .others()
+        };
+        assert!(others("ConfigMap").unwrap().contains("`revoada status`"));
+        assert_eq!(others("Node"), None);
     }
 
     #[test]
