@@ -98,7 +98,7 @@ Without arguments, the command measures everything and writes this page.
 
 All nodes and their clients share one machine. A figure in bold misses its goal. [benchmarks.json](benchmarks.json) has each
 figure's day and exact command, and many more figures that have no goal. Figures of different days may come from different
-machines.
+machines. Long tests measure [jobs](jobs.md#figures), [content](content.md#figures) and [the web page](web.md#figures).
 
 "#;
 const OWN_HEAD: &str = "\
