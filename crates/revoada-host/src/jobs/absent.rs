@@ -28,7 +28,8 @@ impl NoJobs {
         _: &str,
         _: &OwnAddress,
         _: MirroredRegistries,
-        _: (Arc<UntrustedNode>, Arc<NodeTransport>),
+        _: Arc<UntrustedNode>,
+        _: Arc<NodeTransport>,
     ) -> Result<Self, BootError> {
         let what = "an untrusted node only runs jobs, which this build does not support".to_owned();
         Err(BootError::Unsupported { what })

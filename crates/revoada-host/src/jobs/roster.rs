@@ -181,7 +181,8 @@ impl NodeJobs {
         region: &str,
         address: &OwnAddress,
         upstreams: super::MirroredRegistries,
-        (node, transport): (Arc<UntrustedNode>, Arc<NodeTransport>),
+        node: Arc<UntrustedNode>,
+        transport: Arc<NodeTransport>,
     ) -> Result<Self, BootError> {
         let place = AgentPlace {
             config,

@@ -101,8 +101,9 @@ pub(super) async fn run(
     let transport = Arc::new(NodeTransport::new(&key, node.clone()).map_err(BootError::Tls)?);
     let (mut tasks, mut handlers, mut jobs) = (JoinSet::new(), BTreeMap::new(), None);
     if let Some(region) = region {
-        let (upstreams, links) = (upstreams(options, &genesis), (node.clone(), transport.clone()));
-        let started = NodeJobs::start_untrusted(config, genesis.digest(), &region, &address, upstreams, links).await?;
+        let (upstreams, node, transport) = (upstreams(options, &genesis), node.clone(), transport.clone());
+        let started =
+            NodeJobs::start_untrusted(config, genesis.digest(), &region, &address, upstreams, node, transport).await?;
         #[cfg(all(feature = "content", feature = "jobs"))]
         tasks.spawn_boxed(crate::content::forward_registry(
             options,
