@@ -11,7 +11,7 @@
 //! | the same, with all plain digests made to fit | `signature` at that block |
 //! | a block re-signed by somebody else under the proposer's name | `signature` |
 //! | a block made and signed by a stranger, or by a node that was evicted before | `untrusted-key` |
-//! | a block made anew by a trusted node alone | `witness` at it and `parent` behind it |
+//! | a block rebuilt by a trusted node alone | `witness` at it and `parent` behind it |
 //! | a co-signature by a stranger | `untrusted-key` |
 //! | a co-signature that is wrong, or none where one is due | `witness` |
 //! | a block taken out | `gap` |

@@ -17,7 +17,7 @@ pub const ETCD_TURN: Duration = Duration::from_millis(100);
 /// Time limit for one write; an etcd without a majority answers after 7 seconds by itself.
 pub const ETCD_WRITE_MAX: Duration = Duration::from_secs(10);
 /// Time limit for the watch to deliver a write that etcd has confirmed.
-pub const ETCD_TOLD_MAX: Duration = Duration::from_secs(10);
+pub const ETCD_WATCH_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Time limit for the first contact with the other system, if the backend may also open without it.
 pub const FIRST_CONTACT_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of simultaneous deletions in a restore; each may have to wait for its resource to stop.
@@ -111,7 +111,7 @@ pub const KUBE_RESUME_MAX: Duration = Duration::from_secs(1);
 /// Interval of probes of an API server, and so about the maximum age of the mirror.
 pub const KUBE_PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for the watch to deliver a write that the API server has confirmed.
-pub const KUBE_TOLD_MAX: Duration = Duration::from_secs(10);
+pub const KUBE_WATCH_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Time limit for a deletion, in addition to the object's grace period; after it the caller learns what the deletion
 /// waits for.
 pub const KUBE_DELETE_MAX: Duration = Duration::from_secs(20);

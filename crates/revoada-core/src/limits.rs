@@ -405,17 +405,17 @@ pub const CURRENT_STATE_MS: u64 = 250;
 /// Interval at which a watcher on a node without news checks that the node still receives the log, in milliseconds.
 pub const LEFT_OUT_LOOK_MS: u64 = 3_000;
 /// Timeout for a request that is forwarded to the leader, in milliseconds.
-pub const WISH_MS_MAX: u64 = 10_000;
+pub const ROLE_REQUEST_MS_MAX: u64 = 10_000;
 /// The longest time that the leader retries a request whose obstacle passes by itself (nodes that it has not heard from
 /// yet), in milliseconds.
-pub const WISH_SETTLE_MS_MAX: u64 = 5_000;
+pub const ROLE_REQUEST_SETTLE_MS_MAX: u64 = 5_000;
 /// The longest time that a client may wait until its request is carried out, in milliseconds.
-pub const WISH_WAIT_MS_MAX: u64 = 120_000;
+pub const ROLE_REQUEST_WAIT_MS_MAX: u64 = 120_000;
 /// A client stops waiting for the desired topology after the leader has had nothing to do about it for this long, in
 /// milliseconds.
 pub const STUCK_MS: u64 = 2_000;
 /// Interval at which the progress of such a request is checked, in milliseconds.
-pub const WISH_POLL_MS: u64 = 50;
+pub const ROLE_REQUEST_POLL_MS: u64 = 50;
 /// Maximum number of connections that the control socket serves at once, and of those of the HTTP API on TCP. A further
 /// one takes the place of an idle one, or waits.
 pub const CONNECTIONS_MAX: usize = 1_024;
@@ -588,7 +588,7 @@ pub const PROGRAM_WORDS_BYTES_MAX: usize = 300;
 /// The largest default quota of a Kubernetes cluster's objects, in bytes; etcd recommends no more.
 pub const KUBERNETES_QUOTA_BYTES_MAX: u64 = 8 << 30;
 /// Percentage of the quota from which on a warning is shown.
-pub const QUOTA_TOLD_PERCENT: u64 = 80;
+pub const QUOTA_WARNING_PERCENT: u64 = 80;
 /// Percentage of the quota below which puts are accepted again without an operator, where that is enabled.
 pub const QUOTA_FREE_PERCENT: u64 = 90;
 /// Interval at which the quota is checked.

@@ -15,7 +15,7 @@ use revoada_core::genesis::Genesis;
 use revoada_mesh::keyspace::{RAFT_CAPABILITIES, RaftKeyspace, WallClock};
 use revoada_net::task;
 use revoada_node::AuditPages;
-use revoada_node::backend_health::heard;
+use revoada_node::backend_health::check_reachability;
 use revoada_node::features::{NodeFeature, NodeFeatures};
 use revoada_store::audit::{AuditLog, AuditedBackend, CHANGES_LOG_FOLDER, FULL_LOG_FILE, read_page};
 use revoada_store::{FolderBackend, FolderConfig, KeyspaceBackend, MemoryBackend, StoreBackend};
@@ -104,7 +104,7 @@ pub(crate) async fn open(
         None => open_declared(options, genesis, keyspace).await?,
     };
     if declaration.backend().kind().is_foreign() {
-        let seen = heard(&*opened.store).await;
+        let seen = check_reachability(&*opened.store).await;
         if !seen.ok {
             tracing::warn!(
                 backend = seen.name,

@@ -260,7 +260,7 @@ impl<R: Runtime> RaftGroup for NodeRaftGroup<R> {
 
     async fn change(&self, change: GroupChange) -> Result<GroupChanged, GroupChangeError> {
         let Some(by_name) = &self.by_name else {
-            return self.wish(change).await;
+            return self.request_role(change).await;
         };
         let asked = RosterChangeRequest {
             change,

@@ -27,7 +27,7 @@ pub(super) fn routes() -> Router<Arc<KubernetesHost>> {
 }
 
 async fn status(State(host): State<Arc<KubernetesHost>>) -> Response {
-    told(&host)
+    status_response(&host)
 }
 
 async fn change(State(host): State<Arc<KubernetesHost>>, Query(wanted): Query<CertsWanted>) -> Response {
@@ -40,7 +40,7 @@ async fn change(State(host): State<Arc<KubernetesHost>>, Query(wanted): Query<Ce
         return refused(ErrorKind::Invalid, &message);
     }
     match keeper::begin_change(&host.consensus, &host.key, half, host.now()).await {
-        Ok(()) => told(&host),
+        Ok(()) => status_response(&host),
         Err(error @ BeginError::Keys(KeysError::Changing)) => refused(ErrorKind::Conflict, &error.to_string()),
         Err(BeginError::Keep(KeepError::Replace(ReplaceValueError::Propose(ProposeError::OutcomeUnknown(why))))) => {
             refused(ErrorKind::OutcomeUnknown, &why)
@@ -49,7 +49,7 @@ async fn change(State(host): State<Arc<KubernetesHost>>, Query(wanted): Query<Ce
     }
 }
 
-fn told(host: &KubernetesHost) -> Response {
+fn status_response(host: &KubernetesHost) -> Response {
     match keeper::keys(host).and_then(|keys| certs_status(host, &keys)) {
         Ok(status) => Json(status).into_response(),
         Err(error) => refused(ErrorKind::Unavailable, &error.to_string()),

@@ -144,7 +144,7 @@ impl KubernetesHost {
     }
 
     /// Deletes the files on a node outside of the control plane.
-    pub(super) fn take_away(&self, supplies: &mut ControlPlaneFiles) {
+    pub(super) fn delete_files(&self, supplies: &mut ControlPlaneFiles) {
         let were_used = supplies.files.take().is_some();
         if !supplies.may_lie || !were_used && !supplies.retry.is_due() {
             return;

@@ -244,11 +244,15 @@ pub(super) fn tell<R: Runtime>(consensus: &Consensus<R>, cache: &BootstrapCreden
     let told = to
         .try_into()
         .ok()
-        .map(|to| told(consensus, cache, NodeId::from_bytes(to)));
+        .map(|to| update_for(consensus, cache, NodeId::from_bytes(to)));
     serde_json::to_vec(&told).expect("addresses have ids as keys").into()
 }
 
-fn told<R: Runtime>(consensus: &Consensus<R>, cache: &BootstrapCredentialsCache, to: NodeId) -> KubernetesNodeUpdate {
+fn update_for<R: Runtime>(
+    consensus: &Consensus<R>,
+    cache: &BootstrapCredentialsCache,
+    to: NodeId,
+) -> KubernetesNodeUpdate {
     let admissions = cache.read(consensus);
     let admission = admissions.and_then(|found| Some((found.revision, found.value.ok()?.sealed.for_node(to))));
     let addresses = consensus.read(|state| {
@@ -288,7 +292,7 @@ fn ask<R: Runtime>(
 ) -> BoxFuture<'static, Option<KubernetesNodeUpdate>> {
     Box::pin(async move {
         if consensus.view().leads {
-            return Some(told(&consensus, &cache, me));
+            return Some(update_for(&consensus, &cache, me));
         }
         let limit = Duration::from_millis(limits::STATUS_MS_MAX);
         let me = Bytes::copy_from_slice(me.as_bytes());

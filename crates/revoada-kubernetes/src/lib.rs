@@ -418,7 +418,7 @@ impl KubernetesHost {
             runs.programs.retain(|_, program| !program.has_stopped());
         }
         self.told.lock().clear();
-        self.take_away(&mut runs.supplies);
+        self.delete_files(&mut runs.supplies);
     }
 
     fn look(
@@ -429,7 +429,7 @@ impl KubernetesHost {
     ) {
         runs.programs.retain(|_, program| !program.has_stopped());
         self.learn_version();
-        let mut programs = self.told_by_others();
+        let mut programs = self.reported_by_others();
         programs.insert(
             self.me,
             self.seen(runs).into_iter().chain(runs.machine.seen()).collect(),
@@ -463,7 +463,7 @@ impl KubernetesHost {
         }
         let runs_none = wanted.values().all(|wanted| *wanted == ComponentAction::Stops) && runs.programs.is_empty();
         if runs_none {
-            self.take_away(&mut runs.supplies);
+            self.delete_files(&mut runs.supplies);
         }
         self.renew(&mut runs.supplies);
         runs.machine.look(self, &sight);
@@ -498,7 +498,7 @@ impl KubernetesHost {
 
     /// Returns the components on all live nodes, this one included.
     fn programs_of_all(&self) -> BTreeMap<NodeId, Vec<ProgramSeen>> {
-        let mut programs = self.told_by_others();
+        let mut programs = self.reported_by_others();
         programs.insert(self.me, self.told.lock().clone());
         programs
     }
@@ -509,7 +509,7 @@ impl KubernetesHost {
         !programs.values().flatten().any(ProgramSeen::takes_its_turn)
     }
 
-    fn told_by_others(&self) -> BTreeMap<NodeId, Vec<ProgramSeen>> {
+    fn reported_by_others(&self) -> BTreeMap<NodeId, Vec<ProgramSeen>> {
         let view = self.view.borrow();
         let living = view.iter().filter(|(_, peer)| peer.membership != MemberLiveness::Dead);
         let told = living.map(|(id, peer)| {

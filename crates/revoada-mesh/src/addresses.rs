@@ -259,7 +259,7 @@ impl AddressBook {
     /// Stores the address in the facts that gossip has of a process of `node`, if it is signed. Returns the generation
     /// of the process: the given one, or a higher one above which it has continued because of a restored disk or a
     /// wrong clock.
-    pub fn heard(&self, node: NodeId, facts: &NodeFacts, generation: u64) -> u64 {
+    pub fn store_from_gossip(&self, node: NodeId, facts: &NodeFacts, generation: u64) -> u64 {
         let Some(announced) = &facts.address else {
             return generation;
         };
@@ -329,7 +329,7 @@ impl AddressBook {
 
     /// Updates the leader from the facts of `node`: stores it if it reports to lead and no other node does in a later
     /// term, and removes it if it no longer `lives`.
-    pub fn told_that_it_leads(&self, node: NodeId, facts: &NodeFacts, lives: bool) {
+    pub fn update_leader(&self, node: NodeId, facts: &NodeFacts, lives: bool) {
         let mut leader = self.leader.write();
         if !lives {
             leader.take_if(|(_, leader)| *leader == node);

@@ -145,7 +145,7 @@ impl<R: Runtime> RaftKeyspace<R> {
         match view.leads {
             true if view.voters.len() == 1 => Some(Duration::ZERO),
             true => view.quorum_answered,
-            false => Some(self.consensus.heard_leader()),
+            false => Some(self.consensus.leader_silence()),
         }
     }
 
@@ -392,7 +392,7 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
         let since_leader = if view.leads {
             view.quorum_answered
         } else {
-            Some(self.consensus.heard_leader())
+            Some(self.consensus.leader_silence())
         };
         since_leader.map_or(0, |since| since.as_millis() as u64)
     }

@@ -26,9 +26,7 @@ use async_trait::async_trait;
 use revoada_attest::{NodeId, TrustedKeys};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
-use revoada_core::policy::{
-    OperatorRequest as PolicyWish, OperatorRequestKind, OperatorRequestRefused, survives, voters_declared,
-};
+use revoada_core::policy::{OperatorRequest, OperatorRequestKind, OperatorRequestRefused, survives, voters_declared};
 use revoada_core::roles::{MemberLiveness, NodeState, RoleNote};
 use revoada_core::{Digest, FeatureLevel, Role, machine::ReplicatedState as Machine};
 use revoada_mesh::consensus::peers::PeerLinks;
@@ -50,7 +48,7 @@ use tokio::sync::watch;
 
 use crate::api_token;
 use crate::backend_health::BackendHealthCache;
-use crate::driver::{Driver, NamedMember, StepError, WishError};
+use crate::driver::{Driver, GrantError, NamedMember, StepError};
 use crate::events::StoredEvents;
 use crate::features::NodeFeatures;
 use crate::joining::directory::StoredDirectory;
@@ -60,7 +58,7 @@ use crate::redeclared::AGAIN;
 use crate::roster;
 use crate::upgrade;
 
-const WISH: u8 = EXTRA_VERBS;
+const ROLE_REQUEST: u8 = EXTRA_VERBS;
 const STATUS: u8 = EXTRA_VERBS + 1;
 const SHAPE: u8 = EXTRA_VERBS + 2;
 pub(crate) const ROSTER: u8 = EXTRA_VERBS + 3;
@@ -155,20 +153,20 @@ enum RoleRequestAnswer {
     /// Nothing to do, because the node is in the requested state already. The text explains that.
     Already(String),
     Refused {
-        kind: FateKind,
+        kind: RefusalKind,
         why: String,
     },
 }
 
 #[derive(Serialize, Deserialize, Clone, Copy)]
-enum FateKind {
+enum RefusalKind {
     Unknown,
     Refused,
     Unavailable,
     OutcomeUnknown,
 }
 
-impl From<&ProposeError> for FateKind {
+impl From<&ProposeError> for RefusalKind {
     fn from(error: &ProposeError) -> Self {
         match error {
             ProposeError::OutcomeUnknown(_) => Self::OutcomeUnknown,
@@ -224,20 +222,24 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
             }
             if verb == ROSTER {
                 let unread = |error: serde_json::Error| Err(GroupChangeError::Invalid(error.to_string()));
-                let fate = match serde_json::from_slice(&body) {
+                let answer = match serde_json::from_slice(&body) {
                     Ok(ask) => roster::decide(&driver, ask).await,
                     Err(error) => unread(error),
                 };
-                return serde_json::to_vec(&fate).expect("a fate has string keys only").into();
+                return serde_json::to_vec(&answer)
+                    .expect("an answer has string keys only")
+                    .into();
             }
-            let fate = match serde_json::from_slice::<ForwardedRoleRequest>(&body) {
-                Ok(asked) if verb == WISH => grant(&driver, asked.node, asked.wish, asked.user).await,
+            let answer = match serde_json::from_slice::<ForwardedRoleRequest>(&body) {
+                Ok(asked) if verb == ROLE_REQUEST => grant(&driver, asked.node, asked.wish, asked.user).await,
                 _ => RoleRequestAnswer::Refused {
-                    kind: FateKind::Refused,
+                    kind: RefusalKind::Refused,
                     why: "the leader does not support this request".into(),
                 },
             };
-            serde_json::to_vec(&fate).expect("a fate has string keys only").into()
+            serde_json::to_vec(&answer)
+                .expect("an answer has string keys only")
+                .into()
         })
     })
 }
@@ -258,7 +260,7 @@ async fn grant<R: Runtime>(
     };
     if !driver.consensus.view().leads {
         return RoleRequestAnswer::Refused {
-            kind: FateKind::Unavailable,
+            kind: RefusalKind::Unavailable,
             why: "this node no longer leads".to_owned(),
         };
     }
@@ -266,56 +268,56 @@ async fn grant<R: Runtime>(
     let level = driver.consensus.read(|state| state.feature_level());
     if wish == RoleRequest::Remove && level < FeatureLevel::JOINS {
         let why = "nodes of an older version could not read that: run `revoada upgrade finish` first";
-        return refused(FateKind::Refused, why.to_owned());
+        return refused(RefusalKind::Refused, why.to_owned());
     }
     if wish == RoleRequest::Remove
         && let Some(why) = lacks_quorum(driver).await
     {
-        return refused(FateKind::Unavailable, why);
+        return refused(RefusalKind::Unavailable, why);
     }
-    let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::WISH_SETTLE_MS_MAX);
+    let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::ROLE_REQUEST_SETTLE_MS_MAX);
     let granted = loop {
-        let asked = PolicyWish { node, kind };
+        let asked = OperatorRequest { node, kind };
         let granted = match wish {
             RoleRequest::MayDrain => driver.judge(&asked),
             _ => driver.grant(asked, user.clone()).await,
         };
         match granted {
-            Err(WishError::Refused(error)) if error.is_passing() && InstantOf::<R>::now() < deadline => {
-                R::sleep(Duration::from_millis(limits::WISH_POLL_MS)).await;
+            Err(GrantError::Refused(error)) if error.is_passing() && InstantOf::<R>::now() < deadline => {
+                R::sleep(Duration::from_millis(limits::ROLE_REQUEST_POLL_MS)).await;
             }
             granted => break granted,
         }
     };
     match granted {
         Ok(block) => RoleRequestAnswer::Granted(block),
-        Err(WishError::Refused(error)) if error.kind() == ErrorKind::Unavailable => {
-            refused(FateKind::Unavailable, error.to_string())
+        Err(GrantError::Refused(error)) if error.kind() == ErrorKind::Unavailable => {
+            refused(RefusalKind::Unavailable, error.to_string())
         }
-        Err(WishError::Refused(error @ OperatorRequestRefused::UnknownNode { .. })) => {
-            refused(FateKind::Unknown, error.to_string())
+        Err(GrantError::Refused(error @ OperatorRequestRefused::UnknownNode { .. })) => {
+            refused(RefusalKind::Unknown, error.to_string())
         }
         // A repeated request succeeds, because the first answer may have been lost.
-        Err(WishError::Refused(
+        Err(GrantError::Refused(
             error @ (OperatorRequestRefused::AlreadySo { .. } | OperatorRequestRefused::NothingToRestore { .. }),
         )) => RoleRequestAnswer::Already(error.to_string()),
-        Err(WishError::Refused(error)) => refused(FateKind::Refused, error.to_string()),
-        Err(WishError::Step(StepError::Propose(error))) => refused((&error).into(), error.to_string()),
-        Err(WishError::Step(error)) => refused(FateKind::Unavailable, error.to_string()),
+        Err(GrantError::Refused(error)) => refused(RefusalKind::Refused, error.to_string()),
+        Err(GrantError::Step(StepError::Propose(error))) => refused((&error).into(), error.to_string()),
+        Err(GrantError::Step(error)) => refused(RefusalKind::Unavailable, error.to_string()),
     }
 }
 
 /// Converts the leader's refusal to an error for the operator.
-fn refused(kind: FateKind, (node, name): (&str, String), wanted: &'static str, why: String) -> AdminError {
+fn refused(kind: RefusalKind, (node, name): (&str, String), wanted: &'static str, why: String) -> AdminError {
     match kind {
-        FateKind::Unknown => AdminError::UnknownNode { node: node.to_owned() },
-        FateKind::Refused => AdminError::Refused {
+        RefusalKind::Unknown => AdminError::UnknownNode { node: node.to_owned() },
+        RefusalKind::Refused => AdminError::Refused {
             node: name,
             wanted,
             why,
         },
-        FateKind::Unavailable => Unavailable::new(why).into(),
-        FateKind::OutcomeUnknown => OutcomeUnknown::new(why).into(),
+        RefusalKind::Unavailable => Unavailable::new(why).into(),
+        RefusalKind::OutcomeUnknown => OutcomeUnknown::new(why).into(),
     }
 }
 
@@ -398,7 +400,7 @@ impl<R: Runtime> NodeAdmin<R> {
                 QuorumState::NoQuorum
             }
             _ if !raft.leads
-                && driver.consensus.heard_leader() > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX) =>
+                && driver.consensus.leader_silence() > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX) =>
             {
                 QuorumState::NoQuorum
             }
@@ -425,7 +427,9 @@ impl<R: Runtime> NodeAdmin<R> {
             }
             let peer = view.get(&id);
             let facts = if me { Some(&mine) } else { peer.map(|peer| &*peer.facts) };
-            let unheard_since = driver.lost_unheard(&id, &raft).filter(|_| !me && peer.is_none());
+            let unheard_since = driver
+                .unreported_down_since(&id, &raft)
+                .filter(|_| !me && peer.is_none());
             let membership = match (me, peer) {
                 (true, _) => MemberLiveness::Alive,
                 (false, Some(peer)) if peer.membership == MemberLiveness::Alive && silent.contains(&id) => {

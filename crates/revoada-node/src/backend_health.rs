@@ -15,7 +15,7 @@ use tokio::sync::watch;
 const OF_HEARING: [&str; 3] = ["reads", "mirror", "machine"];
 
 /// Checks if the external system is reachable, and returns the result as one check with the backend's name.
-pub async fn heard(store: &dyn StoreBackend) -> HealthCheck {
+pub async fn check_reachability(store: &dyn StoreBackend) -> HealthCheck {
     summary(store.name(), &store.health().await.checks)
 }
 
@@ -54,7 +54,7 @@ impl BackendHealthCache {
         if !self.is_looking.swap(true, Ordering::Relaxed) {
             let (seen, store) = (Arc::clone(self), Arc::clone(store));
             R::detach(async move {
-                let check = heard(&*store).await;
+                let check = check_reachability(&*store).await;
                 seen.last.send_replace(Some(check));
                 seen.is_looking.store(false, Ordering::Relaxed);
             });

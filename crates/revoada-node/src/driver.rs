@@ -304,7 +304,7 @@ impl<R: Runtime> Driver<R> {
         membership.insert(self.me, seen);
         for id in raft.voters.iter().chain(&raft.learners).chain(roles.nodes.keys()) {
             if !membership.contains_key(id)
-                && let Some(since) = self.lost_unheard(id, &raft)
+                && let Some(since) = self.unreported_down_since(id, &raft)
             {
                 let seen = NodeObservation {
                     membership: MemberLiveness::Dead,
@@ -371,7 +371,7 @@ impl<R: Runtime> Driver<R> {
     ///
     /// The usual silence counts on a leader only, and from the start of its leadership, because only a leader contacts
     /// all nodes.
-    pub fn lost_unheard(&self, id: &NodeId, raft: &RaftView) -> Option<InstantOf<R>> {
+    pub fn unreported_down_since(&self, id: &NodeId, raft: &RaftView) -> Option<InstantOf<R>> {
         let now = InstantOf::<R>::now();
         let answered = raft.answered.get(id).map(|ago| now - *ago);
         let spoke = self.spoke.lock();
@@ -430,7 +430,7 @@ impl<R: Runtime> Driver<R> {
         self.declared.get(&self.consensus)
     }
 
-    /// Returns the wish of this declaration, which is the one in force.
+    /// Returns the desired roles of this declaration, which is the one in force.
     pub fn intent<'a>(&self, declaration: &'a ClusterDeclaration) -> RoleIntent<'a> {
         let (strategy, face) = (declaration.strategy(), declaration.face());
         RoleIntent {
@@ -598,21 +598,21 @@ impl<R: Runtime> Driver<R> {
     }
 
     /// Checks if an operator's request would be granted now. It changes nothing, so it never returns a block.
-    pub fn judge(&self, wish: &OperatorRequest) -> Result<Option<u64>, WishError> {
+    pub fn judge(&self, wish: &OperatorRequest) -> Result<Option<u64>, GrantError> {
         let admissible = admissible(
             wish,
             &self.observe(),
             &self.intent(&self.declaration()),
             (self.clock_ms)(),
         );
-        admissible.map(|_| None).map_err(WishError::Refused)
+        admissible.map(|_| None).map_err(GrantError::Refused)
     }
 
     /// Executes an operator's request, or returns the reason for refusing it. Returns the index of the first block that
     /// it committed, if any. The blocks name `user`; below feature level 4 only those that are committed at once.
-    pub async fn grant(&self, wish: OperatorRequest, user: Option<String>) -> Result<Option<u64>, WishError> {
+    pub async fn grant(&self, wish: OperatorRequest, user: Option<String>) -> Result<Option<u64>, GrantError> {
         let _acting = self.acting.lock().await;
-        let term = self.acts_in().map_err(WishError::Step)?;
+        let term = self.acts_in().map_err(GrantError::Step)?;
         let mut observed = self.observe();
         let node = wish.node;
         let is_other_user = observed
@@ -623,10 +623,10 @@ impl<R: Runtime> Driver<R> {
         // The policy refuses a request for a node that is no member.
         drop(observed.roles.apply_note(&requester));
         let mut steps = admissible(&wish, &observed, &self.intent(&self.declaration()), (self.clock_ms)())
-            .map_err(WishError::Refused)?;
+            .map_err(GrantError::Refused)?;
         if self.consensus.read(|state| state.feature_level()) >= FeatureLevel::USERS {
             if is_other_user {
-                self.note(requester).await.map_err(WishError::Step)?;
+                self.note(requester).await.map_err(GrantError::Step)?;
             }
             if wish.kind == OperatorRequestKind::Drain {
                 steps.extend(observed.roles.get(&node).and_then(recorded_drain).map(PlanStep::Commit));
@@ -651,7 +651,7 @@ impl<R: Runtime> Driver<R> {
             };
             match done {
                 // Only the first step decides about the request; the next plan does the rest.
-                Err(error) if number == 0 => return Err(WishError::Step(error)),
+                Err(error) if number == 0 => return Err(GrantError::Step(error)),
                 Err(error) => {
                     tracing::info!(error = &error as &dyn std::error::Error, "a step was not done");
                     break;
@@ -727,7 +727,7 @@ fn compaction(keyspace: &revoada_core::keyspace::KeyspaceView) -> Option<u64> {
 
 /// An operator's request was not executed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum WishError {
+pub(crate) enum GrantError {
     /// The policy does not allow it.
     #[error(transparent)]
     Refused(revoada_core::policy::OperatorRequestRefused),

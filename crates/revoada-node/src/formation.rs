@@ -44,7 +44,7 @@ pub(crate) async fn run<R: Runtime>(
 ) {
     let first_voters = genesis.first_voters();
     let majority = genesis.founders().len() / 2 + 1;
-    let vouchers_min = vouchers_min(genesis.founders().len());
+    let confirmations_min = confirmations_min(genesis.founders().len());
     let mut vouchers = BTreeSet::new();
     let patience = Duration::from_millis(limits::FORMATION_PATIENCE_MS);
     let mut few_since = None;
@@ -70,14 +70,14 @@ pub(crate) async fn run<R: Runtime>(
             few_since.get_or_insert(now);
         }
         let waited = few_since.is_some_and(|since| elapsed::<R>(since) >= patience);
-        if waited && vouchers.len() < vouchers_min && !mine.vouched {
+        if waited && vouchers.len() < confirmations_min && !mine.vouched {
             tracing::warn!(
                 "bootstrapping the cluster without all of its initial members: until the missing ones have joined, the \
                  others may take the wiped disk of a member for a new one"
             );
         }
         if !mine.vouched
-            && (vouchers.len() >= vouchers_min || waited)
+            && (vouchers.len() >= confirmations_min || waited)
             && let Err(error) = consensus.vouch().await
         {
             tracing::warn!(%error, "cannot store that other members have confirmed this disk");
@@ -185,7 +185,7 @@ impl BootstrapPause {
 
 /// Returns the number of other initial members that have to confirm a disk. Any two groups of this size have a member
 /// in common.
-const fn vouchers_min(founders: usize) -> usize {
+const fn confirmations_min(founders: usize) -> usize {
     match founders.saturating_sub(1) {
         0 => 0,
         others => others / 2 + 1,

@@ -30,7 +30,7 @@ pub(crate) struct NodeGate<R: Runtime = Tokio> {
     pub address: Arc<OwnAddress>,
     pub book: Arc<AddressBook>,
     pub positions: Arc<PeerPositions<R>>,
-    /// Members that this node was told of when it joined. They may connect until its log has caught up to its own
+    /// Members that this node received when it joined. They may connect until its log has caught up to its own
     /// joining.
     pub acquaintances: BTreeSet<NodeId>,
     /// The members, for a node whose log is older than that.
@@ -84,7 +84,7 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
             term,
             last_index,
             shown: consensus.map(|consensus| consensus.shown()).unwrap_or_default(),
-            your_first_disk: self.positions.first_disk_told(to),
+            your_first_disk: self.positions.durable_first_disk(to),
             announced: Some(announced),
             your_address: self.book.signed(to),
         }
@@ -499,7 +499,7 @@ mod tests {
         assert_eq!(gate.hello(&id(2)).your_first_disk, Some(DISK));
         let positions: PeerPositions =
             PeerPositions::open(Arc::new(SystemFiles::default()), dir.path().join("positions.json"));
-        assert_eq!(positions.first_disk_told(&id(2)), Some(DISK));
+        assert_eq!(positions.durable_first_disk(&id(2)), Some(DISK));
     }
 
     #[test]

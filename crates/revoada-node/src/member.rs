@@ -63,9 +63,9 @@ pub struct MemberOptions {
     pub consensus: ConsensusConfig,
     /// The time, in milliseconds since 1970.
     pub clock_ms: WallClock,
-    /// Members that it was told of when it joined. They may connect until it knows the committed member list.
+    /// Members that it received when it joined. They may connect until it knows the committed member list.
     pub acquaintances: BTreeSet<NodeId>,
-    /// The members, as others have told it.
+    /// The members, as other nodes have reported them.
     pub directory: Arc<StoredDirectory>,
 }
 

@@ -129,7 +129,7 @@ impl<R: Runtime> PeerPositions<R> {
     }
 
     /// Returns the first disk of an initial member once it is durable here.
-    pub fn first_disk_told(&self, node: &NodeId) -> Option<DiskId> {
+    pub fn durable_first_disk(&self, node: &NodeId) -> Option<DiskId> {
         self.known.lock().told.get(node).copied()
     }
 

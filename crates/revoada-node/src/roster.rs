@@ -48,11 +48,11 @@ pub async fn ask<R: Runtime>(access: &RosterAccess<R>, ask: RosterChangeRequest)
         return decide(driver, ask).await;
     }
     let body = serde_json::to_vec(&ask).map_err(|error| GroupChangeError::Invalid(error.to_string()))?;
-    let limit = Duration::from_millis(limits::WISH_MS_MAX);
+    let limit = Duration::from_millis(limits::ROLE_REQUEST_MS_MAX);
     let answer = consensus.ask_leader(ROSTER, Bytes::from(body), limit).await?;
-    let fate: RosterChangeResult = serde_json::from_slice(&answer)
+    let answer: RosterChangeResult = serde_json::from_slice(&answer)
         .map_err(|error| GroupChangeError::OutcomeUnknown(format!("the leader's answer cannot be read: {error}")))?;
-    let id = fate?;
+    let id = answer?;
     consensus
         .newest()
         .await

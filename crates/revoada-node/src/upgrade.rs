@@ -1,6 +1,6 @@
 //! Upgrades: which feature level each member has announced, and when the cluster may raise its own.
 //!
-//! Gossip tells what runs now and is forgotten with the processes that heard it. So each announcement is committed as
+//! Gossip reports the running versions, and is lost with the processes that received it. So each announcement is committed as
 //! well, under a key of its own, and a member that is down counts by the program it ran last. Programs without levels
 //! apply such a key like any other. Rejected: asking all members when an operator finishes the upgrade. One that is down
 //! does not answer, and would start again with a log that it cannot read.
@@ -28,7 +28,7 @@ struct VersionAnnouncement {
     /// The highest feature level that it supports.
     level: u32,
     version: String,
-    /// When its process started, by its own clock: gossip may still tell of the process before it.
+    /// When its process started, by its own clock: gossip may still report the process before it.
     started_ms: u64,
 }
 
@@ -41,7 +41,7 @@ impl VersionAnnouncement {
         }
     }
 
-    /// The newer of what gossip tells of a node and what is committed for it.
+    /// Returns the newer of a node's announcements: that in gossip, or the committed one.
     fn newest(state: &ReplicatedState, node: &NodeId, told: Option<Self>) -> Option<Self> {
         let committed = Self::committed(state, node);
         [committed, told].into_iter().flatten().max_by_key(|one| one.started_ms)

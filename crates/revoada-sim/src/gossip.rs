@@ -266,14 +266,14 @@ async fn look(
                 if id == state.id {
                     continue;
                 }
-                let generation = book.heard(id, facts, known.generation);
+                let generation = book.store_from_gossip(id, facts, known.generation);
                 if peer.as_ref().is_some_and(|peer| peer.generation > generation) {
                     continue;
                 }
                 detector.saw(id, generation, known.heartbeat, now);
                 let membership = detector.judge(&id, now);
                 let Some(address) = book.address(&id) else { continue };
-                book.told_that_it_leads(id, facts, membership != MemberLiveness::Dead);
+                book.update_leader(id, facts, membership != MemberLiveness::Dead);
                 let since = match &peer {
                     Some(peer) if peer.membership == membership => peer.since,
                     _ => now,

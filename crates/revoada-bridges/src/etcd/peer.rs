@@ -26,7 +26,7 @@ use super::client::is_about_token;
 use super::follow::{FollowedEtcd, signed, unsigned};
 use super::refusal::{WriteSubject, is_not_begun, refusal};
 use crate::bridge::{BridgePeer, BridgeWriteOptions};
-use crate::limits::{ETCD_TOLD_MAX, ETCD_WRITE_MAX};
+use crate::limits::{ETCD_WATCH_DELAY_MAX, ETCD_WRITE_MAX};
 
 /// Capabilities of every etcd behind a mirror.
 const CAPABILITIES: Capabilities = Capabilities::of(&[
@@ -102,14 +102,14 @@ impl EtcdPeer {
         let mut heard = self.followed.heard.subscribe();
         let revision = unsigned(revision);
         let there = heard.wait_for(|heard| heard.revision >= revision || heard.history != history);
-        match timeout(ETCD_TOLD_MAX, there).await {
+        match timeout(ETCD_WATCH_DELAY_MAX, there).await {
             Ok(Ok(heard)) if heard.history == history => Ok(revision + heard.above),
             Ok(_) => Err(StoreError::outcome_unknown(format_args!(
                 "{what} was written at etcd's revision {revision}, and etcd was restored since"
             ))),
             Err(_) => Err(StoreError::outcome_unknown(format_args!(
                 "{what} was written at etcd's revision {revision}, but the watch did not report it within {} s",
-                ETCD_TOLD_MAX.as_secs()
+                ETCD_WATCH_DELAY_MAX.as_secs()
             ))),
         }
     }

@@ -28,7 +28,7 @@ use super::follow::FollowedKind;
 use super::kinds::KubeKind;
 use super::mirroring::KubeMirror;
 use super::refusal::{KubeCallError, KubeRefusalReason};
-use crate::limits::{KUBE_DELETE_MAX, KUBE_ESTABLISH_MAX, KUBE_GRACE_MAX, KUBE_TOLD_MAX, RETRY_PAUSE};
+use crate::limits::{KUBE_DELETE_MAX, KUBE_ESTABLISH_MAX, KUBE_GRACE_MAX, KUBE_WATCH_DELAY_MAX, RETRY_PAUSE};
 use crate::{BridgePeer, BridgeWriteOptions};
 
 /// Media types for an object's metadata only, or for the complete object from a server that does not support that.
@@ -71,11 +71,11 @@ impl KubePeer {
 
     /// Waits until the mirror has `version` of the resource, and returns the revision.
     async fn told(&self, followed: &FollowedKind, reference: &ResourceRef, version: u64) -> Result<u64, StoreError> {
-        let told = timeout(KUBE_TOLD_MAX, followed.until(version)).await;
+        let told = timeout(KUBE_WATCH_DELAY_MAX, followed.until(version)).await;
         told.map_err(|_| {
             StoreError::outcome_unknown(format_args!(
                 "{reference} was written as version {version}, but the watch did not report it within {} s",
-                KUBE_TOLD_MAX.as_secs()
+                KUBE_WATCH_DELAY_MAX.as_secs()
             ))
         })?;
         // If the object was deleted since, its revision follows from the server's version.
@@ -92,7 +92,7 @@ impl KubePeer {
             (actual != expected).then_some(actual)
         });
         let reference = reference.clone();
-        match (expected, timeout(KUBE_TOLD_MAX, moved).await) {
+        match (expected, timeout(KUBE_WATCH_DELAY_MAX, moved).await) {
             (None, Ok(Some(revision))) => Some(AlreadyExists { reference, revision }.into()),
             (Some(expected), Ok(actual)) => Some(
                 RevisionConflict {

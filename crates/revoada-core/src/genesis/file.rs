@@ -25,7 +25,7 @@ struct GenesisFile<'a> {
     api_version: &'a str,
     kind: &'a str,
     declaration: &'a ClusterDeclaration,
-    founders: Vec<FounderFile<'a>>,
+    founders: Vec<InitialMemberEntry<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     token_digest: Option<Digest>,
     /// Absent in files of versions without feature levels.
@@ -37,7 +37,7 @@ struct GenesisFile<'a> {
 }
 
 #[derive(Serialize)]
-struct FounderFile<'a> {
+struct InitialMemberEntry<'a> {
     id: &'a NodeId,
     name: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,7 +49,7 @@ struct FounderFile<'a> {
 const WRITABLE: &str = "a genesis is texts, booleans and finite numbers under texts";
 
 fn file(genesis: &Genesis) -> GenesisFile<'_> {
-    let founders = genesis.founders.iter().map(|(id, founder)| FounderFile {
+    let founders = genesis.founders.iter().map(|(id, founder)| InitialMemberEntry {
         id,
         name: &founder.name,
         zone: founder.zone.as_deref(),

@@ -315,7 +315,7 @@ pub struct GroupDeployment {
     pub unhealthy: u32,
 }
 
-/// The scheduler's wish for an allocation.
+/// The desired state of an allocation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DesiredStatus {
@@ -388,7 +388,7 @@ pub struct Allocation {
     pub disk_mb: u64,
     /// Its ports.
     pub ports: Vec<AllocatedPort>,
-    /// The scheduler's wish.
+    /// The state that the scheduler has chosen.
     pub desired: DesiredStatus,
     /// The reason of a stop.
     pub desired_description: String,

@@ -191,7 +191,7 @@ pub struct NodeAffinity {
     pub weight: i32,
 }
 
-/// A wish to spread allocations over the values of an attribute.
+/// A preference to spread allocations over the values of an attribute.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct GroupSpread {

@@ -37,8 +37,8 @@ enum ObservationKind {
     Since(Revision),
 }
 
-fn told(changes: Vec<ObservedKey>, told: ObservationKind) -> Vec<(ObservedKey, ObservationKind)> {
-    changes.into_iter().map(|change| (change, told)).collect()
+fn with_kind(changes: Vec<ObservedKey>, kind: ObservationKind) -> Vec<(ObservedKey, ObservationKind)> {
+    changes.into_iter().map(|change| (change, kind)).collect()
 }
 
 impl KeyspaceView {
@@ -51,7 +51,7 @@ impl KeyspaceView {
     /// [`OperationRefused`] for a key or value that is too large, and for a revision that leaves none above it; then
     /// nothing is recorded.
     pub fn observe(&mut self, at: Revision, changes: Vec<ObservedKey>) -> Result<Revision, OperationRefused> {
-        self.write_down(at, told(changes, ObservationKind::AsItIs))
+        self.write_down(at, with_kind(changes, ObservationKind::AsItIs))
     }
 
     /// Records changes that are reported exactly once, all those of the other system's revision `at`. A put of an
@@ -60,7 +60,7 @@ impl KeyspaceView {
     /// # Errors
     /// As [`Self::observe`].
     pub fn happened(&mut self, at: Revision, changes: Vec<ObservedKey>) -> Result<Revision, OperationRefused> {
-        self.write_down(at, told(changes, ObservationKind::Once))
+        self.write_down(at, with_kind(changes, ObservationKind::Once))
     }
 
     /// As [`Self::observe`], for keys that may have existed before anybody watched: a key that is new here gets the
@@ -96,9 +96,9 @@ impl KeyspaceView {
             revision: at.max(self.revision + 1),
             changes: 0,
         };
-        for (ObservedKey { key, value }, told) in changes {
+        for (ObservedKey { key, value }, kind) in changes {
             let there = self.current.get(key.as_ref()).map(|version| &version.value);
-            match (value, told) {
+            match (value, kind) {
                 (Some(value), ObservationKind::AsItIs | ObservationKind::Since(_)) if there == Some(&value) => {}
                 (Some(value), ObservationKind::Since(since)) if there.is_none() => {
                     self.put_since(&key, value, since, &mut writing)

@@ -108,16 +108,16 @@ impl<'a> PlanDraft<'a> {
             .roles
             .get(node)
             .is_some_and(|record| record.lost_since_ms.is_none());
-        committed && self.is_heard_of(node)
+        committed && self.is_seen_alive(node)
     }
 
     /// It is neither alive nor dead: it has just started, or its messages are late.
-    pub(super) fn is_unheard(&self, node: &NodeId) -> bool {
+    pub(super) fn is_undecided(&self, node: &NodeId) -> bool {
         let seen = self.observed.membership.get(node);
         !self.is_alive(node) && seen.is_none_or(|seen| seen.membership != MemberLiveness::Dead)
     }
 
-    fn is_heard_of(&self, node: &NodeId) -> bool {
+    fn is_seen_alive(&self, node: &NodeId) -> bool {
         let seen = self.observed.membership.get(node);
         *node == self.observed.leader || seen.is_some_and(|seen| seen.membership == MemberLiveness::Alive)
     }
@@ -239,7 +239,7 @@ impl<'a> PlanDraft<'a> {
                     node,
                     at_ms: since_ms.min(self.now_ms),
                 });
-            } else if self.is_heard_of(&node) && record.lost_since_ms.is_some() {
+            } else if self.is_seen_alive(&node) && record.lost_since_ms.is_some() {
                 let excused = self.observed.membership.get(&node).is_some_and(|seen| seen.excused);
                 self.note(RoleNote::Returned {
                     node,
@@ -252,7 +252,7 @@ impl<'a> PlanDraft<'a> {
                 .membership
                 .get(&node)
                 .and_then(|seen| seen.location.as_ref());
-            if let Some(location) = said.filter(|location| self.is_heard_of(&node) && **location != record.location) {
+            if let Some(location) = said.filter(|location| self.is_seen_alive(&node) && **location != record.location) {
                 self.note(RoleNote::Located {
                     node,
                     location: location.clone(),

@@ -14,9 +14,9 @@
 
 mod draft;
 mod follow;
+mod operator_request;
 mod rehearsal;
 mod shape;
-mod wish;
 
 #[cfg(test)]
 mod tests;
@@ -25,9 +25,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_attest::{Digest, NodeId, Transition};
 
+pub use operator_request::{
+    OperatorRequest, OperatorRequestKind, OperatorRequestRefused, admissible, admission, recorded_drain,
+};
 pub use rehearsal::{PlannedNodes, RehearsedStep, RoleRehearsal, rehearse};
 pub use shape::voters_declared;
-pub use wish::{OperatorRequest, OperatorRequestKind, OperatorRequestRefused, admissible, admission, recorded_drain};
 
 use crate::declaration::Placement;
 use crate::roles::{MemberLiveness, NodeLocation, RoleNote, Roles};

@@ -78,7 +78,7 @@ impl ChosenVoters {
     pub(super) fn choose(draft: &PlanDraft<'_>) -> Self {
         let mut choice = VoterChoice::sort(draft);
         choice.fill_places();
-        choice.grant_wishes();
+        choice.grant_promotions();
         choice.drop_surplus();
         choice.spread_again();
         choice.settle()
@@ -282,7 +282,7 @@ impl<'a> VoterChoice<'a> {
 
     /// Grants promotions that operators requested. In a full topology each is an exchange: the last voter in order
     /// leaves, and the leader only if there is no other.
-    fn grant_wishes(&mut self) {
+    fn grant_promotions(&mut self) {
         let draft = self.draft;
         let mut askers = self.candidates();
         askers.retain(|record| wants_in(record));

@@ -191,7 +191,7 @@ impl VersionTrail {
         self.earlier.as_deref().map_or(&[], Vec::as_slice)
     }
 
-    /// Returns true if it tells of nothing but the deletion of its resource.
+    /// Returns true if it records only the deletion of its resource.
     fn is_spent(&self) -> bool {
         self.earlier.is_none() && self.last.action == VersionAction::Deleted
     }

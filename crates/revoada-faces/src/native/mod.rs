@@ -14,7 +14,7 @@
 //! | `GET /v1/kinds` | the kinds of which there are resources |
 //! | `GET` `DELETE /v1/resources/{kind}/{name}` | get, delete |
 //! | `GET /v1/watch/{kind}` | watch, a line per event |
-//! | `POST /v1/nodes/{name}/{wish}` | `promote` `demote` `drain` `quarantine` `restore` `remove` `trust` `excuse` |
+//! | `POST /v1/nodes/{name}/{request}` | `promote` `demote` `drain` `quarantine` `restore` `remove` `trust` `excuse` |
 //! | `POST /v1/contacts` | let this node call another one, whose address no node knows |
 //! | `GET` `POST /v1/join-permits`, `DELETE /v1/join-permits/{id}` | list, create and revoke permits to join |
 //! | `DELETE /v1/join-permits/{id}/nodes` | revoke a permit, and remove the nodes that joined with it |
@@ -162,7 +162,7 @@ impl NativeFace {
                 get(resources::http::get).delete(resources::http::delete),
             )
             .route("/v1/watch/{kind}", get(watching::watch))
-            .route("/v1/nodes/{name}/{wish}", post(operating::wish))
+            .route("/v1/nodes/{name}/{request}", post(operating::request_role))
             .route("/v1/api-token", post(joining::renew_api_token))
             .route("/v1/contacts", post(joining::contact))
             .route("/v1/join-permits", get(joining::list).post(joining::permit))

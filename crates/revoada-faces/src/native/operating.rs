@@ -23,7 +23,7 @@ pub struct RoleRequestParameters {
     wait: QueryFlag,
 }
 
-pub async fn wish(
+pub async fn request_role(
     State(face): State<NativeFace>,
     NativeCaller(caller): NativeCaller,
     PathSegments((node, action)): PathSegments<(String, String)>,

@@ -15,7 +15,7 @@ use super::{NodeRaftGroup, number};
 impl<R: Runtime> NodeRaftGroup<R> {
     /// Makes the operator's request for a change. Returns when the request is committed, which is before the membership
     /// has changed.
-    pub(super) async fn wish(&self, change: GroupChange) -> Result<GroupChanged, GroupChangeError> {
+    pub(super) async fn request_role(&self, change: GroupChange) -> Result<GroupChanged, GroupChangeError> {
         let (node, wish) = match change {
             GroupChange::Promote { id } => (self.node(id)?, RoleRequest::Promote),
             GroupChange::Remove { id } => (self.node(id)?, RoleRequest::Drain),

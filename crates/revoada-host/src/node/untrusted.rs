@@ -1,7 +1,7 @@
 //! The services of an untrusted node: its agent and registry, its port for members, and a control socket for itself alone.
 //!
 //! Nothing else starts: no log, no gossip, no API. Root on the machine is nobody in the cluster, so the control socket
-//! refuses everything that concerns the cluster. Rejected: passing requests on to a member, which would have to believe
+//! refuses everything that concerns the cluster. Rejected: forwarding requests to a member, which would have to trust
 //! this node about who is asking.
 
 use std::collections::BTreeMap;

@@ -41,7 +41,7 @@ pub(super) struct StoredRollout {
 }
 
 /// The last report of a node.
-struct HeardNode {
+struct ReportingNode {
     state: RolloutNodeState,
     /// The time of that report, or the later one from which the leader expects the next.
     since: Instant,
@@ -49,13 +49,13 @@ struct HeardNode {
 
 /// The reports of one term, about one rollout in one direction.
 #[derive(Default)]
-struct HeardReports {
+struct TermReports {
     term: u64,
     rollout: u64,
     is_backward: bool,
     /// The time of the first report of an untrusted node after the end.
     ended: Option<Instant>,
-    nodes: BTreeMap<NodeId, HeardNode>,
+    nodes: BTreeMap<NodeId, ReportingNode>,
 }
 
 /// See the module.
@@ -67,7 +67,7 @@ pub(super) struct RolloutLeader {
     pub woken: Notify,
     admin: Arc<dyn ClusterAdmin>,
     clock_ms: WallClock,
-    heard: Mutex<HeardReports>,
+    heard: Mutex<TermReports>,
     /// There may be something to decide.
     due: Notify,
 }
@@ -179,11 +179,11 @@ impl RolloutLeader {
     }
 
     /// Calls `look` with the reports that count. One from before a rollout was stopped may hide a switch.
-    fn heard<T>(&self, record: &RolloutRecord, look: impl FnOnce(&mut HeardReports) -> T) -> T {
+    fn with_reports<T>(&self, record: &RolloutRecord, look: impl FnOnce(&mut TermReports) -> T) -> T {
         let (term, rollout, is_backward) = (self.consensus.term(), record.release.id, record.phase.is_backward());
         let mut heard = self.heard.lock();
         if (heard.term, heard.rollout, heard.is_backward) != (term, rollout, is_backward) {
-            *heard = HeardReports {
+            *heard = TermReports {
                 term,
                 rollout,
                 is_backward,
@@ -214,11 +214,11 @@ impl RolloutLeader {
             view(node.id, &node.name, RestartRank::Untrusted, is_alive)
         });
         let mut nodes: Vec<RolloutNodeView> = trusted.chain(untrusted).collect();
-        self.heard(record, |heard| {
+        self.with_reports(record, |heard| {
             // Nodes that have left the cluster are dropped.
             let mut before = std::mem::take(&mut heard.nodes);
             for node in &mut nodes {
-                let mut last = before.remove(&node.id).unwrap_or_else(|| HeardNode {
+                let mut last = before.remove(&node.id).unwrap_or_else(|| ReportingNode {
                     state: RolloutNodeState::Unknown,
                     since: Instant::now(),
                 });
@@ -266,8 +266,8 @@ impl RolloutLeader {
             return record.turns.contains(&node);
         };
         let delay = plan::untrusted_delay(record, position, untrusted.nodes().count());
-        let is_due = |heard: &mut HeardReports| heard.ended.get_or_insert_with(Instant::now).elapsed() >= delay;
-        record.phase.has_ended() && self.heard(record, is_due)
+        let is_due = |heard: &mut TermReports| heard.ended.get_or_insert_with(Instant::now).elapsed() >= delay;
+        record.phase.has_ended() && self.with_reports(record, is_due)
     }
 
     /// Notes a node's report, and returns its next step.
@@ -283,7 +283,9 @@ impl RolloutLeader {
             self.due.notify_one();
         }
         let since = Instant::now();
-        self.heard(&record, |heard| heard.nodes.insert(node, HeardNode { state, since }));
+        self.with_reports(&record, |heard| {
+            heard.nodes.insert(node, ReportingNode { state, since })
+        });
         Ok(RolloutOrder { step, pause_ms })
     }
 

@@ -27,7 +27,7 @@ pub(super) struct CredentialsFolder {
     pub api: SocketAddr,
 }
 
-/// The fate of the files that were in the folder before a write.
+/// The state of the files that were in the folder before a write.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum FormerCredentials {
     Kept,

@@ -73,7 +73,7 @@ use machine::{ClusterStateMachine, SharedAppliedState};
 use network::RaftPeerNetwork;
 use peers::{LinkLane, PeerLinks};
 use propose::Proposer;
-use pulse::{HeardLeader, LeaderContact};
+use pulse::{LeaderContact, SharedLeaderContact};
 use read::LinearizableReads;
 use renewals::UncommittedRenewals;
 use seats::VoterSeats;
@@ -213,7 +213,7 @@ pub struct Consensus<R: Runtime = Tokio> {
     keeping: Arc<(DropGuard, SeatListenerGuard)>,
     /// Raft's task has panicked, and so cannot report its end itself.
     gone: Arc<AtomicBool>,
-    heard_leader: HeardLeader<R>,
+    leader_contact: SharedLeaderContact<R>,
     me: NodeId,
     raft: Raft<R>,
     shared: Arc<SharedAppliedState<R>>,
@@ -235,7 +235,7 @@ impl<R: Runtime> Clone for Consensus<R> {
         Self {
             keeping: self.keeping.clone(),
             gone: self.gone.clone(),
-            heard_leader: self.heard_leader.clone(),
+            leader_contact: self.leader_contact.clone(),
             me: self.me,
             raft: self.raft.clone(),
             shared: self.shared.clone(),
@@ -366,7 +366,7 @@ impl<R: Runtime> OpenedConsensus<R> {
         let standing = raft.clone();
         seats.listen(config.id, move |may_stand| standing.runtime_config().elect(may_stand));
         let (stop, uptime) = (CancellationToken::new(), Uptime::begin());
-        let heard_leader = Arc::new(parking_lot::Mutex::new(LeaderContact::nobody()));
+        let leader_contact = Arc::new(parking_lot::Mutex::new(LeaderContact::nobody()));
         let consensus = Consensus {
             me: config.id,
             gone: Arc::default(),
@@ -375,11 +375,11 @@ impl<R: Runtime> OpenedConsensus<R> {
                 raft.clone(),
                 peers.clone(),
                 config.id,
-                heard_leader.clone(),
+                leader_contact.clone(),
                 uptime,
                 shared.clone(),
             ),
-            heard_leader,
+            leader_contact,
             reads: LinearizableReads::start(raft.clone(), peers.clone(), config.id, shared.clone(), uptime),
             peers,
             on_their_way,
@@ -408,7 +408,7 @@ impl<R: Runtime> OpenedConsensus<R> {
         let pulse = pulse::run(
             consensus.raft.clone(),
             config.id,
-            consensus.heard_leader.clone(),
+            consensus.leader_contact.clone(),
             config.heartbeat,
             config.election_timeout,
         );
@@ -521,7 +521,7 @@ impl<R: Runtime> Consensus<R> {
     /// True if this node receives no log entries any more although the others continue: it is neither a voter nor a
     /// standby. Silence alone does not prove that, because without a quorum there are no entries.
     pub async fn is_left_out(&self) -> bool {
-        let silent = self.heard_leader() > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX);
+        let silent = self.leader_silence() > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX);
         silent && !self.view().leads && self.reads.is_left_out().await
     }
 
@@ -652,7 +652,7 @@ impl<R: Runtime> Consensus<R> {
         let served = network::RaftRequestServer {
             raft: self.raft.clone(),
             checkpoints: self.checkpoints.clone(),
-            heard_leader: self.heard_leader.clone(),
+            leader_contact: self.leader_contact.clone(),
             id: self.me,
             seats: self.log.seats().clone(),
         };
@@ -684,7 +684,7 @@ impl<R: Runtime> Consensus<R> {
 
     /// Returns the leader that this node knows, even if this node is in no membership.
     pub fn leader(&self) -> Option<NodeId> {
-        propose::leader(&self.raft, self.me, self.peers.book(), &self.heard_leader)
+        propose::leader(&self.raft, self.me, self.peers.book(), &self.leader_contact)
     }
 
     /// Sends the leader a request that does not belong to consensus; `verb` is at least [`EXTRA_VERBS`].
@@ -738,8 +738,8 @@ impl<R: Runtime> Consensus<R> {
     }
 
     /// Returns the time since this node last heard from a leader or, if it never did, since it started.
-    pub fn heard_leader(&self) -> Duration {
-        elapsed::<R>(self.heard_leader.lock().at)
+    pub fn leader_silence(&self) -> Duration {
+        elapsed::<R>(self.leader_contact.lock().at)
     }
 
     /// Returns the counters of the log.

@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 use super::appending::{AppendStream, AppendStreamParts, InFlight, OnTheirWay};
 use super::checkpoint::{CheckpointFile, CheckpointFileError, CheckpointFolder};
 use super::peers::{LinkError, LinkLane, PeerLinks};
-use super::pulse::HeardLeader;
+use super::pulse::SharedLeaderContact;
 use super::seats::VoterSeats;
 use super::types::{
     AppendEntriesRequest, Raft, RaftMember, RaftSnapshot, RaftTypes, RpcError, SnapshotMeta, StreamAppendResult, Vote,
@@ -168,7 +168,7 @@ impl<R: Runtime> RaftPeerClient<R> {
             .link(self.target, lane, limit)
             .await
             .map_err(|error| unreachable(&error))?;
-        if let Err(error) = self.heard(&link) {
+        if let Err(error) = self.require_voting_disk(&link) {
             // On a new connection the node may present another disk, or this one may be allowed to vote by then.
             self.peers.close(self.target, lane).await;
             return Err(error);
@@ -178,7 +178,7 @@ impl<R: Runtime> RaftPeerClient<R> {
 
     /// Returns an error if the target's answers on this link do not count now, because it presents another disk than
     /// the one that votes.
-    fn heard(&self, link: &NodeLink<R>) -> Result<(), RpcError<R>> {
+    fn require_voting_disk(&self, link: &NodeLink<R>) -> Result<(), RpcError<R>> {
         if self.seats.counts(&self.target, link.shown()) {
             return Ok(());
         }
@@ -215,7 +215,7 @@ impl<R: Runtime> RaftPeerClient<R> {
             .call(verb, encode(request)?, option.soft_ttl())
             .await
             .map_err(failed)?;
-        self.heard(&link)?;
+        self.require_voting_disk(&link)?;
         decode::<R, Result<B, String>>(&answer)?
             .map_err(|reason| RpcError::Network(NetworkError::new(&io::Error::other(reason))))
     }
@@ -258,7 +258,7 @@ impl<R: Runtime> RaftPeerClient<R> {
             .call(verb::SNAPSHOT_END, Bytes::new(), installing)
             .await
             .map_err(broken)?;
-        self.heard(&link).map_err(streaming)?;
+        self.require_voting_disk(&link).map_err(streaming)?;
         let vote: Result<Vote, String> = decode(&answer).map_err(streaming)?;
         vote.map(SnapshotResponse::new).map_err(refused)
     }
@@ -398,7 +398,7 @@ pub struct RaftRequestServer<R: Runtime> {
     /// Stores received checkpoints.
     pub checkpoints: Arc<CheckpointFolder>,
     /// The last contact with a leader.
-    pub heard_leader: HeardLeader<R>,
+    pub leader_contact: SharedLeaderContact<R>,
     /// This node.
     pub id: NodeId,
     /// Decides whether this node may lead.
@@ -410,7 +410,7 @@ impl<R: Runtime> Clone for RaftRequestServer<R> {
         Self {
             raft: self.raft.clone(),
             checkpoints: self.checkpoints.clone(),
-            heard_leader: self.heard_leader.clone(),
+            leader_contact: self.leader_contact.clone(),
             id: self.id,
             seats: self.seats.clone(),
         }
@@ -424,7 +424,7 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
     let RaftRequestServer {
         raft,
         checkpoints,
-        heard_leader,
+        leader_contact,
         id,
         seats,
     } = served;
@@ -444,7 +444,7 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
                 let Ok(request) = decode::<R, AppendEntriesRequest<R>>(&body) else {
                     return;
                 };
-                heard_leader.lock().hear(&request.vote);
+                leader_contact.lock().hear(&request.vote);
                 if append.as_ref().is_none_or(|(current, _)| *current != call) {
                     append = Some((call, start_append(call, &raft, &answers, &stop)));
                 }

@@ -30,7 +30,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::forward;
 use super::machine::SharedAppliedState;
 use super::peers::{AddressBook, LinkLane, PeerLinks};
-use super::pulse::HeardLeader;
+use super::pulse::SharedLeaderContact;
 use super::retry::LeaderBackoff;
 use super::time::Uptime;
 use super::types::{CommandBatch, Raft};
@@ -134,7 +134,7 @@ impl Proposer {
         raft: Raft<R>,
         peers: PeerLinks<R>,
         id: NodeId,
-        heard_leader: HeardLeader<R>,
+        leader_contact: SharedLeaderContact<R>,
         uptime: Uptime<R>,
         shared: Arc<SharedAppliedState<R>>,
     ) -> Self {
@@ -147,7 +147,7 @@ impl Proposer {
                 raft,
                 peers,
                 id,
-                heard_leader,
+                leader_contact,
                 patience: Duration::from_millis(limits::WRITE_PATIENCE_MS),
                 uptime,
                 shared,
@@ -246,7 +246,7 @@ struct BatchSender<R: Runtime> {
     raft: Raft<R>,
     peers: PeerLinks<R>,
     id: NodeId,
-    heard_leader: HeardLeader<R>,
+    leader_contact: SharedLeaderContact<R>,
     patience: Duration,
     uptime: Uptime<R>,
     shared: Arc<SharedAppliedState<R>>,
@@ -287,7 +287,7 @@ impl<R: Runtime> BatchSender<R> {
         let mut retry = LeaderBackoff::new(&self.raft);
         loop {
             retry.attempt();
-            let leader = leader(&self.raft, self.id, self.peers.book(), &self.heard_leader);
+            let leader = leader(&self.raft, self.id, self.peers.book(), &self.leader_contact);
             if self.raft.metrics().borrow_watched().running_state.is_err() {
                 // No earlier attempt was appended, or there would be no retry.
                 return Err(ProposeError::Unavailable(
@@ -423,14 +423,14 @@ pub(super) fn leader<R: Runtime>(
     raft: &Raft<R>,
     me: NodeId,
     book: &AddressBook,
-    heard_leader: &HeardLeader<R>,
+    leader_contact: &SharedLeaderContact<R>,
 ) -> Option<NodeId> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let is_member = metrics.membership_config.membership().get_node(&me).is_some();
     let known = metrics.current_leader.filter(|_| is_member);
     let silence_max = Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX);
-    if known == Some(me) || is_member && elapsed::<R>(heard_leader.lock().at) <= silence_max {
+    if known == Some(me) || is_member && elapsed::<R>(leader_contact.lock().at) <= silence_max {
         return known;
     }
     book.leader_by_gossip().filter(|leader| *leader != me).or(known)

@@ -26,7 +26,7 @@ pub(super) struct LeaderContact<R: Runtime> {
 }
 
 /// The last contact with a leader; clones share it.
-pub(super) type HeardLeader<R> = Arc<Mutex<LeaderContact<R>>>;
+pub(super) type SharedLeaderContact<R> = Arc<Mutex<LeaderContact<R>>>;
 
 impl<R: Runtime> LeaderContact<R> {
     /// No contact yet.
@@ -63,7 +63,7 @@ enum NextTimerEvent<R: Runtime> {
 pub(super) async fn run<R: Runtime>(
     raft: Raft<R>,
     me: NodeId,
-    heard: HeardLeader<R>,
+    heard: SharedLeaderContact<R>,
     heartbeat: Duration,
     patience: Duration,
 ) {

@@ -53,7 +53,7 @@ pub struct NodeFacts {
     pub rack: String,
     /// An operator started this process (`up`, `start`), so the failure before it does not count.
     pub by_operator: bool,
-    /// The node believes that it leads in its term.
+    /// The node reports that it leads in its term.
     pub leads: bool,
     /// The URL of its etcd API, or empty.
     pub etcd_url: String,

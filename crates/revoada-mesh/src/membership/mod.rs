@@ -255,7 +255,7 @@ async fn look(
                     read.of(id, process, state)
                 };
                 let Some(facts) = facts else { continue };
-                let generation = book.heard(id, &facts, process.generation_id);
+                let generation = book.store_from_gossip(id, &facts, process.generation_id);
                 let before = view.get(&id);
                 if before.is_some_and(|peer| peer.generation > generation) {
                     continue;
@@ -270,7 +270,7 @@ async fn look(
                     book.learn(id, process.gossip_advertise_addr);
                 }
                 started_at.insert(process.gossip_advertise_addr, id);
-                book.told_that_it_leads(id, &facts, membership != MemberLiveness::Dead);
+                book.update_leader(id, &facts, membership != MemberLiveness::Dead);
                 let peer = GossipPeer {
                     membership,
                     since,
@@ -286,7 +286,7 @@ async fn look(
             }
             has_changed
         });
-        // chitchat has dropped some. The next look reads the rest anew.
+        // chitchat has dropped some. The next look reads the rest again.
         if read.0.len() > chitchat.node_states().len() {
             read.0.clear();
         }

@@ -5,35 +5,37 @@ use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::{AdminError, UpgradeFinished};
 use serde::{Deserialize, Serialize};
 
-use super::{FINISH_UPGRADE, FateKind, NodeAdmin, refused};
+use super::{FINISH_UPGRADE, NodeAdmin, RefusalKind, refused};
 use crate::driver::Driver;
 use crate::upgrade::{self, RaiseError};
 
 /// The leader's answer, as sent between nodes.
 #[derive(Serialize, Deserialize)]
-enum UpgradeFate {
+enum FinishUpgradeAnswer {
     Finished(UpgradeFinished),
-    Refused { kind: FateKind, why: String },
+    Refused { kind: RefusalKind, why: String },
 }
 
 /// Raises the level where this node leads.
-async fn finish_here<R: Runtime>(driver: &Driver<R>) -> UpgradeFate {
-    let refused = |kind, why| UpgradeFate::Refused { kind, why };
+async fn finish_here<R: Runtime>(driver: &Driver<R>) -> FinishUpgradeAnswer {
+    let refused = |kind, why| FinishUpgradeAnswer::Refused { kind, why };
     if !driver.consensus.view().leads {
-        return refused(FateKind::Unavailable, "this node no longer leads".to_owned());
+        return refused(RefusalKind::Unavailable, "this node no longer leads".to_owned());
     }
     match upgrade::raise(driver).await {
-        Ok(finished) => UpgradeFate::Finished(finished),
-        Err(RaiseError::Outdated(why)) => refused(FateKind::Refused, why),
+        Ok(finished) => FinishUpgradeAnswer::Finished(finished),
+        Err(RaiseError::Outdated(why)) => refused(RefusalKind::Refused, why),
         Err(RaiseError::Propose(error)) => refused((&error).into(), error.to_string()),
-        Err(error) => refused(FateKind::Unavailable, error.to_string()),
+        Err(error) => refused(RefusalKind::Unavailable, error.to_string()),
     }
 }
 
 /// The leader's answer to another node.
 pub(super) async fn answer<R: Runtime>(driver: &Driver<R>) -> Bytes {
-    let fate = finish_here(driver).await;
-    serde_json::to_vec(&fate).expect("a fate has string keys only").into()
+    let answer = finish_here(driver).await;
+    serde_json::to_vec(&answer)
+        .expect("an answer has string keys only")
+        .into()
 }
 
 impl<R: Runtime> NodeAdmin<R> {
@@ -44,22 +46,22 @@ impl<R: Runtime> NodeAdmin<R> {
             let view = self.driver.view.borrow();
             leader == self.driver.me || view.get(&leader).is_none_or(|peer| peer.facts.feature_level > 0)
         });
-        let fate = if knows_levels || self.driver.consensus.view().leads {
+        let answer = if knows_levels || self.driver.consensus.view().leads {
             match self.ask_other_leader(FINISH_UPGRADE, Bytes::new()).await? {
-                Some(fate) => fate,
+                Some(answer) => answer,
                 None => finish_here(&self.driver).await,
             }
         } else {
             // The leader itself is one of those that the upgrade waits for, and does not know this request.
             let waiting = upgrade::status(&self.driver).and_then(|status| upgrade::waiting(&status));
-            UpgradeFate::Refused {
-                kind: FateKind::Refused,
+            FinishUpgradeAnswer::Refused {
+                kind: RefusalKind::Refused,
                 why: waiting.unwrap_or_else(|| "the leader runs an older version".to_owned()),
             }
         };
-        match fate {
-            UpgradeFate::Finished(finished) => Ok(finished),
-            UpgradeFate::Refused { kind, why } => {
+        match answer {
+            FinishUpgradeAnswer::Finished(finished) => Ok(finished),
+            FinishUpgradeAnswer::Refused { kind, why } => {
                 let what = "the upgrade";
                 Err(refused(kind, (what, what.to_owned()), "finished", why))
             }

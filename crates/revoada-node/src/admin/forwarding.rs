@@ -37,12 +37,15 @@ impl<R: Runtime> NodeAdmin<R> {
     }
 
     async fn forward(&self, verb: u8, body: Bytes) -> Result<Option<Bytes>, ProposeError> {
-        let (consensus, limit) = (&self.driver.consensus, Duration::from_millis(limits::WISH_MS_MAX));
+        let (consensus, limit) = (
+            &self.driver.consensus,
+            Duration::from_millis(limits::ROLE_REQUEST_MS_MAX),
+        );
         let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::WRITE_PATIENCE_MS);
         while !consensus.view().leads {
             match consensus.ask_leader(verb, body.clone(), limit).await {
                 Err(ProposeError::Unavailable(_)) if InstantOf::<R>::now() < deadline => {
-                    R::sleep(Duration::from_millis(limits::WISH_POLL_MS)).await;
+                    R::sleep(Duration::from_millis(limits::ROLE_REQUEST_POLL_MS)).await;
                 }
                 answer => return answer.map(Some),
             }

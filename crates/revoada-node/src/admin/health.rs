@@ -22,7 +22,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let clocks = Some(clocks(nodes)).filter(|clocks| !clocks.ok);
         let room = self.room.as_ref().and_then(|look| {
             let room = self.driver.consensus.read(|state| look(state.keyspace()));
-            room_told(&room, self.api())
+            quota_warning(&room, self.api())
         });
         let refused = self.peers.transport().refused_by_others();
         let refused = (!refused.is_empty()).then(|| wrong("refused", refused.join("; ")));
@@ -35,7 +35,7 @@ impl<R: Runtime> NodeAdmin<R> {
             .collect()
     }
 
-    /// Returns the API that a feature serves in the place of the nodes.
+    /// Returns the API that a feature serves instead of the nodes.
     fn api(&self) -> Option<&dyn ComponentApi> {
         self.features.iter().find_map(|feature| feature.api())
     }
@@ -96,14 +96,14 @@ fn disks(nodes: &[NodeStatus]) -> Option<String> {
 }
 
 /// Describes the size of the keyspace, if it nears its quota or accepts no writes.
-fn room_told(room: &KeyspaceRoom, api: Option<&dyn ComponentApi>) -> Option<String> {
+fn quota_warning(room: &KeyspaceRoom, api: Option<&dyn ComponentApi>) -> Option<String> {
     if room.is_corrupt {
         let said = "the alarm CORRUPT is active, and the etcd API refuses all changes";
         return Some(format!("{said}: clear it by `etcdctl alarm disarm`"));
     }
     let quota = room.quota_bytes?;
     let percent = room.taken_bytes.saturating_mul(100) / quota.max(1);
-    if !room.is_full && percent < limits::QUOTA_TOLD_PERCENT {
+    if !room.is_full && percent < limits::QUOTA_WARNING_PERCENT {
         return None;
     }
     let taken = format!("{percent} % of the quota of {}", mebibytes(quota));

@@ -23,7 +23,12 @@ fn pin<T: Serialize + DeserializeOwned>(file: &mut PinnedFile, name: &str, value
 fn requests_to_the_leader_are_pinned() {
     let why = || "why".to_owned();
     compare_pinned("leader.txt", |file| {
-        let verbs = [("wish", WISH), ("status", STATUS), ("shape", SHAPE), ("roster", ROSTER)];
+        let verbs = [
+            ("wish", ROLE_REQUEST),
+            ("status", STATUS),
+            ("shape", SHAPE),
+            ("roster", ROSTER),
+        ];
         for (name, verb) in verbs {
             file.written(&format!("number of {name}"), &[verb]);
         }
@@ -37,10 +42,10 @@ fn requests_to_the_leader_are_pinned() {
         pin(file, "wish granted without a block", &RoleRequestAnswer::Granted(None));
         pin(file, "wish already so", &RoleRequestAnswer::Already(why()));
         let kinds = [
-            ("unknown", FateKind::Unknown),
-            ("refused", FateKind::Refused),
-            ("unavailable", FateKind::Unavailable),
-            ("outcome unknown", FateKind::OutcomeUnknown),
+            ("unknown", RefusalKind::Unknown),
+            ("refused", RefusalKind::Refused),
+            ("unavailable", RefusalKind::Unavailable),
+            ("outcome unknown", RefusalKind::OutcomeUnknown),
         ];
         for (name, kind) in kinds {
             pin(

@@ -89,7 +89,7 @@ pub(crate) async fn lacks_quorum<R: Runtime>(driver: &Driver<R>) -> Option<Strin
         if elapsed::<R>(began) >= Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX) {
             return Some(why);
         }
-        R::sleep(Duration::from_millis(limits::WISH_POLL_MS)).await;
+        R::sleep(Duration::from_millis(limits::ROLE_REQUEST_POLL_MS)).await;
     }
 }
 

@@ -71,7 +71,7 @@ impl<R: Runtime> NodeAdmin<R> {
         name: &str,
         wish: RoleRequest,
     ) -> Result<Vec<String>, AdminError> {
-        let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::WISH_WAIT_MS_MAX);
+        let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::ROLE_REQUEST_WAIT_MS_MAX);
         let mut stuck_since = None;
         loop {
             let now = InstantOf::<R>::now();
@@ -98,7 +98,7 @@ impl<R: Runtime> NodeAdmin<R> {
                 }
                 return Err(Unavailable::new(what).into());
             }
-            R::sleep(Duration::from_millis(limits::WISH_POLL_MS)).await;
+            R::sleep(Duration::from_millis(limits::ROLE_REQUEST_POLL_MS)).await;
         }
     }
 

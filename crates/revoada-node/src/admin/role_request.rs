@@ -3,7 +3,7 @@
 use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
 
-use super::{ForwardedRoleRequest, NodeAdmin, RoleRequestAnswer, WISH, forwarding, grant, refused};
+use super::{ForwardedRoleRequest, NodeAdmin, ROLE_REQUEST, RoleRequestAnswer, forwarding, grant, refused};
 use crate::driver::NamedMember;
 
 impl<R: Runtime> NodeAdmin<R> {
@@ -20,11 +20,11 @@ impl<R: Runtime> NodeAdmin<R> {
             found => found?,
         };
         let asked = ForwardedRoleRequest { node: id, wish, user };
-        let fate = match self.ask_other_leader(WISH, forwarding::encode(&asked)?).await? {
-            Some(fate) => fate,
+        let answer = match self.ask_other_leader(ROLE_REQUEST, forwarding::encode(&asked)?).await? {
+            Some(answer) => answer,
             None => grant(&self.driver, id, wish, asked.user).await,
         };
-        let (index, already) = match fate {
+        let (index, already) = match answer {
             RoleRequestAnswer::Granted(index) => (index, None),
             RoleRequestAnswer::Already(said) => (None, Some(said)),
             RoleRequestAnswer::Refused { kind, why } => {

@@ -89,7 +89,7 @@ fn refuse_living<R: Runtime>(driver: &Driver<R>, record: &NodeRecord) -> Result<
     let seen = seen.or_else(|| (record.id == driver.me).then_some(MemberLiveness::Alive));
     let name = &record.name;
     let is_silent = || {
-        let since = driver.lost_unheard(&record.id, &driver.consensus.view());
+        let since = driver.unreported_down_since(&record.id, &driver.consensus.view());
         since.is_some_and(|since| elapsed::<R>(since) >= limits::REPLACED_UNHEARD)
     };
     match seen {
@@ -235,10 +235,10 @@ pub(crate) async fn commit<R: Runtime>(driver: &Driver<R>, command: ClusterComma
     let began = InstantOf::<R>::now();
     loop {
         let proposed = driver.consensus.propose(command.clone()).await;
-        let is_over = elapsed::<R>(began) >= Duration::from_millis(limits::WISH_SETTLE_MS_MAX);
+        let is_over = elapsed::<R>(began) >= Duration::from_millis(limits::ROLE_REQUEST_SETTLE_MS_MAX);
         match proposed {
             Err(ProposeError::Unavailable(_)) if !is_over => {
-                R::sleep(Duration::from_millis(limits::WISH_POLL_MS)).await;
+                R::sleep(Duration::from_millis(limits::ROLE_REQUEST_POLL_MS)).await;
             }
             proposed => return Ok(proposed?.map(drop)?),
         }

@@ -174,7 +174,7 @@ async fn ask_leader<R: Runtime>(
     }
     let later = |why: String| JoinRefusal::new(JoinRefusalKind::Later, why);
     let body = serde_json::to_vec(newcomer).map_err(|error| later(error.to_string()))?;
-    let limit = Duration::from_millis(limits::WISH_MS_MAX);
+    let limit = Duration::from_millis(limits::ROLE_REQUEST_MS_MAX);
     let answer = driver.consensus.ask_leader(JOIN, body.into(), limit).await;
     let answer = answer.map_err(|error| later(format!("the cluster has no leader at the moment ({error})")))?;
     let answer: Result<Option<AdmittedNode>, JoinRefusal> = serde_json::from_slice(&answer)

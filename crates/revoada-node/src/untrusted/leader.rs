@@ -79,7 +79,7 @@ pub(crate) async fn ask_leader<R: Runtime>(
         return Box::pin(decide(driver, query)).await;
     }
     let body = serde_json::to_vec(&query).expect("a request has string keys only");
-    let limit = Duration::from_millis(limits::WISH_MS_MAX);
+    let limit = Duration::from_millis(limits::ROLE_REQUEST_MS_MAX);
     let answer = driver.consensus.ask_leader(UNTRUSTED, body.into(), limit).await?;
     let unread = |error| {
         LeaderRefusal::new(

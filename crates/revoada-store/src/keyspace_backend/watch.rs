@@ -168,7 +168,7 @@ impl<K: Keyspace + ?Sized + 'static> ResourceWatch<K> {
             KeyEvents::Changed(events) => {
                 for event in events {
                     if let Some(reference) = self.part.reference(&event.key) {
-                        let event = self.told_as(reference, &event)?;
+                        let event = self.event_for(reference, &event)?;
                         self.ready.extend(event);
                     }
                 }
@@ -187,7 +187,7 @@ impl<K: Keyspace + ?Sized + 'static> ResourceWatch<K> {
 
     /// Converts the change of a key into the event that this watcher sees: a change of labels can add a resource to the
     /// selection or remove it.
-    fn told_as(&self, reference: ResourceRef, event: &KeyspaceEvent) -> Result<Option<WatchEvent>, StoreError> {
+    fn event_for(&self, reference: ResourceRef, event: &KeyspaceEvent) -> Result<Option<WatchEvent>, StoreError> {
         let selected = |version: Option<&KeyVersion>| -> Result<Option<StoredResource>, StoreError> {
             let got = version.map(|version| got(&reference, version)).transpose()?;
             Ok(got.filter(|got| self.selects(got)))

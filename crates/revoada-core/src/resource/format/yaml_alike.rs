@@ -2,7 +2,7 @@
 //!
 //! Nodes of several versions read one stored text, and users apply a printed one again. So a document that the rules
 //! read differently gets these values spelled out: `no` becomes `false` in input, and `'no'` in what was stored as a
-//! string. Only these scalars are replaced, so comments and the layout stay. Rejected: writing every document anew,
+//! string. Only these scalars are replaced, so comments and the layout stay. Rejected: writing every document again,
 //! which loses both.
 
 use std::ops::Range;

@@ -97,7 +97,7 @@ pub enum CliCommand {
     /// Removes this machine from its cluster, and deletes its node
     Leave(commands::leave::LeaveArguments),
     /// Removes a node from the cluster for good, dead or alive
-    Remove(commands::wish::RemovedNode),
+    Remove(commands::role_request::RemovedNode),
     /// Runs one node in the foreground
     Node(commands::node::NodeArguments),
     /// Runs a member of an etcd cluster, with etcd's own flags
@@ -195,20 +195,20 @@ Examples:
     Undo(commands::undo::UndoArguments),
 
     /// Makes a node a voter
-    #[command(after_help = commands::wish::help("revoada promote node-4 --wait"))]
-    Promote(commands::wish::OfNode),
+    #[command(after_help = commands::role_request::help("revoada promote node-4 --wait"))]
+    Promote(commands::role_request::OfNode),
     /// Makes a voter a worker
-    #[command(after_help = commands::wish::help("revoada demote node-1 --wait"))]
-    Demote(commands::wish::OfNode),
+    #[command(after_help = commands::role_request::help("revoada demote node-1 --wait"))]
+    Demote(commands::role_request::OfNode),
     /// Evicts a node's Pods, and keeps the node out of the voters
-    #[command(after_help = commands::wish::help("revoada drain node-1 --wait       before its server is rebooted"))]
-    Drain(commands::wish::DrainArguments),
+    #[command(after_help = commands::role_request::help("revoada drain node-1 --wait       before its server is rebooted"))]
+    Drain(commands::role_request::DrainArguments),
     /// Quarantines a node: it gets no new Pods, and does not vote
-    #[command(after_help = commands::wish::help("revoada quarantine node-1 --wait"))]
-    Quarantine(commands::wish::OfNode),
+    #[command(after_help = commands::role_request::help("revoada quarantine node-1 --wait"))]
+    Quarantine(commands::role_request::OfNode),
     /// Ends a node's drain or quarantine, so that it can vote again
-    #[command(after_help = commands::wish::help("revoada restore node-1"))]
-    Restore(commands::wish::OfNode),
+    #[command(after_help = commands::role_request::help("revoada restore node-1"))]
+    Restore(commands::role_request::OfNode),
 
     /// Validates a declaration, without a cluster
     Check(commands::check::CheckArguments),

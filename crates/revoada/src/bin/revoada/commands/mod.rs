@@ -51,6 +51,7 @@ pub mod ready;
 mod recognize;
 pub mod recover;
 pub mod reshape;
+pub mod role_request;
 pub mod simulate;
 pub mod snapshot;
 pub mod status;
@@ -64,7 +65,6 @@ pub mod up;
 pub mod upgrade;
 pub mod user;
 pub mod watch;
-pub mod wish;
 
 use futures::future::{LocalBoxFuture, ready};
 use revoada_store::admin::RoleRequest;
@@ -87,7 +87,7 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Admit(arguments) => Box::pin(async move { join_token::admit(context, &arguments).await }),
         CliCommand::Trust(arguments) => Box::pin(async move { trust::run(context, &arguments).await }),
         CliCommand::Leave(arguments) => Box::pin(async move { leave::run(context, &arguments).await }),
-        CliCommand::Remove(of) => Box::pin(async move { wish::remove(context, &of).await }),
+        CliCommand::Remove(of) => Box::pin(async move { role_request::remove(context, &of).await }),
         CliCommand::Node(arguments) => Box::pin(async move { node::run(context, &arguments).await }),
         CliCommand::Etcd(_) => unreachable!("it has a main of its own"),
         CliCommand::Guard(_) => unreachable!("it runs without the runtime"),
@@ -120,11 +120,13 @@ pub async fn run(context: &CommandContext, command: CliCommand) -> CommandOutcom
         CliCommand::Ui(arguments) => Box::pin(ui::run(context, arguments)),
         CliCommand::Kubeconfig(arguments) => Box::pin(async move { kubeconfig::run(context, &arguments).await }),
         CliCommand::Certs(arguments) => Box::pin(async move { certs::run(context, &arguments).await }),
-        CliCommand::Promote(of) => Box::pin(async move { wish::run(context, RoleRequest::Promote, &of).await }),
-        CliCommand::Demote(of) => Box::pin(async move { wish::run(context, RoleRequest::Demote, &of).await }),
-        CliCommand::Drain(arguments) => Box::pin(async move { wish::drain(context, &arguments).await }),
-        CliCommand::Quarantine(of) => Box::pin(async move { wish::run(context, RoleRequest::Quarantine, &of).await }),
-        CliCommand::Restore(of) => Box::pin(async move { wish::restore(context, &of).await }),
+        CliCommand::Promote(of) => Box::pin(async move { role_request::run(context, RoleRequest::Promote, &of).await }),
+        CliCommand::Demote(of) => Box::pin(async move { role_request::run(context, RoleRequest::Demote, &of).await }),
+        CliCommand::Drain(arguments) => Box::pin(async move { role_request::drain(context, &arguments).await }),
+        CliCommand::Quarantine(of) => {
+            Box::pin(async move { role_request::run(context, RoleRequest::Quarantine, &of).await })
+        }
+        CliCommand::Restore(of) => Box::pin(async move { role_request::restore(context, &of).await }),
         CliCommand::Check(arguments) => Box::pin(ready(check::run(context, &arguments))),
         CliCommand::Content(arguments) => Box::pin(content::run(context, arguments)),
         CliCommand::Snapshot(arguments) => Box::pin(snapshot::run(context, arguments)),

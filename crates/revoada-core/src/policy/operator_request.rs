@@ -99,7 +99,7 @@ pub enum OperatorRequestRefused {
     },
     /// A node that could replace it has been silent for a moment: it will be heard from again, or be declared dead.
     #[error("{other}, which could replace {name}, has been unreachable for a moment")]
-    ReplacementUnheard {
+    ReplacementSilent {
         /// Its name.
         name: String,
         /// The other's name.
@@ -128,7 +128,7 @@ pub enum OperatorRequestRefused {
 impl OperatorRequestRefused {
     /// Returns true if the obstacle passes by itself within seconds, so that a retry helps.
     pub const fn is_passing(&self) -> bool {
-        matches!(self, Self::Forming | Self::ReplacementUnheard { .. })
+        matches!(self, Self::Forming | Self::ReplacementSilent { .. })
     }
 
     /// Returns the kind of the error.
@@ -137,7 +137,7 @@ impl OperatorRequestRefused {
             Self::UnknownNode { .. } => ErrorKind::NotFound,
             Self::RosterDecides => ErrorKind::Unsupported,
             Self::AlreadySo { .. } => ErrorKind::AlreadyExists,
-            Self::NoQuorum | Self::Forming | Self::ReplacementUnheard { .. } => ErrorKind::Unavailable,
+            Self::NoQuorum | Self::Forming | Self::ReplacementSilent { .. } => ErrorKind::Unavailable,
             Self::Quarantined { .. }
             | Self::Draining { .. }
             | Self::NotAlive { .. }
@@ -378,13 +378,13 @@ fn refuse_irreplaceable(
         return Ok(());
     }
     let name = record.name.clone();
-    let mut unheard = members().filter(|other| !other.is_voter() && draft.is_unheard(&other.id));
+    let mut unheard = members().filter(|other| !other.is_voter() && draft.is_undecided(&other.id));
     if let Some(other) = unheard
         .next()
         .filter(|_| voters + able + 1 + unheard.count() >= declared)
     {
         let other = other.name.clone();
-        return Err(OperatorRequestRefused::ReplacementUnheard { name, other });
+        return Err(OperatorRequestRefused::ReplacementSilent { name, other });
     }
     if voters + able == 0 {
         return Err(OperatorRequestRefused::OnlyControlPlane { name });
