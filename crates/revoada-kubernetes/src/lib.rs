@@ -417,6 +417,7 @@ impl KubernetesHost {
             ticks.tick().await;
             runs.programs.retain(|_, program| !program.has_stopped());
         }
+        runs.machine.finish_write().await;
         self.told.lock().clear();
         self.delete_files(&mut runs.supplies);
     }

@@ -24,7 +24,7 @@ use revoada_supervise::{
 };
 use serde_json::json;
 
-use self::credentials::{CredentialsFolder, FormerCredentials};
+use self::credentials::{CredentialsFolder, CredentialsWritten};
 use super::dns::{self, COREDNS};
 use super::flags::KubernetesAddresses;
 use super::keys::is_certified;
@@ -69,7 +69,7 @@ pub(super) struct PodComponents {
 /// A write of credentials that is under way.
 struct CredentialsWrite {
     revision: Revision,
-    work: BlockingWork<io::Result<FormerCredentials>>,
+    work: BlockingWork<CredentialsWritten>,
 }
 
 impl PodComponents {
@@ -127,6 +127,14 @@ impl PodComponents {
         }
     }
 
+    /// Waits for a write of credentials that is under way: the process does not when it exits.
+    pub async fn finish_write(&mut self) {
+        if let Some(write) = self.write.take() {
+            // The next start writes them again.
+            drop(write.work.await);
+        }
+    }
+
     /// Stores the newest credentials on another thread, because this one sends the heartbeats. Returns true if the
     /// components can start.
     fn store_credentials(&mut self, host: &KubernetesHost, path: &Path) -> io::Result<bool> {
@@ -140,10 +148,12 @@ impl PodComponents {
             };
             let revision = write.revision;
             self.write = None;
-            if outcome?? == FormerCredentials::Deleted {
+            let written = outcome?;
+            if written.has_deleted_former {
                 // Their certificates may be of a CA that is no longer trusted. The next tick starts them again.
                 self.programs.iter().for_each(SupervisedComponent::stop);
             }
+            written.result?;
             self.stored = Some(revision);
         }
         // Without a leader, a node that has restarted uses the credentials that it received before.

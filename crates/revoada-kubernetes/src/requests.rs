@@ -49,7 +49,7 @@ pub(super) async fn answer(
         let name = request["metadata"]["name"].as_str().unwrap_or_default();
         let approval = format!("{PATH}/{name}/approval");
         if !foreign.is_empty() {
-            let why = format!("This node has no permission to {}.", foreign.join(", "));
+            let why = format!("This node may not use the names {}.", foreign.join(", "));
             tracing::warn!(subject.user, request = name, why, "a kubelet was refused a certificate");
             api.patch(&approval, &condition("Denied", "ForeignNames", &why)).await?;
             continue;

@@ -27,13 +27,12 @@ pub(super) struct CredentialsFolder {
     pub api: SocketAddr,
 }
 
-/// The state of the files that were in the folder before a write.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum FormerCredentials {
-    Kept,
-    /// They were deleted, because the kubelet's own certificate is no longer trusted: it has missed a rotation of the CAs,
-    /// or is of another cluster.
-    Deleted,
+/// The outcome of a write.
+pub(super) struct CredentialsWritten {
+    /// The former files were deleted, because the kubelet's own certificate is no longer trusted: it has missed a rotation
+    /// of the CAs, or is of another cluster. A retry after an error cannot see that any more.
+    pub has_deleted_former: bool,
+    pub result: io::Result<()>,
 }
 
 impl CredentialsFolder {
@@ -49,15 +48,17 @@ impl CredentialsFolder {
     }
 
     /// Writes the files that differ, and blocks until they are on the disk.
-    pub fn write(&self, credentials: &BootstrapCredentials, now: SystemTime) -> io::Result<FormerCredentials> {
+    pub fn write(&self, credentials: &BootstrapCredentials, now: SystemTime) -> CredentialsWritten {
         let own = fs::read_to_string(self.path.join(PKI).join(SHOWN));
         let is_untrusted = own.is_ok_and(|own| !is_certified(&own, &credentials.authority, usize::MAX, now));
-        let former = if is_untrusted || self.is_foreign(credentials) {
-            fs::remove_dir_all(&self.path)?;
-            FormerCredentials::Deleted
-        } else {
-            FormerCredentials::Kept
-        };
+        let deleted = (is_untrusted || self.is_foreign(credentials)).then(|| fs::remove_dir_all(&self.path));
+        CredentialsWritten {
+            has_deleted_former: matches!(deleted, Some(Ok(()))),
+            result: deleted.unwrap_or(Ok(())).and_then(|()| self.put_all(credentials)),
+        }
+    }
+
+    fn put_all(&self, credentials: &BootstrapCredentials) -> io::Result<()> {
         if !self.is_complete() {
             fs::create_dir_all(&self.path)?;
             durable_file::sync_folder(durable_file::folder_of(&self.path))?;
@@ -80,7 +81,7 @@ impl CredentialsFolder {
             let text = kubeconfig::render("kubernetes", user, self.api, &files);
             self.put(&format!("{user}.kubeconfig"), &text)?;
         }
-        Ok(former)
+        Ok(())
     }
 
     /// Skips an unchanged file: each join and each removal in the cluster sends every node its credentials again.
@@ -106,28 +107,30 @@ mod tests {
             path: parent.path().join("machine"),
             api: ([127, 0, 0, 1], 6443).into(),
         };
-        let write = |authority: &str, kubelet: &str| {
+        let write_deletes = |authority: &str, kubelet: &str| {
             let credentials = BootstrapCredentials {
                 authority: authority.to_owned(),
                 kubelet: kubelet.to_owned(),
                 proxy: "proxy".to_owned(),
                 dns: String::new(),
             };
-            folder.write(&credentials, SystemTime::now()).unwrap()
+            let written = folder.write(&credentials, SystemTime::now());
+            written.result.unwrap();
+            written.has_deleted_former
         };
         let inode = |name: &str| fs::metadata(folder.path.join(name)).unwrap().ino();
         assert!(!folder.is_complete());
-        assert_eq!(write("a", "first"), FormerCredentials::Kept);
+        assert!(!write_deletes("a", "first"));
         assert!(folder.is_complete());
 
         let (before, own) = (inode("ca.crt"), folder.path.join("kubelet.kubeconfig"));
         fs::write(&own, "").unwrap();
-        assert_eq!(write("a", "second"), FormerCredentials::Kept);
+        assert!(!write_deletes("a", "second"));
         assert_eq!(inode("ca.crt"), before);
         assert_eq!(fs::read(folder.path.join("kubelet-first.pem")).unwrap(), b"second");
         assert!(own.exists());
 
-        assert_eq!(write("b", "second"), FormerCredentials::Deleted);
+        assert!(write_deletes("b", "second"));
         assert!(folder.is_complete() && !own.exists());
     }
 }
