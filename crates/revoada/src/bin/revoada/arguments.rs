@@ -297,6 +297,10 @@ mod tests {
             panic!("up")
         };
         assert_eq!(up.api.as_deref(), Some("etcd"));
+        assert!(matches!(
+            parsed("revoada api-token renew --yes").command,
+            CliCommand::ApiToken(_)
+        ));
         let create = format!(
             "revoada genesis create --declaration a --founder node-1={} --out b",
             "ab".repeat(32)

@@ -212,8 +212,11 @@ async fn bad_files_and_callers_are_refused_and_a_pin_outlasts_the_retention_and_
     assert_eq!(root(0, "--token edit content get a?b#%c"), "0123456789");
     root(0, "--token edit content add brief");
     root(0, "--token edit content unpin brief");
-    let audit = root(0, "audit -o json");
-    assert!(audit.contains("File name=brief") && audit.contains("unpin"), "{audit}");
+    let audit = root(0, "audit");
+    assert!(
+        audit.contains("create File brief: ok") && audit.contains("unpin File brief: ok"),
+        "{audit}"
+    );
     until_stored(&cluster, &brief, 0).await;
 
     root(0, "snapshot save after.snap");

@@ -114,7 +114,7 @@ fn with_credentials(mut verdict: DeclarationValidation) -> DeclarationValidation
     let halves = pairs.into_iter().filter_map(|pair| match pair {
         [(set, Some(_)), (missing, None)] | [(missing, None), (set, Some(_))] => Some(DeclarationFinding::new(
             FindingCode::MissingField,
-            &format!("backend.{missing}"),
+            format!("backend.{missing}"),
             format!("`{set}` needs `{missing}`"),
             format!("add `{missing}`, or remove `{set}`"),
         )),

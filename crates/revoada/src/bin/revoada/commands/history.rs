@@ -85,9 +85,9 @@ pub async fn explain_absence<T>(
     } else if documents::is_meant(context, &kind.typed).await.unwrap_or(false) {
         CliError::new(ErrorKind::NotFound, "only Nomad's API has the versions of jobs")
             .hint("use `nomad job history` and `nomad job revert`; `revoada job env` prints their variables")
-    } else if kind.typed.kind.eq_ignore_ascii_case("Cluster") {
+    } else if kind.means("Cluster") {
         error.hint("`revoada audit --kind Cluster` shows who changed the cluster's declaration")
-    } else if kind.typed.kind.eq_ignore_ascii_case("Node") {
+    } else if kind.means("Node") {
         error.hint("`revoada history` without a kind shows the changes of the cluster's nodes")
     } else if namespace.is_none() {
         error.hint("-n NS selects a namespace")

@@ -128,6 +128,12 @@ impl KindArgument {
         self.name(name)?.ok_or_else(|| missing().hint(usage))
     }
 
+    /// Returns true if it is a spelling of this kind of the core group.
+    pub fn means(&self, kind: &str) -> bool {
+        let (kind, group) = (kind.to_owned(), String::new());
+        fits(&self.typed, &KindSelector { kind, group })
+    }
+
     /// Finds the kind that is meant, among those that the cluster has at `revision`. With `stale`, the queried node
     /// answers without a quorum.
     pub async fn resolve(
@@ -178,7 +184,7 @@ impl ResolvedKind {
     pub fn other_commands(&self) -> Option<&'static str> {
         match self.kind.kind.to_lowercase().as_str() {
             _ if self.is_there => None,
-            "node" => Some("`revoada status` shows the cluster's nodes, and `revoada remove NODE` removes one"),
+            "node" => Some("`revoada status` shows the nodes; `revoada remove` removes one"),
             "cluster" | "clusters" => Some("`revoada get Cluster` prints the cluster's declaration"),
             _ => None,
         }
