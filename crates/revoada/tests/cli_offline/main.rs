@@ -362,6 +362,26 @@ fn neither_a_plan_nor_a_question_creates_the_folder_that_the_migration_creates()
 }
 
 #[test]
+fn a_folder_or_stdout_is_refused_where_a_file_is_needed() {
+    let folder = Folder::new();
+    std::fs::create_dir(folder.path("old")).unwrap();
+    for (command, remedy) in [
+        ("migrate --from old", "folder:old"),
+        ("migrate --from folder:old --to new/", "folder:new/"),
+        ("snapshot save -", "name a file"),
+        ("snapshot export-etcd -", "name a file"),
+        ("chain export -", "name a file"),
+    ] {
+        let ran = folder.run(&Vec::from_iter(command.split(' ')));
+        assert!(
+            ran.code == 2 && ran.stderr.contains(remedy),
+            "{command}: {}",
+            ran.stderr
+        );
+    }
+}
+
+#[test]
 fn a_bad_second_document_is_named_before_a_cluster_is_looked_for() {
     let folder = Folder::new();
     let text = "kind: A\nmetadata: {name: a}\n---\nkind: A\nmetadata: {name: ../b}\n";

@@ -558,7 +558,10 @@ fn context_fails(name: &str, mut failures: Vec<(String, ClientError)>) -> CliErr
 pub fn on_one_line(error: &ClientError) -> String {
     let mut parts = vec![error.to_string()];
     parts.extend(error.causes());
-    parts.dedup();
+    // A cause may begin with the words of the part before it.
+    parts.reverse();
+    parts.dedup_by(|before, after| after.starts_with(before.as_str()));
+    parts.reverse();
     parts.join(": ")
 }
 
@@ -588,7 +591,13 @@ mod tests {
     fn a_cause_that_says_the_same_again_is_said_once() {
         let mut failure = Failure::new(ErrorKind::Unavailable, "this node could not start");
         failure.causes = vec!["this node could not start".to_owned(), "no space left".to_owned()];
-        let error = ClientError::Refused(failure);
+        let error = ClientError::Refused(failure.clone());
         assert_eq!(on_one_line(&error), "this node could not start: no space left");
+        failure.causes[0].push_str(": cannot write");
+        let error = ClientError::Refused(failure);
+        assert_eq!(
+            on_one_line(&error),
+            "this node could not start: cannot write: no space left"
+        );
     }
 }

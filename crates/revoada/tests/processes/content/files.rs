@@ -219,6 +219,8 @@ async fn bad_files_and_callers_are_refused_and_a_pin_outlasts_the_retention_and_
     );
     until_stored(&cluster, &brief, 0).await;
 
+    // Exit 3 would report a broken transfer.
+    root(1, "snapshot export-etcd etcd.db");
     root(0, "snapshot save after.snap");
     let snapshot = fs::read(cluster.path().join("after.snap")).unwrap();
     assert!(!snapshot.windows(9).any(|bytes| bytes == b"\0content/"));

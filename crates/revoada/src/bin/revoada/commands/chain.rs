@@ -11,7 +11,7 @@ use super::files;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::write_atomically;
-use crate::output::{OutputFormat, TextStyle, TextTable, paint};
+use crate::output::{OutputFormat, TextStyle, TextTable, counted, paint};
 
 /// Shows, exports and verifies the signed history
 #[derive(Debug, Args)]
@@ -39,6 +39,7 @@ pub enum ChainCommand {
     /// Writes the chain to a file, atomically
     Export {
         /// File to write
+        #[arg(value_parser = files::replaced_file())]
         file: PathBuf,
     },
     /// Verifies an exported chain, without a cluster
@@ -136,11 +137,12 @@ fn render(report: &ChainReport, colour: bool) -> String {
         paint("NOT VALID", TextStyle::Bad, colour)
     };
     let head = report.head.map_or_else(String::new, |head| format!("  head {head}\n"));
+    let blocks = counted(report.blocks, "block", "blocks");
     let awaiting = match report.awaiting_witness {
         0 => String::new(),
         blocks => format!(", the newest {blocks} not witnessed yet"),
     };
-    format!("{text}{verdict}: {} blocks{awaiting}\n{head}", report.blocks)
+    format!("{text}{verdict}: {blocks}{awaiting}\n{head}")
 }
 
 async fn trust(context: &CommandContext) -> CommandOutcome {

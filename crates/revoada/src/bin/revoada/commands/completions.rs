@@ -11,6 +11,7 @@ use crate::failure::{CommandExit, CommandOutcome};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
+  mkdir -p ~/.local/share/bash-completion/completions
   revoada completions bash > ~/.local/share/bash-completion/completions/revoada")]
 pub struct CompletionsArguments {
     /// The shell

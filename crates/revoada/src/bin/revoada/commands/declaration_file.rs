@@ -1,7 +1,9 @@
 //! Declarations in files: accepts a valid one, and reports what is wrong with another.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
+use parking_lot::Mutex;
 use revoada_core::declaration::{
     ClusterDeclaration, DeclarationFinding, DeclarationValidation, DraftDeclaration, FindingSeverity,
 };
@@ -24,13 +26,18 @@ pub fn validate(draft: DraftDeclaration) -> Result<ClusterDeclaration, CliError>
     Ok(declaration)
 }
 
-/// Prints warnings to stderr. Errors are causes of [`invalid`], and notes are for `check`.
+/// Prints warnings to stderr, each once: `up` reads a declaration before the start and after it. Errors are causes of
+/// [`invalid`], and notes are for `check`.
 fn print_warnings(findings: &[DeclarationFinding]) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     for finding in findings
         .iter()
         .filter(|finding| finding.severity == FindingSeverity::Warning)
     {
-        note(check::finding_text(finding, false).trim_end());
+        let text = check::finding_text(finding, false);
+        if PRINTED.lock().insert(text.clone()) {
+            note(text.trim_end());
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use parking_lot::Mutex;
 use revoada::client::message::{GetResource, Target};
 use revoada_bridges::nomad::document::from_job_file;
@@ -24,6 +25,14 @@ const INPUT_BYTES_MAX: u64 = 1 << 30;
 
 /// The content of inputs that can be read only once: stdin, and pipes by their paths.
 static READ_ONCE: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
+
+/// Parses the path of a file that a command replaces atomically, which it cannot do with stdout.
+pub fn replaced_file() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| match path == Path::new("-") {
+        true => Err("this command does not write to stdout: name a file"),
+        false => Ok(path),
+    })
+}
 
 /// Reads a whole file, or stdin for `-`. Reading an input again returns the same.
 pub fn read(path: &Path) -> Result<Vec<u8>, CliError> {

@@ -86,7 +86,8 @@ pub async fn explain_absence<T>(
         CliError::new(ErrorKind::NotFound, "only Nomad's API has the versions of jobs")
             .hint("use `nomad job history` and `nomad job revert`; `revoada job env` prints their variables")
     } else if kind.means("Cluster") {
-        error.hint("`revoada audit --kind Cluster` shows who changed the cluster's declaration")
+        CliError::new(ErrorKind::NotFound, "the cluster keeps no versions of its declaration")
+            .hint("`revoada get Cluster` prints it, `apply` changes it, and `audit --kind Cluster` shows who did")
     } else if kind.means("Node") {
         error.hint("`revoada history` without a kind shows the changes of the cluster's nodes")
     } else if namespace.is_none() {

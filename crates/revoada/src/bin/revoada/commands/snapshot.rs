@@ -49,6 +49,7 @@ pub enum SnapshotCommand {
     /// Writes the contents of the cluster to a file, atomically
     Save {
         /// File to write
+        #[arg(value_parser = super::files::replaced_file())]
         file: PathBuf,
     },
     /// Shows the contents of a snapshot, without a cluster
@@ -70,6 +71,7 @@ pub enum SnapshotCommand {
     /// Writes the keys, leases, users and roles of etcd's clients to a file that `etcdutl snapshot restore` takes
     ExportEtcd {
         /// File to write
+        #[arg(value_parser = super::files::replaced_file())]
         file: PathBuf,
     },
 }

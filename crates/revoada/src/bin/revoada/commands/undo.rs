@@ -22,8 +22,8 @@ Examples:
   revoada undo ConfigMap/web --if-revision 42 --yes -o json
 
 An undo is a change too, and a second one reverts it. It brings a deleted
-resource back, but deletes none, not even that one. It does not change users,
-roles, bindings and tokens.")]
+resource back, but never deletes one: use `revoada delete`. It does not change
+users, roles, bindings and tokens.")]
 pub struct UndoArguments {
     /// Kind of the resource: KIND or KIND.GROUP, also in the spelling of kubectl
     pub kind: KindArgument,
@@ -66,7 +66,7 @@ pub async fn run(context: &CommandContext, arguments: UndoArguments) -> CommandO
     }
     if !arguments.yes {
         let cluster = context.find().await?.status.cluster.name;
-        let question = format!("This changes {} in the cluster {cluster}", planned.resource);
+        let question = format!("this changes {} in the cluster {cluster}", planned.resource);
         confirm(&printable(&question), false).await?;
     }
     request = UndoChange {

@@ -25,6 +25,7 @@ use super::MigrateArguments;
 use crate::commands::{check, declaration_file};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
+use crate::output::printable;
 
 /// Concurrent writes to a backend, one resource each: a write may wait for another system.
 const BACKEND_AT_ONCE: usize = 16;
@@ -96,6 +97,13 @@ impl MigrationPlace {
             }
             None => match text.strip_prefix("folder:") {
                 Some(path) if !path.is_empty() => Self::Folder(path.into()),
+                None if text.ends_with('/') || Path::new(text).is_dir() => {
+                    let hint = format!(
+                        "write folder:{} for a backend's files; `revoada apply -f` reads manifests",
+                        printable(text)
+                    );
+                    return Err(CliError::invalid(format!("{text} is a folder, not a snapshot")).hint(hint));
+                }
                 None if !text.is_empty() => match DeclarationFormat::from_file_name(text) {
                     Some(_) => Self::Declared(text.into()),
                     None => Self::Snapshot(text.into()),

@@ -445,6 +445,7 @@ impl ResourceMigrationPlan {
     fn text(&self) -> String {
         let there = match self.same {
             0 => String::new(),
+            1 => "  1 exists already\n".to_owned(),
             same => format!("  {same} exist already\n"),
         };
         let not_taken = match self.not_taken {

@@ -13,6 +13,7 @@ use serde_json::json;
 use crate::commands::migrate::{etcd_of, is_ours};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::output::counted;
 
 /// Writes what etcd's clients have stored in the cluster to a file, which is checked before it replaces another.
 pub async fn export(context: &CommandContext, path: &Path) -> CommandOutcome {
@@ -21,11 +22,17 @@ pub async fn export(context: &CommandContext, path: &Path) -> CommandOutcome {
     let unsent = |error| CliError::because(ErrorKind::Unavailable, "the node sent an incomplete snapshot", &error);
     let download = etcd_of(context).await?.snapshot().await;
     let mut download = download.map_err(|error| match error.kind() {
-        ErrorKind::Unsupported => CliError::new(error.kind(), "the cluster does not serve the etcd API"),
+        ErrorKind::Unsupported => no_etcd_api(),
         kind => CliError::because(kind, "the node sends no snapshot", &error),
     })?;
-    while let Some(chunk) = download.chunk().await.map_err(unsent)? {
-        file.write_all(&chunk).map_err(|error| unwritten(&error))?;
+    loop {
+        match download.chunk().await {
+            Ok(Some(chunk)) => file.write_all(&chunk).map_err(|error| unwritten(&error))?,
+            Ok(None) => break,
+            // Such a node answers with an error of its own API, which gRPC reports as a broken stream.
+            Err(_) if lacks_etcd_api(context).await => return Err(no_etcd_api()),
+            Err(error) => return Err(unsent(error)),
+        }
     }
     let written = File::open(file.temporary_path()).map_err(|error| unwritten(&error))?;
     let checked = SnapshotFile::open(written, true, &mut |_, _| {}).map_err(|error| match error {
@@ -45,14 +52,29 @@ pub async fn export(context: &CommandContext, path: &Path) -> CommandOutcome {
     });
     context.out.value(&shown, || {
         format!(
-            "{} keys, {} leases and {} users at revision {}\n",
-            summary.keys,
-            summary.leases,
-            summary.users.len(),
+            "{}, {} and {} at revision {}\n",
+            counted(summary.keys, "key", "keys"),
+            counted(summary.leases, "lease", "leases"),
+            counted(summary.users.len() as u64, "user", "users"),
             summary.revision
         )
     })?;
     Ok(CommandExit::Done)
+}
+
+/// Returns true if the cluster declares an API that stores no keys of etcd.
+async fn lacks_etcd_api(context: &CommandContext) -> bool {
+    let declaration = context.call(async |client| client.declaration().await).await;
+    declaration.is_ok_and(|declared| {
+        declared["face"]["kind"]
+            .as_str()
+            .is_some_and(|api| !matches!(api, "etcd" | "kubernetes"))
+    })
+}
+
+fn no_etcd_api() -> CliError {
+    CliError::new(ErrorKind::Unsupported, "the cluster does not serve the etcd API")
+        .hint("`revoada snapshot save` writes its resources")
 }
 
 /// Converts a snapshot of etcd into one of revoada, in a temporary file; returns none if the file is not etcd's.
