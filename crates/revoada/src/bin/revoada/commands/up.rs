@@ -454,7 +454,7 @@ fn settles(status: &ClusterStatus) -> Option<String> {
     let whole = redundancy.voters_caught_up == redundancy.voters_declared && !status.nodes.iter().any(moves);
     (!whole).then(|| {
         format!(
-            "The cluster accepts writes; {} of {} voters are caught up so far",
+            "The cluster accepts writes, and still assigns roles: {} of {} voters are ready",
             redundancy.voters_caught_up, redundancy.voters_declared
         )
     })

@@ -16,7 +16,7 @@ use super::progress::MigrationProgress;
 use super::{KeyMigrationPlan, KeyMigrationResult, MigrateArguments, left_behind, must_know};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::note;
+use crate::output::{counted, note};
 
 pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> CommandOutcome {
     let path = Path::new(&arguments.from);
@@ -94,8 +94,10 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> Comm
     };
     context.out.value(&migrated, || {
         format!(
-            "copied {} keys and {} leases, with their revisions; this cluster is at revision {}\n",
-            migrated.keys, migrated.leases, migrated.revision
+            "copied {} and {}, with their revisions; this cluster is at revision {}\n",
+            counted(migrated.keys, "key", "keys"),
+            counted(migrated.leases, "lease", "leases"),
+            migrated.revision
         )
     })?;
     Ok(CommandExit::Done)

@@ -16,7 +16,7 @@ use super::progress::MigrationProgress;
 use super::{GO_ON, KeyMigrationPlan, KeyMigrationResult, MigrateArguments, left_behind, must_know};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::note;
+use crate::output::{counted, note};
 
 /// Most passes over the keys: a source that still differs after them is written to all the time.
 const PASSES_MAX: u32 = 10;
@@ -276,8 +276,11 @@ async fn done(
     }
     context.out.value(&migrated, || {
         format!(
-            "copied {} keys and {} leases, as of etcd's revision {}; this cluster is at revision {}\n",
-            migrated.keys, migrated.leases, migrated.source_revision, migrated.revision
+            "copied {} and {}, as of etcd's revision {}; this cluster is at revision {}\n",
+            counted(migrated.keys, "key", "keys"),
+            counted(migrated.leases, "lease", "leases"),
+            migrated.source_revision,
+            migrated.revision
         )
     })?;
     Ok(CommandExit::Done)

@@ -25,6 +25,7 @@ pub use place::is_ours;
 use super::interruption::Interruption;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandOutcome};
+use crate::output::counted;
 
 /// The cluster that the other flags name.
 const HERE: &str = "cluster";
@@ -193,11 +194,11 @@ impl KeyMigrationPlan {
 
     fn text(&self) -> String {
         let mut text = format!(
-            "{}: {} keys, {}, {} leases, at revision {}\n",
+            "{}: {}, {}, {}, at revision {}\n",
             self.from,
-            self.keys,
+            counted(self.keys, "key", "keys"),
             super::status::bytes(self.bytes),
-            self.leases,
+            counted(self.leases, "lease", "leases"),
             self.source_revision
         );
         if self.resumes {
