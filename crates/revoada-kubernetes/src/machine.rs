@@ -171,6 +171,8 @@ impl PodComponents {
         }
         let (revision, now) = (received.revision, host.now());
         let work = task::spawn_blocking(move || folder.write(&received.value, now));
+        // If it fails, the next tick has to write them again, whatever is left in the folder.
+        self.stored = None;
         self.write = Some(CredentialsWrite { revision, work });
         Ok(false)
     }

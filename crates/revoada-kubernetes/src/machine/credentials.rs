@@ -29,8 +29,9 @@ pub(super) struct CredentialsFolder {
 
 /// The outcome of a write.
 pub(super) struct CredentialsWritten {
-    /// The former files were deleted, because the kubelet's own certificate is no longer trusted: it has missed a rotation
-    /// of the CAs, or is of another cluster. A retry after an error cannot see that any more.
+    /// The former files were deleted, after an error perhaps only some, because the kubelet's own certificate is no longer
+    /// trusted: it has missed a rotation of the CAs, or is of another cluster.
+    /// A retry after an error cannot see that any more.
     pub has_deleted_former: bool,
     pub result: io::Result<()>,
 }
@@ -53,7 +54,7 @@ impl CredentialsFolder {
         let is_untrusted = own.is_ok_and(|own| !is_certified(&own, &credentials.authority, usize::MAX, now));
         let deleted = (is_untrusted || self.is_foreign(credentials)).then(|| fs::remove_dir_all(&self.path));
         CredentialsWritten {
-            has_deleted_former: matches!(deleted, Some(Ok(()))),
+            has_deleted_former: deleted.is_some(),
             result: deleted.unwrap_or(Ok(())).and_then(|()| self.put_all(credentials)),
         }
     }
