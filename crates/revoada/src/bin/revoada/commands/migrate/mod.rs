@@ -154,12 +154,13 @@ struct KeyMigrationResult {
 pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> CommandOutcome {
     let from = arguments.from.as_str();
     let work = async {
-        match (MigrationPlace::parse(from)?, arguments.to.as_deref()) {
-            (MigrationPlace::Etcd { members, .. }, None) => live::run(context, arguments, &members).await,
-            (MigrationPlace::Snapshot(path), None | Some(HERE)) if !place::is_ours(&path)? => {
-                file::run(context, arguments).await
-            }
-            (_, to) => resources::run(context, arguments, from, to.unwrap_or(HERE)).await,
+        if let Some(to) = &arguments.to {
+            return resources::run(context, arguments, from, to).await;
+        }
+        match MigrationPlace::parse(from)? {
+            MigrationPlace::Etcd { members, .. } => live::run(context, arguments, &members).await,
+            MigrationPlace::Snapshot(path) if !place::is_ours(&path)? => file::run(context, arguments).await,
+            _ => resources::run(context, arguments, from, HERE).await,
         }
     };
     // A closed terminal ends the command properly too: a temporary file has a password meanwhile.
