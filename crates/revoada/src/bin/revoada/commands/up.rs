@@ -453,10 +453,11 @@ fn settles(status: &ClusterStatus) -> Option<String> {
     };
     let whole = redundancy.voters_caught_up == redundancy.voters_declared && !status.nodes.iter().any(moves);
     (!whole).then(|| {
-        format!(
-            "The cluster accepts writes, and still assigns roles: {} of {} voters are ready",
-            redundancy.voters_caught_up, redundancy.voters_declared
-        )
+        let (caught_up, declared) = (redundancy.voters_caught_up, redundancy.voters_declared);
+        match caught_up < declared {
+            true => format!("The cluster accepts writes; {caught_up} of {declared} voters are caught up so far"),
+            false => "The cluster accepts writes; a role is still changing".to_owned(),
+        }
     })
 }
 

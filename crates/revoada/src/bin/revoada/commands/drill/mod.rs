@@ -117,7 +117,7 @@ pub async fn run(context: &CommandContext, arguments: &DrillArguments) -> Comman
     let promotions = drill.promotions().await?.saturating_sub(promotions_before);
     let lost = drill.read_back(&acknowledged, writers.run()).await?;
     if !arguments.keep {
-        writers.delete_files(&acknowledged).await;
+        writers.delete_resources(&acknowledged).await;
     }
     let report = DrillReport::new(arguments.drill.name(), acknowledged.len(), &lost, promotions, rounds);
     context.out.value(&report, || report.render())?;

@@ -146,7 +146,7 @@ impl DrillWriters {
     }
 
     /// Deletes the written resources; failed deletes are not repeated.
-    pub async fn delete_files(&self, names: &[String]) {
+    pub async fn delete_resources(&self, names: &[String]) {
         let failed = stream::iter(names)
             .map(|name| self.delete(name))
             .buffer_unordered(DELETES_IN_FLIGHT)
