@@ -364,9 +364,8 @@ fn neither_a_plan_nor_a_question_creates_the_folder_that_the_migration_creates()
 #[test]
 fn a_folder_or_stdout_is_refused_where_a_file_is_needed() {
     let folder = Folder::new();
-    std::fs::create_dir(folder.path("old")).unwrap();
     for (command, remedy) in [
-        ("migrate --from old", "folder:old"),
+        ("migrate --from .", "folder:."),
         ("migrate --from folder:old --to new/", "folder:new/"),
         ("snapshot save -", "name a file"),
         ("snapshot export-etcd -", "name a file"),
