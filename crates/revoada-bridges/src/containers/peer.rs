@@ -151,7 +151,7 @@ async fn put(shared: &Arc<PodBackendState>, resource: &Resource, status: Value) 
 }
 
 /// Deletes a manifest. Returns the revision of the deletion, or none for a Pod, whose containers have to stop first.
-async fn delete_files(shared: &Arc<PodBackendState>, reference: &ResourceRef) -> Result<Option<u64>, StoreError> {
+async fn delete_manifest(shared: &Arc<PodBackendState>, reference: &ResourceRef) -> Result<Option<u64>, StoreError> {
     shared.reach_next()?;
     shared.store.delete(reference).await?;
     if reference.kind == "Pod" {
@@ -289,7 +289,7 @@ impl BridgePeer for ContainersPeer {
         let (shared, leaving) = (Arc::clone(&self.shared), reference.clone());
         let taken = whole(async move {
             let _order = order;
-            delete_files(&shared, &leaving).await
+            delete_manifest(&shared, &leaving).await
         });
         if let Some(revision) = taken.await? {
             return Ok(revision);
