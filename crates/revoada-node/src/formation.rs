@@ -45,7 +45,7 @@ pub(crate) async fn run<R: Runtime>(
     let first_voters = genesis.first_voters();
     let majority = genesis.founders().len() / 2 + 1;
     let confirmations_min = confirmations_min(genesis.founders().len());
-    let mut vouchers = BTreeSet::new();
+    let mut confirmations = BTreeSet::new();
     let patience = Duration::from_millis(limits::FORMATION_PATIENCE_MS);
     let mut few_since = None;
     let mut voted_since = None;
@@ -60,24 +60,24 @@ pub(crate) async fn run<R: Runtime>(
         let spoke_now = answers.keys().map(|id| (*id, now));
         spoke.lock().formed_with.extend(spoke_now);
         let mine = consensus.shown();
-        let founders = answers
+        let members = answers
             .iter()
             .filter(|(id, _)| genesis.founders().contains_key(id) && **id != me);
         // A confirmation is durable on the node that sent it, and is never withdrawn.
-        let told = founders.filter(|(_, hello)| hello.your_first_disk == Some(mine.disk));
-        vouchers.extend(told.map(|(id, _)| *id));
-        if vouchers.len() + 1 >= majority {
+        let confirming = members.filter(|(_, hello)| hello.your_first_disk == Some(mine.disk));
+        confirmations.extend(confirming.map(|(id, _)| *id));
+        if confirmations.len() + 1 >= majority {
             few_since.get_or_insert(now);
         }
         let waited = few_since.is_some_and(|since| elapsed::<R>(since) >= patience);
-        if waited && vouchers.len() < confirmations_min && !mine.vouched {
+        if waited && confirmations.len() < confirmations_min && !mine.vouched {
             tracing::warn!(
                 "bootstrapping the cluster without all of its initial members: until the missing ones have joined, the \
                  others may take the wiped disk of a member for a new one"
             );
         }
         if !mine.vouched
-            && (vouchers.len() >= confirmations_min || waited)
+            && (confirmations.len() >= confirmations_min || waited)
             && let Err(error) = consensus.vouch().await
         {
             tracing::warn!(%error, "cannot store that other members have confirmed this disk");
@@ -185,8 +185,8 @@ impl BootstrapPause {
 
 /// Returns the number of other initial members that have to confirm a disk. Any two groups of this size have a member
 /// in common.
-const fn confirmations_min(founders: usize) -> usize {
-    match founders.saturating_sub(1) {
+const fn confirmations_min(members: usize) -> usize {
+    match members.saturating_sub(1) {
         0 => 0,
         others => others / 2 + 1,
     }

@@ -29,9 +29,8 @@ pub(super) struct CredentialsFolder {
 
 /// The outcome of a write.
 pub(super) struct CredentialsWritten {
-    /// The former files were deleted, after an error perhaps only some, because the kubelet's own certificate is no longer
-    /// trusted: it has missed a rotation of the CAs, or is of another cluster.
-    /// A retry after an error cannot see that any more.
+    /// The write has deleted former files, because the kubelet has missed a rotation of the CAs or is of another cluster.
+    /// It is set after an error too, because a retry no longer finds those files.
     pub has_deleted_former: bool,
     pub result: io::Result<()>,
 }
