@@ -267,7 +267,7 @@ struct PendingCall {
 #[derive(Clone)]
 enum CallConnectionEnd {
     /// The node sent the reason; everything that it had begun is answered.
-    Farewell(Failure),
+    ClosedByNode(Failure),
     /// It broke.
     Broken(Arc<FrameError>),
 }
@@ -275,7 +275,7 @@ enum CallConnectionEnd {
 /// The reason for which a call gets no answer.
 enum LostCall {
     /// The node ended the connection before it began the call.
-    Farewell(Failure),
+    ClosedByNode(Failure),
     /// Its frame was not sent whole.
     NotSent(Arc<FrameError>),
     /// Its frame was sent.
@@ -286,7 +286,7 @@ impl LostCall {
     fn into_error(self, endpoint: &str, mutation: bool) -> ClientError {
         let endpoint = endpoint.to_owned();
         match self {
-            Self::Farewell(failure) => ClientError::NotSent {
+            Self::ClosedByNode(failure) => ClientError::NotSent {
                 endpoint,
                 source: failure.into(),
             },
@@ -325,7 +325,7 @@ impl FramedCallQueue {
     ) -> Result<oneshot::Receiver<Result<Answer, LostCall>>, LostCall> {
         let mut state = self.lock();
         match &state.ended {
-            Some(CallConnectionEnd::Farewell(failure)) => return Err(LostCall::Farewell(failure.clone())),
+            Some(CallConnectionEnd::ClosedByNode(failure)) => return Err(LostCall::ClosedByNode(failure.clone())),
             Some(CallConnectionEnd::Broken(error)) => return Err(LostCall::NotSent(Arc::clone(error))),
             None => {}
         }
@@ -364,7 +364,7 @@ impl FramedCallQueue {
         drop(state);
         for PendingCall { frame_end, answer, .. } in waiting.into_values() {
             let lost = match &ended {
-                CallConnectionEnd::Farewell(failure) => LostCall::Farewell(failure.clone()),
+                CallConnectionEnd::ClosedByNode(failure) => LostCall::ClosedByNode(failure.clone()),
                 CallConnectionEnd::Broken(error) if frame_end > written => LostCall::NotSent(Arc::clone(error)),
                 CallConnectionEnd::Broken(error) => LostCall::NoAnswer(Arc::clone(error)),
             };
@@ -430,7 +430,7 @@ impl CallConnection {
                 shared.deliver(&mut self.responses);
                 match outcome {
                     Ok(None) => {}
-                    Ok(Some(farewell)) => return Poll::Ready(CallConnectionEnd::Farewell(farewell)),
+                    Ok(Some(farewell)) => return Poll::Ready(CallConnectionEnd::ClosedByNode(farewell)),
                     Err(error) => return Poll::Ready(broken(error)),
                 }
             }

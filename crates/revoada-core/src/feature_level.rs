@@ -106,8 +106,8 @@ mod tests {
 
     fn genesis() -> Genesis {
         let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-        let founder = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
-        Genesis::prove(declaration, [founder], None).unwrap()
+        let initial_member = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
+        Genesis::prove(declaration, [initial_member], None).unwrap()
     }
 
     fn checkpoint(state: &ReplicatedState) -> Vec<u8> {

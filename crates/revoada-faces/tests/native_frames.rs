@@ -63,7 +63,7 @@ impl Peer {
         }
     }
 
-    async fn farewell(&mut self) -> ErrorKind {
+    async fn closing_failure(&mut self) -> ErrorKind {
         let response = self.receive().await.expect("a farewell");
         let FrameResponse {
             id: CONNECTION_ID,
@@ -206,7 +206,7 @@ async fn garbage_ends_its_own_connection_with_a_reason_and_no_other() {
         peer.send([(1, get("begun"))]).await;
         peer.stream.write_all(&bytes).await.unwrap();
         assert_eq!(peer.receive().await.unwrap().id, 1, "what was begun is answered");
-        assert_eq!(peer.farewell().await, ErrorKind::Invalid);
+        assert_eq!(peer.closing_failure().await, ErrorKind::Invalid);
         assert!(matches!(peer.served.await.unwrap(), FramedConnectionEnd::Broken(_)));
     }
     neighbour.send([(1, Call::Ping)]).await;
@@ -218,7 +218,7 @@ async fn a_connection_that_ends_inside_a_frame_is_told_so() {
     let mut peer = Peer::of(by_length, pending());
     peer.stream.write_all(&[9, 0, 0, 0, 1, 2]).await.unwrap();
     peer.stream.shutdown().await.unwrap();
-    assert_eq!(peer.farewell().await, ErrorKind::Invalid);
+    assert_eq!(peer.closing_failure().await, ErrorKind::Invalid);
     let closed = peer.served.await.unwrap();
     assert!(
         matches!(closed, FramedConnectionEnd::Broken(FrameError::CutShort { bytes: 6 })),
@@ -231,7 +231,7 @@ async fn half_a_frame_is_given_up_after_a_while_and_an_idle_connection_is_not() 
     let mut idle = Peer::of(by_length, pending());
     let mut slow = Peer::of(by_length, pending());
     slow.stream.write_all(&[9, 0, 0, 0, 1]).await.unwrap();
-    assert_eq!(slow.farewell().await, ErrorKind::Unavailable);
+    assert_eq!(slow.closing_failure().await, ErrorKind::Unavailable);
     assert!(matches!(
         slow.served.await.unwrap(),
         FramedConnectionEnd::Broken(FrameError::TooSlow)
@@ -324,7 +324,7 @@ async fn a_node_that_stops_answers_what_it_began_and_says_farewell() {
     peer.send([(3, Call::Ping)]).await;
     finish.send(()).unwrap();
     assert_eq!(peer.receive().await.unwrap().id, 1);
-    assert_eq!(peer.farewell().await, ErrorKind::Unavailable);
+    assert_eq!(peer.closing_failure().await, ErrorKind::Unavailable);
     assert!(matches!(peer.served.await.unwrap(), FramedConnectionEnd::Stopping));
 }
 

@@ -92,7 +92,7 @@ impl ConfiguredAddresses {
         if self.listen.is_ipv6()
             && let Some(ip) = fs::read_to_string(IPV6_ADDRESSES)
                 .ok()
-                .and_then(|text| lasting(&text, is_bridge))
+                .and_then(|text| permanent(&text, is_bridge))
         {
             return Some(ip.into());
         }
@@ -138,7 +138,7 @@ impl SeedSource for ConfiguredAddresses {
 
 /// Announces this node's address whenever it changes. Runs for ever.
 pub(crate) async fn watch(addresses: Arc<ConfiguredAddresses>, member: Arc<ClusterMember>) {
-    keep_looking(&addresses, &|| look(&addresses, &member)).await;
+    keep_checking(&addresses, &|| look(&addresses, &member)).await;
 }
 
 /// As [`watch`], for an untrusted node. Its next connection announces the address.
@@ -154,10 +154,10 @@ pub(crate) async fn watch_untrusted(
             transport.end_all();
         }
     };
-    keep_looking(&addresses, &look).await;
+    keep_checking(&addresses, &look).await;
 }
 
-async fn keep_looking(addresses: &ConfiguredAddresses, look: &(dyn Fn() + Sync)) {
+async fn keep_checking(addresses: &ConfiguredAddresses, look: &(dyn Fn() + Sync)) {
     if addresses.fixed.is_some() {
         return std::future::pending().await;
     }
@@ -207,10 +207,10 @@ fn is_bridge(interface: &str) -> bool {
 }
 
 /// Returns the first address of IPv6 that is valid beyond one network link and does not expire soon.
-fn lasting(addresses: &str, is_bridge: impl Fn(&str) -> bool) -> Option<Ipv6Addr> {
+fn permanent(addresses: &str, is_bridge: impl Fn(&str) -> bool) -> Option<Ipv6Addr> {
     // IFA_F_TEMPORARY, IFA_F_DEPRECATED and IFA_F_TENTATIVE, and the scope of global addresses.
     let (passing, global) = (0x61, "00");
-    let mut lasting = addresses.lines().filter_map(|line| {
+    let mut permanent = addresses.lines().filter_map(|line| {
         let [address, _, _, scope, flags, interface] = line.split_whitespace().collect::<Vec<_>>()[..] else {
             return None;
         };
@@ -218,7 +218,7 @@ fn lasting(addresses: &str, is_bridge: impl Fn(&str) -> bool) -> Option<Ipv6Addr
         let is_passing = u8::from_str_radix(flags, 16).ok()? & passing != 0;
         (scope == global && !is_passing && !is_bridge(interface)).then(|| Ipv6Addr::from(address))
     });
-    lasting.next()
+    permanent.next()
 }
 
 /// Returns an address in each network of these routes, those behind a gateway first, without the networks of bridges.
@@ -311,9 +311,9 @@ mod tests {
                          fd770000000000000000000000000009 03 40 00 80     cni0\n\
                          fd770000000000000000000000000007 02 40 00 01     eth0\n\
                          fd770000000000000000000000000001 02 40 00 80     eth0\n";
-        let found = lasting(addresses, |interface| interface == "cni0");
+        let found = permanent(addresses, |interface| interface == "cni0");
         assert_eq!(found, Some("fd77::1".parse().unwrap()));
-        assert_eq!(lasting("", |_| false), None);
+        assert_eq!(permanent("", |_| false), None);
     }
 
     #[tokio::test]

@@ -152,7 +152,7 @@ async fn open_declared(
     keyspace: Arc<RaftKeyspace>,
 ) -> Result<OpenedBackend, BootError> {
     let declaration = genesis.declaration();
-    if let Some(what) = unserved(declaration, genesis.founders().len()) {
+    if let Some(what) = unserved(declaration, genesis.initial_members().len()) {
         return Err(BootError::Unsupported { what });
     }
     let store: Arc<dyn StoreBackend> = match &declaration.backend().config {

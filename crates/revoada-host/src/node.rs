@@ -1,7 +1,7 @@
 //! Lifecycle of a node: lock the folder, open the control socket, start, serve, stop; and start again after a recovery.
 
-mod doors;
 mod folder;
+mod listeners;
 #[cfg(test)]
 mod pinned;
 mod retry;
@@ -23,9 +23,9 @@ use revoada_store::locked_file::LockedFile;
 use revoada_store::{ClusterAdmin, StoreBackend};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use doors::{bind, bind_etcd};
 pub use folder::is_node_entry;
 use folder::{REMOVED, close_to_others, lock, note_removal};
+pub(crate) use listeners::{bind, bind_etcd};
 use retry::{NodeRetry, ServicesFailure};
 use services::NodeServices;
 pub use start_log::START_LOG_TARGET;

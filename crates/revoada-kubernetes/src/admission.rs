@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::api::{KubernetesClient, KubernetesClientError};
 use super::fencing::{self, ASKS, must_not_run_twice};
-use super::{KubernetesHost, doors, flags, in_full, keeper};
+use super::{KubernetesHost, flags, in_full, keeper, listeners};
 
 /// The address is the same on all machines, because the API has one URL for all of them.
 const ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 6442);
@@ -65,7 +65,7 @@ pub(super) async fn acceptor(host: &KubernetesHost) -> TlsAcceptor {
 /// Answers this machine's API server until `stop`.
 pub(super) async fn serve(host: Arc<KubernetesHost>, serve_https: ServeWebhook, stop: CancellationToken) {
     let acceptor = acceptor(&host).await;
-    let listener = doors::open(&host, LISTENER, || {
+    let listener = listeners::open(&host, LISTENER, || {
         let bound = std::net::TcpListener::bind(ADDRESS).and_then(|listener| {
             listener.set_nonblocking(true)?;
             TcpListener::from_std(listener)

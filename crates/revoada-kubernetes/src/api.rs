@@ -42,14 +42,14 @@ pub(super) enum KubernetesClientError {
     #[error("the Kubernetes API does not answer: {0}")]
     Silent(String),
     /// The API server refused the request.
-    #[error("the Kubernetes API refused {what}: {status}: {said}")]
+    #[error("the Kubernetes API refused {what}: {status}: {message}")]
     Refused {
         /// Method and path of the request.
         what: String,
         /// The HTTP status.
         status: StatusCode,
         /// The API server's message.
-        said: String,
+        message: String,
     },
 }
 
@@ -171,11 +171,11 @@ impl KubernetesClient {
             let parsed = task::blocking(move || serde_json::from_slice(&body)).await;
             return parsed.map_err(|error| silent(&error));
         }
-        let said: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let message: Value = serde_json::from_slice(&body).unwrap_or_default();
         Err(KubernetesClientError::Refused {
             what,
             status,
-            said: said["message"].as_str().unwrap_or_default().to_owned(),
+            message: message["message"].as_str().unwrap_or_default().to_owned(),
         })
     }
 

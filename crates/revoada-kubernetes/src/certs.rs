@@ -115,7 +115,7 @@ impl KubernetesHost {
     }
 
     /// Returns the keys that sign a new kubeconfig. One that is created during a rotation of the CAs has to outlast that.
-    pub(super) fn lasting_signers<'a>(&self, keys: &'a KubernetesKeys) -> &'a KubernetesKeySet {
+    pub(super) fn long_lived_signers<'a>(&self, keys: &'a KubernetesKeys) -> &'a KubernetesKeySet {
         let next = keys.change.as_ref().filter(|_| self.is_next_trusted(keys));
         next.map_or(&keys.signers, |change| &change.others)
     }

@@ -81,7 +81,7 @@ impl From<TlsError> for ComponentStartError {
 impl KubernetesHost {
     /// Starts a component, if its files exist or can be written.
     pub(super) fn start(&self, runs: &mut RunningComponents, name: &'static str) {
-        if let Some(tls) = self.supply(&mut runs.supplies) {
+        if let Some(tls) = self.supply(&mut runs.component_files) {
             tracing::info!(program = name, "starting a control-plane component");
             runs.programs
                 .insert(name, SupervisedComponent::start(self.launch(name, tls)));
@@ -90,30 +90,30 @@ impl KubernetesHost {
 
     /// Writes the components' files, unless they exist. Returns a TLS configuration that trusts the cluster's CA, or
     /// none if the write has to be tried again.
-    fn supply(&self, supplies: &mut ControlPlaneFiles) -> Option<Arc<ClientConfig>> {
-        if let Some((_, tls)) = &supplies.files {
+    fn supply(&self, component_files: &mut ControlPlaneFiles) -> Option<Arc<ClientConfig>> {
+        if let Some((_, tls)) = &component_files.files {
             return Some(tls.clone());
         }
-        if !supplies.retry.is_due() {
+        if !component_files.retry.is_due() {
             return None;
         }
-        match self.write(supplies) {
+        match self.write(component_files) {
             Ok(tls) => {
-                supplies.retry.reset();
-                self.remarks.works(KUBE_APISERVER);
+                component_files.retry.reset();
+                self.conditions.works(KUBE_APISERVER);
                 Some(tls)
             }
             // The keys are created, or sealed to this node, within moments of its promotion.
             Err(ComponentStartError::Keys(error)) => {
                 let why = in_full(&error);
-                if self.remarks.say(KUBE_APISERVER, ProgramState::Failing, &why) {
+                if self.conditions.say(KUBE_APISERVER, ProgramState::Failing, &why) {
                     tracing::info!(why, "the control plane cannot be started here yet");
                 }
                 None
             }
             Err(error) => {
-                supplies.retry.failed();
-                self.remarks.fails(KUBE_APISERVER, &in_full(&error));
+                component_files.retry.failed();
+                self.conditions.fails(KUBE_APISERVER, &in_full(&error));
                 // Some of them may have been written. If they cannot be deleted now, they are deleted when the role
                 // ends.
                 if let Err(error) = files::remove(&self.folder) {
@@ -124,16 +124,16 @@ impl KubernetesHost {
         }
     }
 
-    fn write(&self, supplies: &mut ControlPlaneFiles) -> Result<Arc<ClientConfig>, ComponentStartError> {
+    fn write(&self, component_files: &mut ControlPlaneFiles) -> Result<Arc<ClientConfig>, ComponentStartError> {
         let keys = keeper::keys(self)?;
-        supplies.may_lie = true;
+        component_files.may_lie = true;
         let settings = self.webhook.as_ref().map(UserWebhook::files).unwrap_or_default();
         let files = KubernetesKeyFiles::write(&self.folder, keys, &self.place, settings, self.now())?;
         let tls = self.trusting()?;
         self.trust_tokens(Some(files.keys()));
-        supplies.files = Some((files, tls.clone()));
+        component_files.files = Some((files, tls.clone()));
         // Keys that were stored since then are read at the next tick.
-        supplies.keys_at = None;
+        component_files.keys_at = None;
         Ok(tls)
     }
 
@@ -144,78 +144,78 @@ impl KubernetesHost {
     }
 
     /// Deletes the files on a node outside of the control plane.
-    pub(super) fn delete_files(&self, supplies: &mut ControlPlaneFiles) {
-        let were_used = supplies.files.take().is_some();
-        if !supplies.may_lie || !were_used && !supplies.retry.is_due() {
+    pub(super) fn delete_files(&self, component_files: &mut ControlPlaneFiles) {
+        let were_used = component_files.files.take().is_some();
+        if !component_files.may_lie || !were_used && !component_files.retry.is_due() {
             return;
         }
         self.trust_tokens(None);
         match files::remove(&self.folder) {
             Ok(()) => {
-                supplies.may_lie = false;
-                supplies.retry.reset();
-                self.remarks.works(KEYS);
+                component_files.may_lie = false;
+                component_files.retry.reset();
+                self.conditions.works(KEYS);
             }
             Err(error) => {
-                supplies.retry.failed();
+                component_files.retry.failed();
                 let folder = self.folder.join(flags::KEYS);
                 let why = format!(
                     "this node is not in the control plane, and cannot delete the Kubernetes keys in {}: {error}",
                     folder.display()
                 );
-                self.remarks.fails(KEYS, &why);
+                self.conditions.fails(KEYS, &why);
             }
         }
     }
 
     /// Keeps the files of running components up to date.
-    pub(super) fn renew(&self, supplies: &mut ControlPlaneFiles) {
-        if supplies.files.is_none() || !supplies.retry.is_due() {
+    pub(super) fn renew(&self, component_files: &mut ControlPlaneFiles) {
+        if component_files.files.is_none() || !component_files.retry.is_due() {
             return;
         }
-        match self.renew_now(supplies) {
+        match self.renew_now(component_files) {
             Ok(is_new) => {
-                supplies.retry.reset();
-                self.remarks.works(KEYS);
+                component_files.retry.reset();
+                self.conditions.works(KEYS);
                 if is_new {
                     tracing::info!("renewed the certificates of the control-plane components");
                 }
             }
             Err(error) => {
-                supplies.retry.failed();
+                component_files.retry.failed();
                 let why = format!(
                     "the control plane keeps its old keys and certificates: {}",
                     in_full(&error)
                 );
-                self.remarks.fails(KEYS, &why);
+                self.conditions.fails(KEYS, &why);
             }
         }
     }
 
-    fn renew_now(&self, supplies: &mut ControlPlaneFiles) -> Result<bool, ComponentStartError> {
-        let Some((files, tls)) = &mut supplies.files else {
+    fn renew_now(&self, component_files: &mut ControlPlaneFiles) -> Result<bool, ComponentStartError> {
+        let Some((files, tls)) = &mut component_files.files else {
             return Ok(false);
         };
         let written_at = keeper::written_at(&self.consensus);
-        if supplies.keys_at != written_at {
+        if component_files.keys_at != written_at {
             // The keys are no longer sealed to this node when it is about to leave the control plane.
             if let Ok(keys) = keeper::keys(self) {
                 files.change(keys, self.now())?;
                 self.trust_tokens(Some(files.keys()));
                 *tls = self.trusting()?;
             }
-            supplies.keys_at = written_at;
+            component_files.keys_at = written_at;
         }
         let is_due = |compared: Instant| compared.elapsed() >= limits::PROGRAM_COMPARED;
-        if supplies.compared.is_none_or(is_due) {
-            supplies.compared = Some(Instant::now());
+        if component_files.compared.is_none_or(is_due) {
+            component_files.compared = Some(Instant::now());
             if let Some(path) = files.mend(&self.place, self.now())? {
                 let why = format!(
                     "{} was changed by somebody else, and this node has restored it: Kubernetes trusts only the \
                      cluster's own CAs (`revoada certs status`)",
                     path.display()
                 );
-                self.remarks.happened(CHANGED_KEYS, &why);
+                self.conditions.happened(CHANGED_KEYS, &why);
             }
         }
         Ok(files.renew(self.now())?)
@@ -294,10 +294,10 @@ impl KubernetesHost {
         task::spawn_blocking(move || {
             for payload in host.payloads {
                 match find(host.programs.as_deref(), payload.program) {
-                    Ok(_) => host.remarks.works(payload.program),
+                    Ok(_) => host.conditions.works(payload.program),
                     Err(why) => {
                         let why = format!("this node could not join the control plane: {why}");
-                        if host.remarks.say(payload.program, ProgramState::Missing, &why) {
+                        if host.conditions.say(payload.program, ProgramState::Missing, &why) {
                             tracing::warn!(program = payload.program, why);
                         }
                     }

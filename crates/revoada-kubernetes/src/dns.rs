@@ -60,12 +60,12 @@ pub(super) fn find(
 /// Adds a local address to this machine, unless it has that already.
 fn give(address: Ipv4Addr) -> Result<(), String> {
     // A socket that connects to a local address gets the same address itself. Nothing is sent for that.
-    let speaks_from = || {
+    let source_address = || {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
         socket.connect((address, 53))?;
         socket.local_addr()
     };
-    if speaks_from().is_ok_and(|from| from.ip() == address) {
+    if source_address().is_ok_and(|from| from.ip() == address) {
         return Ok(());
     }
     let words = format!("address replace {address}/32 dev lo scope host");

@@ -9,9 +9,9 @@ use revoada_attest::NodeKey;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_store::HealthCheck;
 
+use super::forwarding::{self, ForwardedCallRoutes, PASSED_ON};
 use super::health::KubernetesApiHealth;
 use super::keeper::{self, BootstrapCredentialsCache, KUBERNETES};
-use super::passed::{self, ForwardedCallRoutes, PASSED_ON};
 use revoada_node::features::{ComponentApi, NodeFeature};
 
 /// Kubernetes, as a member of the cluster sees it.
@@ -32,8 +32,8 @@ pub struct KubernetesFeature {
 impl NodeFeature for KubernetesFeature {
     fn answer(&self, verb: u8, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
         match verb {
-            KUBERNETES => Some(ready(keeper::tell(&self.consensus, &self.admissions, body)).boxed()),
-            PASSED_ON => Some(passed::answer(&self.passed_on, body)),
+            KUBERNETES => Some(ready(keeper::encode_update(&self.consensus, &self.admissions, body)).boxed()),
+            PASSED_ON => Some(forwarding::answer(&self.passed_on, body)),
             _ => None,
         }
     }

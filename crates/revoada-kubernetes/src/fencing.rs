@@ -58,11 +58,11 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
 }
 
 /// Reports the state beside the components of this machine.
-pub(super) fn tell(host: &KubernetesHost) {
+pub(super) fn report(host: &KubernetesHost) {
     match host.fencing.state() {
-        FencedState::Free => host.remarks.works(FENCE),
+        FencedState::Free => host.conditions.works(FENCE),
         FencedState::Waits(why) => {
-            host.remarks.say(FENCE, ProgramState::NotReady, &why);
+            host.conditions.say(FENCE, ProgramState::NotReady, &why);
         }
         FencedState::Fenced => {
             let stop = FenceTiming::of(host.genesis.declaration().strategy().consensus.election_timeout).stop;
@@ -72,7 +72,7 @@ pub(super) fn tell(host: &KubernetesHost) {
             };
             let stop = stop.as_secs();
             let why = format!("without a leader for {stop} s, this machine stops all its Pods; {means}");
-            host.remarks.say(FENCE, ProgramState::Ready, &why);
+            host.conditions.say(FENCE, ProgramState::Ready, &why);
         }
     }
 }

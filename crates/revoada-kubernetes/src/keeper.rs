@@ -240,12 +240,16 @@ pub(super) struct KubernetesNodeState {
 }
 
 /// Returns the leader's answer to the node with the id `to`.
-pub(super) fn tell<R: Runtime>(consensus: &Consensus<R>, cache: &BootstrapCredentialsCache, to: &[u8]) -> Bytes {
-    let told = to
+pub(super) fn encode_update<R: Runtime>(
+    consensus: &Consensus<R>,
+    cache: &BootstrapCredentialsCache,
+    to: &[u8],
+) -> Bytes {
+    let update = to
         .try_into()
         .ok()
         .map(|to| update_for(consensus, cache, NodeId::from_bytes(to)));
-    serde_json::to_vec(&told).expect("addresses have ids as keys").into()
+    serde_json::to_vec(&update).expect("addresses have ids as keys").into()
 }
 
 fn update_for<R: Runtime>(
@@ -277,8 +281,8 @@ fn update_for<R: Runtime>(
 /// Asks the leader periodically. Without a leader, the last answer stays.
 pub(super) async fn poll_leader(host: Arc<KubernetesHost>, received: watch::Sender<KubernetesNodeState>) {
     loop {
-        if let Some(told) = ask(host.consensus.clone(), host.admissions.clone(), host.me).await {
-            received.send_modify(|received| received.update(told, &host));
+        if let Some(update) = ask(host.consensus.clone(), host.admissions.clone(), host.me).await {
+            received.send_modify(|received| received.update(update, &host));
         }
         sleep(limits::KUBERNETES_NODES_LOOK).await;
     }
@@ -302,12 +306,12 @@ fn ask<R: Runtime>(
 }
 
 impl KubernetesNodeState {
-    fn update(&mut self, told: KubernetesNodeUpdate, host: &KubernetesHost) {
-        self.addresses = told.addresses;
-        self.numbers = told.numbers;
-        self.version = told.version;
+    fn update(&mut self, update: KubernetesNodeUpdate, host: &KubernetesHost) {
+        self.addresses = update.addresses;
+        self.numbers = update.numbers;
+        self.version = update.version;
         let known = self.credentials.as_ref().map(|known| known.revision);
-        let Some((revision, sealed)) = told.admission.filter(|(revision, _)| Some(*revision) != known) else {
+        let Some((revision, sealed)) = update.admission.filter(|(revision, _)| Some(*revision) != known) else {
             return;
         };
         match sealed.open(&host.key) {
@@ -328,8 +332,8 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
             false => Ok(()),
         };
         match kept {
-            Ok(()) => host.remarks.works(SEALED),
-            Err(error) => host.remarks.is_away(SEALED, &in_full(&error)),
+            Ok(()) => host.conditions.works(SEALED),
+            Err(error) => host.conditions.fails_if_lasting(SEALED, &in_full(&error)),
         }
         sleep(limits::KUBERNETES_KEYS_LOOK).await;
     }

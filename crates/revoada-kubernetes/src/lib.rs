@@ -23,29 +23,29 @@
 mod admission;
 mod api;
 mod certs;
+mod conditions;
 mod config;
 mod control_plane;
 mod dns;
-mod doors;
 mod feature;
 mod fencing;
 mod files;
 mod flags;
+mod forwarding;
 mod health;
 mod keeper;
 mod keys;
 mod kubeconfig;
 mod kubelet;
+mod listeners;
 mod logs;
 mod machine;
 mod network;
 mod nodes;
-mod passed;
 #[cfg(test)]
 mod pinned_file;
 mod programs;
 mod proxy;
-mod remarks;
 mod requests;
 mod routes;
 mod users;
@@ -83,26 +83,26 @@ use tokio_util::sync::CancellationToken;
 
 pub use admission::ServeWebhook;
 pub use config::KubernetesPlace;
-pub use doors::EtcdSocket;
 pub use feature::KubernetesFeature;
+pub use forwarding::ForwardedCallRoutes;
 pub use keeper::BootstrapCredentialsCache;
 #[cfg(feature = "testing")]
 pub use keeper::{begin_rotation, is_locked_out, put_keys_of};
 pub use kubeconfig::{KUBECONFIG_EXTENSION, KubeconfigMade};
+pub use listeners::EtcdSocket;
 pub use logs::programs_with_logs;
-pub use passed::ForwardedCallRoutes;
 pub use programs::{look as look_for_programs, version_found as kubernetes_version_found};
 pub use users::connections::KubernetesUserProxy;
 
+use conditions::ComponentConditions;
 use control_plane::{ControlPlaneFiles, find};
-use doors::EndpointHandover;
 use flags::KubernetesAddresses;
 use keeper::KubernetesNodeState;
 use kubelet::OwnKubelet;
+use listeners::EndpointHandover;
 use machine::PodComponents;
 use programs::{KubernetesBinaries, KubernetesMinorVersion};
 use proxy::ApiServerAddresses;
-use remarks::ComponentConditions;
 use revoada_node::fencing::Fencing;
 use revoada_node::member::RunsPrograms;
 use revoada_node::tasks::panicked;
@@ -162,15 +162,15 @@ impl KubernetesSettings {
                 )));
             }
         }
-        let founders = genesis.founders().len();
+        let initial_members = genesis.initial_members().len();
         let face = &genesis.declaration().face().spec;
-        let place = KubernetesAddresses::of(here).and_then(|place| place.with(face, founders));
+        let place = KubernetesAddresses::of(here).and_then(|place| place.with(face, initial_members));
         let place = place.map_err(unsupported)?;
         let folder = here.folder.join("kubernetes");
         // Components get this path, and run in another folder.
         let folder =
             std::path::absolute(&folder).map_err(|source| KubernetesSettingsError::Folder { path: folder, source })?;
-        let neighbours = if place.has_own_machine() { 1 } else { founders };
+        let neighbours = if place.has_own_machine() { 1 } else { initial_members };
         let configured = here.config.as_ref().and_then(|kubernetes| kubernetes.quota);
         let quota = configured.or_else(|| usual_quota(neighbours).map(Quota::Bytes));
         let watchdog = here.watchdog.clone();
@@ -191,8 +191,8 @@ impl KubernetesSettings {
 /// Returns the default quota in bytes: at most upstream's largest, and at most a quarter of the machine's memory for
 /// all nodes on it together. Each node has the data in memory, and so has its API server.
 fn usual_quota(nodes: usize) -> Option<u64> {
-    let told = fs::read_to_string("/proc/meminfo").ok()?;
-    let total = told.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let meminfo = fs::read_to_string("/proc/meminfo").ok()?;
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let total_kib: u64 = total.trim().strip_suffix("kB")?.trim().parse().ok()?;
     let part = total_kib * 1024 / 4 / nodes.max(1) as u64;
     Some(part.min(limits::KUBERNETES_QUOTA_BYTES_MAX))
@@ -209,7 +209,7 @@ pub struct KubernetesContext {
     /// The membership, as gossip reports it.
     pub view: watch::Receiver<GossipView>,
     /// Components that run here, as reported to the other nodes.
-    pub told: RunsPrograms,
+    pub reported: RunsPrograms,
     /// The time, in milliseconds since 1970.
     pub clock_ms: WallClock,
     /// Its fencing.
@@ -240,17 +240,17 @@ impl Kubernetes {
     /// Starts its tasks, which run until this is dropped.
     pub fn start(settings: KubernetesSettings, parts: KubernetesContext) -> Self {
         let stop = CancellationToken::new();
-        let (tell_servers, servers) = watch::channel(ApiServerAddresses::default());
-        let (tell_knowledge, knowledge) = watch::channel(RoleKnowledge::Old);
+        let (servers_sender, servers) = watch::channel(ApiServerAddresses::default());
+        let (knowledge_sender, knowledge) = watch::channel(RoleKnowledge::Old);
         let (received_sender, received) = watch::channel(KubernetesNodeState::default());
         let face = parts.genesis.declaration().face();
         let programs = KubernetesBinaries::of(&face.spec).map(Arc::new);
         let credentials = Arc::new(LabelledCredentials::new(parts.access));
         let user_proxy = users::connections::user_proxy(credentials.clone(), servers.clone());
-        let remarks = ComponentConditions::new(parts.clock_ms.clone());
+        let conditions = ComponentConditions::new(parts.clock_ms.clone());
         let bound = UserWebhook::bind(&settings.folder).inspect_err(|error| {
             let why = format!("this node's API server refuses the cluster's users until the node restarts: {error}");
-            remarks.fails("user-webhook", &why);
+            conditions.fails("user-webhook", &why);
         });
         let (webhook, webhook_listener) = bound.ok().unzip();
         let host = Arc::new(KubernetesHost {
@@ -276,21 +276,21 @@ impl Kubernetes {
             consensus: parts.consensus,
             view: parts.view,
             fencing: parts.fencing,
-            told: parts.told,
-            remarks,
+            reported: parts.reported,
+            conditions,
             clock_ms: parts.clock_ms,
             genesis: parts.genesis,
             stopping: stop.clone(),
         });
         // Nobody else sets it.
-        drop(parts.passed_on.set(passed::for_nodes(&host)));
+        drop(parts.passed_on.set(forwarding::for_nodes(&host)));
         let (running, until, for_users) = (host.clone(), stop.clone(), user_proxy.clone());
         let task = async move {
             // The listeners outlast the components, which need them until they exit.
             let ended = CancellationToken::new();
             let _guard = ended.clone().drop_guard();
             let mut beside = JoinSet::new();
-            beside.spawn_boxed(doors::serve_etcd(running.clone(), parts.etcd, ended.clone()));
+            beside.spawn_boxed(listeners::serve_etcd(running.clone(), parts.etcd, ended.clone()));
             if running.place.has_own_machine() {
                 beside.spawn_boxed(admission::serve(running.clone(), parts.serve_webhook, ended.clone()));
             }
@@ -302,8 +302,8 @@ impl Kubernetes {
                     ended.clone(),
                 ));
             }
-            beside.spawn_boxed(doors::serve_api(running.clone(), servers, for_users, ended));
-            beside.spawn_boxed(learn(running.consensus.clone(), tell_knowledge));
+            beside.spawn_boxed(listeners::serve_api(running.clone(), servers, for_users, ended));
+            beside.spawn_boxed(learn(running.consensus.clone(), knowledge_sender));
             beside.spawn_boxed(keeper::keep(running.clone()));
             if running.place.has_own_machine() {
                 beside.spawn_boxed(keeper::poll_leader(running.clone(), received_sender));
@@ -315,14 +315,14 @@ impl Kubernetes {
                 }
             }
             tokio::select! {
-                () = running.run(knowledge, tell_servers, until) => {}
+                () = running.run(knowledge, servers_sender, until) => {}
                 error = panicked(&mut beside) => std::panic::resume_unwind(error.into_panic()),
             }
         };
         let mut tasks = JoinSet::new();
         tasks.spawn_boxed(task);
         Self {
-            routes: passed::for_operators(&host),
+            routes: forwarding::for_operators(&host),
             user_proxy,
             tasks,
             stop,
@@ -356,9 +356,9 @@ struct KubernetesHost {
     consensus: Consensus,
     view: watch::Receiver<GossipView>,
     fencing: Arc<Fencing>,
-    told: RunsPrograms,
+    reported: RunsPrograms,
     /// Problems on this node that concern no running component.
-    remarks: ComponentConditions,
+    conditions: ComponentConditions,
     /// The users and their credentials.
     credentials: Arc<LabelledCredentials>,
     /// Answers the API server's questions about users; none if its listener could not be opened.
@@ -383,7 +383,7 @@ struct RunningComponents {
     /// Components that depend on no role.
     machine: PodComponents,
     /// Files of the control-plane components.
-    supplies: ControlPlaneFiles,
+    component_files: ControlPlaneFiles,
     /// Time since which this node has been outside of the control plane.
     released: Option<Instant>,
     /// Time of the last search for binaries that are not needed yet.
@@ -413,13 +413,13 @@ impl KubernetesHost {
         // The other nodes learn of it meanwhile, and send no more clients here. A component that takes too long is
         // killed.
         while !runs.programs.is_empty() {
-            self.tell(&runs, &self.seen(&runs));
+            self.report(&runs, &self.seen(&runs));
             ticks.tick().await;
             runs.programs.retain(|_, program| !program.has_stopped());
         }
         runs.machine.finish_write().await;
-        self.told.lock().clear();
-        self.delete_files(&mut runs.supplies);
+        self.reported.lock().clear();
+        self.delete_files(&mut runs.component_files);
     }
 
     fn look(
@@ -464,12 +464,12 @@ impl KubernetesHost {
         }
         let runs_none = wanted.values().all(|wanted| *wanted == ComponentAction::Stops) && runs.programs.is_empty();
         if runs_none {
-            self.delete_files(&mut runs.supplies);
+            self.delete_files(&mut runs.component_files);
         }
-        self.renew(&mut runs.supplies);
+        self.renew(&mut runs.component_files);
         runs.machine.look(self, &sight);
         let seen = self.seen(runs);
-        self.tell(runs, &seen);
+        self.report(runs, &seen);
         programs.insert(self.me, seen);
         let newest = servers_of(programs.values().flatten());
         servers.send_if_modified(|servers| {
@@ -500,7 +500,7 @@ impl KubernetesHost {
     /// Returns the components on all live nodes, this one included.
     fn programs_of_all(&self) -> BTreeMap<NodeId, Vec<ProgramSeen>> {
         let mut programs = self.reported_by_others();
-        programs.insert(self.me, self.told.lock().clone());
+        programs.insert(self.me, self.reported.lock().clone());
         programs
     }
 
@@ -513,11 +513,11 @@ impl KubernetesHost {
     fn reported_by_others(&self) -> BTreeMap<NodeId, Vec<ProgramSeen>> {
         let view = self.view.borrow();
         let living = view.iter().filter(|(_, peer)| peer.membership != MemberLiveness::Dead);
-        let told = living.map(|(id, peer)| {
+        let reported = living.map(|(id, peer)| {
             let wanted = peer.facts.programs.iter().filter(|seen| seen.is_wanted());
             (*id, wanted.cloned().collect())
         });
-        told.collect()
+        reported.collect()
     }
 
     /// Returns the state of the control-plane components on this node, in their start order.
@@ -529,12 +529,12 @@ impl KubernetesHost {
         programs.map(SupervisedComponent::seen).collect()
     }
 
-    fn tell(&self, runs: &RunningComponents, seen: &[ProgramSeen]) {
-        fencing::tell(self);
-        let mut told = seen.to_vec();
-        told.extend(runs.machine.seen());
-        told.extend(self.remarks.beside(&told));
-        *self.told.lock() = told;
+    fn report(&self, runs: &RunningComponents, seen: &[ProgramSeen]) {
+        fencing::report(self);
+        let mut reported = seen.to_vec();
+        reported.extend(runs.machine.seen());
+        reported.extend(self.conditions.beside(&reported));
+        *self.reported.lock() = reported;
     }
 
     /// Returns true if an API server is ready for clients.
@@ -562,10 +562,10 @@ impl KubernetesHost {
 /// caught up, and on a node that receives no log they stay old.
 ///
 /// Boxed, because only then does the compiler see that the future is `Send` for any runtime.
-fn learn<R: Runtime>(consensus: Consensus<R>, tell: watch::Sender<RoleKnowledge>) -> BoxFuture<'static, ()> {
+fn learn<R: Runtime>(consensus: Consensus<R>, sender: watch::Sender<RoleKnowledge>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {
-            let before = *tell.borrow();
+            let before = *sender.borrow();
             let now = match before {
                 RoleKnowledge::Current if consensus.is_left_out().await => RoleKnowledge::LeftOut,
                 RoleKnowledge::Current => RoleKnowledge::Current,
@@ -574,7 +574,7 @@ fn learn<R: Runtime>(consensus: Consensus<R>, tell: watch::Sender<RoleKnowledge>
                 }
                 RoleKnowledge::Old | RoleKnowledge::LeftOut => before,
             };
-            tell.send_replace(now);
+            sender.send_replace(now);
             R::sleep(match now {
                 RoleKnowledge::Current => Duration::from_millis(limits::LEFT_OUT_LOOK_MS),
                 RoleKnowledge::Old | RoleKnowledge::LeftOut => limits::PROGRAMS_LOOK,

@@ -106,7 +106,7 @@ impl PodComponents {
             miss_runtime(host);
             return;
         };
-        host.remarks.works(KUBELET);
+        host.conditions.works(KUBELET);
         if !self.retry.is_due() {
             return;
         }
@@ -116,13 +116,13 @@ impl PodComponents {
             Ok(()) if self.write.is_some() => {}
             Ok(()) => {
                 self.retry.reset();
-                host.remarks.works(FILES);
+                host.conditions.works(FILES);
             }
             Err(error) => {
                 self.retry.failed();
                 let why = in_full(&error);
                 let why = format!("cannot write what the kubelet needs into {}: {why}", folder.display());
-                host.remarks.fails(FILES, &why);
+                host.conditions.fails(FILES, &why);
             }
         }
     }
@@ -165,7 +165,7 @@ impl PodComponents {
                 "{} had a CA of another cluster, and was replaced with all certificates that the kubelet had from there",
                 path.join("ca.crt").display()
             );
-            host.remarks.happened("changed-authority", &why);
+            host.conditions.happened("changed-authority", &why);
         } else if self.stored == Some(received.revision) {
             return Ok(folder.is_complete());
         }
@@ -187,7 +187,7 @@ impl PodComponents {
         let has_dns = !dns_is || written.has_dns();
         if kubelet_is || proxy_is || self.has_dns != Some(has_dns) {
             written.settings(has_dns)?;
-            tell_dns(host, has_dns);
+            report_dns(host, has_dns);
             self.has_dns = Some(has_dns);
         }
         if kubelet_is && std::mem::take(&mut self.is_renewed) {
@@ -201,14 +201,14 @@ impl PodComponents {
 }
 
 /// Reports if Pods have no cluster DNS. To install one is the operator's decision.
-fn tell_dns(host: &KubernetesHost, has_dns: bool) {
+fn report_dns(host: &KubernetesHost, has_dns: bool) {
     if has_dns {
-        host.remarks.works(COREDNS);
+        host.conditions.works(COREDNS);
         return;
     }
     let why = "the binary is missing, so Pods cannot resolve the names of Services: add it to the other binaries (see the \
                releases of CoreDNS), or install another DNS and set it as clusterDNS in kubelet.conf.d";
-    host.remarks.say(COREDNS, ProgramState::Unused, why);
+    host.conditions.say(COREDNS, ProgramState::Unused, why);
 }
 
 /// Reports a missing container runtime: as a failure on a machine that has run Pods, and as normal on one that never
@@ -221,10 +221,10 @@ fn miss_runtime(host: &KubernetesHost) {
     let other = "set kubernetes.runtime to its socket in this node's configuration";
     if host.folder.join(format!("{KUBELET}.pid")).exists() {
         let why = format!("{missing}: start it (`systemctl start containerd`), or {other}");
-        host.remarks.fails(KUBELET, &why);
+        host.conditions.fails(KUBELET, &why);
     } else {
         let why = format!("{missing}, so this machine runs no Pods: to change that, install containerd, or {other}");
-        host.remarks.say(KUBELET, ProgramState::Unused, &why);
+        host.conditions.say(KUBELET, ProgramState::Unused, &why);
     }
 }
 
@@ -268,8 +268,8 @@ fn greet(socket: &Path) -> io::Result<()> {
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(limits::PROGRAM_ANSWER_MAX))?;
     stream.set_write_timeout(Some(limits::PROGRAM_ANSWER_MAX))?;
-    let said = stream.write_all(GREETING).and_then(|()| stream.read_exact(&mut [0; 9]));
-    said.map_err(|error| match error.kind() {
+    let exchanged = stream.write_all(GREETING).and_then(|()| stream.read_exact(&mut [0; 9]));
+    exchanged.map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => io::Error::new(
             io::ErrorKind::TimedOut,
             "it accepts connections and does not answer: restart it",

@@ -65,8 +65,8 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
             }
             let done = done.and(set_routes(&host, &mut routes).await);
             match done {
-                Ok(()) => host.remarks.works(NETWORK),
-                Err(why) => host.remarks.fails(NETWORK, &why),
+                Ok(()) => host.conditions.works(NETWORK),
+                Err(why) => host.conditions.fails(NETWORK, &why),
             }
         }
         sleep(limits::KUBERNETES_NODES_LOOK).await;
@@ -104,7 +104,7 @@ impl KubernetesHost {
     /// the leader, because most nodes of a large cluster do not have the log.
     fn number_of(&self, node: &NodeId) -> Option<u32> {
         let joined = self.received.borrow().numbers.get(node).copied();
-        let position = || self.genesis.founders().keys().position(|id| id == node);
+        let position = || self.genesis.initial_members().keys().position(|id| id == node);
         joined.or_else(|| position()?.try_into().ok())
     }
 }
@@ -149,8 +149,8 @@ async fn run(program: &str, words: &str) -> Result<(), String> {
     match done {
         Ok(done) if done.status.success() => Ok(()),
         Ok(done) => {
-            let said = String::from_utf8_lossy(&done.stderr);
-            Err(format!("{program} {words}: {}", said.trim()))
+            let stderr = String::from_utf8_lossy(&done.stderr);
+            Err(format!("{program} {words}: {}", stderr.trim()))
         }
         Err(error) => Err(format!("{program} {words}: {error}")),
     }

@@ -29,7 +29,7 @@ const QUARANTINED: &str = "revoada.dev/quarantined";
 /// Name of the Service of the API, and of the objects with its endpoints.
 const SERVICE: &str = "kubernetes";
 /// Name of the condition that reports that the leader cannot update them.
-const OFFICE: &str = "node-objects";
+const NODE_OBJECTS: &str = "node-objects";
 /// Interval at which the objects are compared even if no role has changed, because others may have edited them.
 const COMPARED: Duration = Duration::from_secs(5);
 
@@ -56,21 +56,21 @@ struct NodeObjectUpdater {
 
 /// While this node leads: answers the certificate requests of kubelets, and updates their Node objects to the roles.
 pub(super) async fn keep(host: Arc<KubernetesHost>) {
-    let mut office = None;
+    let mut updater = None;
     loop {
         let kept = match host.consensus.view().leads && host.has_api() {
-            true => keep_once(&host, &mut office).await,
+            true => keep_once(&host, &mut updater).await,
             false => {
-                office = None;
+                updater = None;
                 Ok(())
             }
         };
         match kept {
-            Ok(()) => host.remarks.works(OFFICE),
+            Ok(()) => host.conditions.works(NODE_OBJECTS),
             Err(error) => {
-                office = None;
+                updater = None;
                 let why = format!("the leader cannot update the nodes of Kubernetes: {}", in_full(&error));
-                host.remarks.is_away(OFFICE, &why);
+                host.conditions.fails_if_lasting(NODE_OBJECTS, &why);
             }
         }
         sleep(limits::KUBERNETES_NODES_LOOK).await;
@@ -79,11 +79,11 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
 
 async fn keep_once(host: &KubernetesHost, kept: &mut Option<NodeObjectUpdater>) -> Result<(), KubernetesClientError> {
     let keys_at = keeper::written_at(&host.consensus);
-    let is_good = |office: &NodeObjectUpdater| {
-        office.since.elapsed() < limits::KUBERNETES_LEADER_VALID / 2 && office.keys_at == keys_at
+    let is_good = |updater: &NodeObjectUpdater| {
+        updater.since.elapsed() < limits::KUBERNETES_LEADER_VALID / 2 && updater.keys_at == keys_at
     };
-    let mut office = match kept.take().filter(is_good) {
-        Some(office) => office,
+    let mut updater = match kept.take().filter(is_good) {
+        Some(updater) => updater,
         None => {
             let keys = keeper::keys(host)?;
             NodeObjectUpdater {
@@ -101,42 +101,42 @@ async fn keep_once(host: &KubernetesHost, kept: &mut Option<NodeObjectUpdater>) 
         }
     };
     let servers = host.servers.borrow().ready.clone();
-    if servers != office.servers {
-        lead_to(&office.api, &servers, host.place.api_server).await?;
-        office.servers = servers;
+    if servers != updater.servers {
+        lead_to(&updater.api, &servers, host.place.api_server).await?;
+        updater.servers = servers;
     }
-    keep_dns(host, &mut office).await?;
-    if !office.can_fence {
-        office.can_fence = admission::register(host, &office.api, &office.authorities).await?;
+    keep_dns(host, &mut updater).await?;
+    if !updater.can_fence {
+        updater.can_fence = admission::register(host, &updater.api, &updater.authorities).await?;
     }
     let roles = host.consensus.read(|state| state.roles().clone());
-    let answered = requests::answer(&office.api, &office.authority, &roles, host.now()).await?;
+    let answered = requests::answer(&updater.api, &updater.authority, &roles, host.now()).await?;
     // A kubelet that was given a certificate is about to create its object.
     let is_followed = |(followed, at): &(Arc<Roles>, Instant)| *followed == roles && at.elapsed() < COMPARED;
-    if answered > 0 || !office.followed.as_ref().is_some_and(is_followed) {
-        let is_done = follow(host, &office.api, &roles).await?;
-        office.followed = (is_done && answered == 0).then(|| (roles, Instant::now()));
+    if answered > 0 || !updater.followed.as_ref().is_some_and(is_followed) {
+        let is_done = follow(host, &updater.api, &roles).await?;
+        updater.followed = (is_done && answered == 0).then(|| (roles, Instant::now()));
     }
-    *kept = Some(office);
+    *kept = Some(updater);
     Ok(())
 }
 
 /// Grants the cluster's DNS the rights that it needs, and creates its Service once a server is ready.
-async fn keep_dns(host: &KubernetesHost, office: &mut NodeObjectUpdater) -> Result<(), KubernetesClientError> {
-    if !office.is_dns_permitted {
-        dns::permit(&office.api).await?;
-        office.is_dns_permitted = true;
+async fn keep_dns(host: &KubernetesHost, updater: &mut NodeObjectUpdater) -> Result<(), KubernetesClientError> {
+    if !updater.is_dns_permitted {
+        dns::permit(&updater.api).await?;
+        updater.is_dns_permitted = true;
     }
     let answers = |seen: &ProgramSeen| seen.name == COREDNS && seen.state == ProgramState::Ready;
-    if !office.is_dns_announced && host.programs_of_all().values().flatten().any(answers) {
-        match dns::announce(&office.api, host.place.dns_service()).await {
+    if !updater.is_dns_announced && host.programs_of_all().values().flatten().any(answers) {
+        match dns::announce(&updater.api, host.place.dns_service()).await {
             // Another Service has its address. Pods do not need this one.
             Err(error @ KubernetesClientError::Refused { .. }) => {
                 tracing::info!(%error, "the cluster has no Service for its DNS")
             }
             done => done?,
         }
-        office.is_dns_announced = true;
+        updater.is_dns_announced = true;
     }
     Ok(())
 }
@@ -254,7 +254,7 @@ pub(super) async fn empty(host: &KubernetesHost, name: &str) -> Result<PodsLeft,
         // Its machine has no kubelet.
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => return Ok(PodsLeft::default()),
         Ok(node) if !is_ready(&node) => {
-            let_pods_come(&api, name, false).await?;
+            set_schedulable(&api, name, false).await?;
             return Ok(PodsLeft::default());
         }
         said => drop(said?),
@@ -264,7 +264,7 @@ pub(super) async fn empty(host: &KubernetesHost, name: &str) -> Result<PodsLeft,
     if !alone.is_empty() {
         return Err(KubernetesClientError::Alone(alone));
     }
-    let_pods_come(&api, name, false).await?;
+    set_schedulable(&api, name, false).await?;
     let mut left = PodsLeft::default();
     for pod in pods_to_go(&api, name).await? {
         let why = match is_ending(&pod) {
@@ -273,7 +273,7 @@ pub(super) async fn empty(host: &KubernetesHost, name: &str) -> Result<PodsLeft,
                 Ok(_) => "it is terminating".to_owned(),
                 Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => continue,
                 // Mostly because of a disruption budget. The other Pods are evicted all the same.
-                Err(KubernetesClientError::Refused { said, .. }) => said,
+                Err(KubernetesClientError::Refused { message, .. }) => message,
                 Err(error) => return Err(error),
             },
         };
@@ -310,7 +310,7 @@ fn name_of(pod: &Value) -> String {
 /// Uncordons a node.
 pub(super) async fn open(host: &KubernetesHost, name: &str) -> Result<PodsLeft, KubernetesClientError> {
     let api = KubernetesClient::new(&keeper::keys(host)?, host.servers.clone(), host.now())?;
-    match let_pods_come(&api, name, true).await {
+    match set_schedulable(&api, name, true).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {}
         said => drop(said?),
     }
@@ -318,7 +318,7 @@ pub(super) async fn open(host: &KubernetesHost, name: &str) -> Result<PodsLeft, 
 }
 
 /// Cordons or uncordons a node. Returns its new object.
-async fn let_pods_come(api: &KubernetesClient, name: &str, may: bool) -> Result<Value, KubernetesClientError> {
+async fn set_schedulable(api: &KubernetesClient, name: &str, may: bool) -> Result<Value, KubernetesClientError> {
     let change = json!({"spec": {"unschedulable": if may { Value::Null } else { true.into() }}});
     api.patch(&format!("/api/v1/nodes/{name}"), &change).await
 }

@@ -128,7 +128,7 @@ impl KubernetesBinaries {
     pub fn find(&self, name: &str) -> Result<FoundBinary, DeclarationFinding> {
         let reached = self.reached();
         self.find_if(name, |version| match KubernetesMinorVersion::of(version) {
-            Some(found) => misfit(name, found, reached),
+            Some(found) => version_skew(name, found, reached),
             None => Some("that is not a version of Kubernetes 1".to_owned()),
         })
     }
@@ -147,7 +147,7 @@ impl KubernetesBinaries {
 
     /// Returns the version of the binary in this file; empty if it prints none. Blocks in the same way.
     pub fn version_at(&self, file: &Path) -> String {
-        version_in(&self.said_by(file)).to_owned()
+        version_in(&self.version_output(file)).to_owned()
     }
 
     /// Records that a binary was copied, so that the copy is not asked for its version.
@@ -181,10 +181,10 @@ impl KubernetesBinaries {
                  nodes",
             ));
         };
-        let said = self.said_by(&file);
-        let version = version_in(&said);
+        let output = self.version_output(&file);
+        let version = version_in(&output);
         if let Some(why) = against(version) {
-            let found = format!("{} reports {said:?}, and {why}", file.display());
+            let found = format!("{} reports {output:?}, and {why}", file.display());
             let remedy = "provide the other version, or for a new cluster declare this one as face.version";
             return Err(DeclarationFinding::new(
                 FindingCode::ProgramVersion,
@@ -198,11 +198,11 @@ impl KubernetesBinaries {
     }
 
     /// Returns the version output of a binary, which is cached until its file changes.
-    fn said_by(&self, file: &Path) -> String {
-        self.said_at(file, Instant::now())
+    fn version_output(&self, file: &Path) -> String {
+        self.version_output_at(file, Instant::now())
     }
 
-    fn said_at(&self, file: &Path, now: Instant) -> String {
+    fn version_output_at(&self, file: &Path, now: Instant) -> String {
         let stamp = FileStamp::of(file).ok();
         let known = self.known.lock().get(file).cloned();
         let is_current =
@@ -226,10 +226,10 @@ impl KubernetesBinaries {
 }
 
 /// Returns the version in the output of a binary; empty if there is none.
-fn version_in(said: &str) -> &str {
+fn version_in(output: &str) -> &str {
     let version = ["Kubernetes v", "CoreDNS-"]
         .iter()
-        .find_map(|name| said.strip_prefix(name));
+        .find_map(|name| output.strip_prefix(name));
     version
         .and_then(|version| version.split_whitespace().next())
         .unwrap_or_default()
@@ -237,7 +237,7 @@ fn version_in(said: &str) -> &str {
 
 /// Returns the reason why a component of this version may not run while the API servers have reached `reached`; none if
 /// it may.
-fn misfit(name: &str, found: KubernetesMinorVersion, reached: KubernetesMinorVersion) -> Option<String> {
+fn version_skew(name: &str, found: KubernetesMinorVersion, reached: KubernetesMinorVersion) -> Option<String> {
     let KubernetesMinorVersion(servers) = reached;
     match name {
         KUBE_APISERVER if found < reached => Some(format!(
@@ -296,17 +296,17 @@ fn version_of(file: &Path) -> String {
         Err(error) => return error.to_string(),
     };
     let group = Pid::from_child(&asked);
-    let (tell, told) = mpsc::channel();
-    let waits = thread::spawn(move || tell.send(asked.wait_with_output()));
-    let said = told.recv_timeout(SILENT_AFTER);
-    if said.is_err() {
+    let (sender, receiver) = mpsc::channel();
+    let waits = thread::spawn(move || sender.send(asked.wait_with_output()));
+    let output = receiver.recv_timeout(SILENT_AFTER);
+    if output.is_err() {
         // It may have exited at this moment.
         let _ = kill_process_group(group, Signal::KILL);
     }
     // Nothing in it panics, and what it had to say was received above, or came too late.
     let _ = waits.join();
-    match said {
-        Ok(Ok(said)) => String::from_utf8_lossy(&said.stdout).trim().to_owned(),
+    match output {
+        Ok(Ok(output)) => String::from_utf8_lossy(&output.stdout).trim().to_owned(),
         Ok(Err(error)) => error.to_string(),
         Err(_) => SILENT.to_owned(),
     }
@@ -315,8 +315,8 @@ fn version_of(file: &Path) -> String {
 /// Creates a binary that prints this as its version. It is copied by another process, because a file that this one has
 /// written can be busy while it forks.
 #[cfg(test)]
-pub(super) fn put_program(folder: &Path, name: &str, says: &str) {
-    let text = format!("#!/bin/sh\necho '{says}'\n");
+pub(super) fn put_program(folder: &Path, name: &str, prints: &str) {
+    let text = format!("#!/bin/sh\necho '{prints}'\n");
     let part = folder.join("part");
     fs::write(&part, text).unwrap();
     fs::set_permissions(&part, fs::Permissions::from_mode(0o755)).unwrap();
@@ -349,13 +349,14 @@ mod tests {
     #[test]
     fn programs_are_as_far_apart_as_upstream_allows() {
         const KUBELET: &str = "kubelet";
-        let fits = |name, found: u32| misfit(name, KubernetesMinorVersion(found), KubernetesMinorVersion(36)).is_none();
+        let fits =
+            |name, found: u32| version_skew(name, KubernetesMinorVersion(found), KubernetesMinorVersion(36)).is_none();
         let of = |name| (30..40).filter(|found| fits(name, *found)).collect::<Vec<_>>();
         assert_eq!(of(KUBE_APISERVER), [36, 37]);
         assert_eq!(of(KUBE_CONTROLLER_MANAGER), [35, 36]);
         assert_eq!(of(KUBE_SCHEDULER), [35, 36]);
         assert_eq!(of(KUBELET), [33, 34, 35, 36]);
-        let passed_over = misfit(KUBE_APISERVER, KubernetesMinorVersion(38), KubernetesMinorVersion(36)).unwrap();
+        let passed_over = version_skew(KUBE_APISERVER, KubernetesMinorVersion(38), KubernetesMinorVersion(36)).unwrap();
         assert!(passed_over.ends_with("skipping 1.37"), "{passed_over}");
     }
 
@@ -380,10 +381,13 @@ mod tests {
         let script = format!("'; [ -e {} ] && sleep 100; echo 'Kubernetes v1.36.1", busy.display());
         put(dir.path(), "kube-scheduler", &script);
         let start = Instant::now();
-        assert_eq!(programs.said_at(&file, start), SILENT);
+        assert_eq!(programs.version_output_at(&file, start), SILENT);
         fs::remove_file(&busy).unwrap();
-        assert_eq!(programs.said_at(&file, start), SILENT);
-        assert_eq!(programs.said_at(&file, start + SILENT_FOR), "Kubernetes v1.36.1");
+        assert_eq!(programs.version_output_at(&file, start), SILENT);
+        assert_eq!(
+            programs.version_output_at(&file, start + SILENT_FOR),
+            "Kubernetes v1.36.1"
+        );
     }
 
     #[test]

@@ -104,7 +104,7 @@ fn made(host: &KubernetesHost, wanted: &KubeconfigWanted, valid: Duration) -> Re
         hosts: Vec::new(),
     };
     let key = KeyPair::generate()?;
-    let signers = host.lasting_signers(&keys);
+    let signers = host.long_lived_signers(&keys);
     let credentials = KubeconfigCredentials::Texts {
         authority: &keys.authorities(),
         cert: &signers.cluster.certify(&subject, &key, host.now(), valid)?,

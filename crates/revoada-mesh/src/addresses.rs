@@ -125,7 +125,7 @@ pub struct OwnAddress {
 struct OwnAnnouncement {
     newest: SignedAddress,
     /// Number of times that another announcement of this node's key was higher.
-    outdone: u32,
+    superseded: u32,
 }
 
 impl OwnAddress {
@@ -138,7 +138,7 @@ impl OwnAddress {
         let newest = SignedAddress::sign(&key, address, version);
         Self {
             key,
-            announced: Mutex::new(OwnAnnouncement { newest, outdone: 0 }),
+            announced: Mutex::new(OwnAnnouncement { newest, superseded: 0 }),
         }
     }
 
@@ -170,7 +170,7 @@ impl OwnAddress {
     pub fn outdo(&self, other: &SignedAddress) {
         let mut announced = self.announced.lock();
         if other.version <= announced.newest.version
-            || announced.outdone >= limits::ADDRESS_OUTDONE_MAX
+            || announced.superseded >= limits::ADDRESS_OUTDONE_MAX
             || !other.is_signed_by(&self.key.id())
         {
             return;
@@ -180,7 +180,7 @@ impl OwnAddress {
             sequence: 0,
         };
         announced.newest = SignedAddress::sign(&self.key, announced.newest.address, version);
-        announced.outdone += 1;
+        announced.superseded += 1;
         tracing::warn!(
             other = %other.address,
             "this node's key has announced an address by a newer process: the disk was restored, the clock was wrong, \

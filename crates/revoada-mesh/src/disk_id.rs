@@ -34,5 +34,6 @@ pub struct PresentedDisk {
     pub disk: DiskId,
     /// A majority of the other initial members has recorded this as the first disk of its node. No other disk can be
     /// recorded as well, so this one may vote in a membership that names no disks yet.
-    pub vouched: bool,
+    #[serde(rename = "vouched")]
+    pub confirmed: bool,
 }

@@ -130,14 +130,14 @@ mod armed {
     }
 
     fn look(file: &std::path::Path, armed: &mut String) {
-        let said = std::fs::read_to_string(file).unwrap_or_default();
-        if said == *armed {
+        let text = std::fs::read_to_string(file).unwrap_or_default();
+        if text == *armed {
             return;
         }
         for point in Point::ALL {
             fail::remove(point.name());
         }
-        for one in said.split(';').map(str::trim).filter(|one| !one.is_empty()) {
+        for one in text.split(';').map(str::trim).filter(|one| !one.is_empty()) {
             let (name, action) = one.split_once('=').unwrap_or((one, "return"));
             assert!(
                 Point::ALL.iter().any(|point| point.name() == name),
@@ -148,10 +148,10 @@ mod armed {
             }
         }
         // The test waits for this file before it relies on the points.
-        if let Err(error) = std::fs::write(file.with_extension("armed"), &said) {
+        if let Err(error) = std::fs::write(file.with_extension("armed"), &text) {
             tracing::error!(%error, "cannot report the armed failpoints");
         }
-        *armed = said;
+        *armed = text;
     }
 
     /// Kills the process if this point is armed.

@@ -52,7 +52,7 @@ use crate::driver::{Driver, GrantError, NamedMember, StepError};
 use crate::events::StoredEvents;
 use crate::features::NodeFeatures;
 use crate::joining::directory::StoredDirectory;
-use crate::joining::{admit, desk, directory};
+use crate::joining::{admit, directory, handler};
 use crate::member::LooksForRoom;
 use crate::redeclared::AGAIN;
 use crate::roster;
@@ -199,7 +199,7 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
                 return finish_upgrade::answer(&driver).await;
             }
             if verb == JOIN {
-                return desk::answer_member(&driver, &body).await;
+                return handler::answer_member(&driver, &body).await;
             }
             if verb == PERMIT {
                 return joining::answer(&driver, &body).await;
@@ -336,7 +336,7 @@ impl<R: Runtime> NodeAdmin<R> {
                 state.chain().len(),
             )
         });
-        let initial_members = self.driver.genesis.founders();
+        let initial_members = self.driver.genesis.initial_members();
         let by_directory = self.directory.find(node, blocks);
         by_directory
             .or(by_roles)
@@ -356,7 +356,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let initial = || {
             self.driver
                 .genesis
-                .founders()
+                .initial_members()
                 .get(id)
                 .map(|initial| initial.name.clone())
         };
@@ -410,15 +410,15 @@ impl<R: Runtime> NodeAdmin<R> {
             }
             _ => QuorumState::Formed,
         };
-        let ids = driver.genesis.founders().keys().chain(roles.nodes.keys());
+        let ids = driver.genesis.initial_members().keys().chain(roles.nodes.keys());
         let ids: BTreeSet<_> = ids.copied().collect();
         let lacks_quorum = state == QuorumState::NoQuorum;
         let reaches_nobody = lacks_quorum && !view.values().any(|peer| peer.membership == MemberLiveness::Alive);
         let changed = driver.declared.restarts_for(&driver.consensus);
         let mut nodes = Vec::new();
-        let told = view.iter().filter(|(_, peer)| peer.membership == MemberLiveness::Alive);
-        let told = told.map(|(id, peer)| (*id, peer.facts.clock_ms));
-        let clocks = health::clocks_apart(now_ms, told.chain([(driver.me, now_ms)]).collect());
+        let reported = view.iter().filter(|(_, peer)| peer.membership == MemberLiveness::Alive);
+        let reported = reported.map(|(id, peer)| (*id, peer.facts.clock_ms));
+        let clocks = health::clocks_apart(now_ms, reported.chain([(driver.me, now_ms)]).collect());
         for id in ids {
             let me = id == driver.me;
             let record = roles.get(&id);
@@ -427,7 +427,7 @@ impl<R: Runtime> NodeAdmin<R> {
             }
             let peer = view.get(&id);
             let facts = if me { Some(&mine) } else { peer.map(|peer| &*peer.facts) };
-            let unheard_since = driver
+            let silent_since = driver
                 .unreported_down_since(&id, &raft)
                 .filter(|_| !me && peer.is_none());
             let membership = match (me, peer) {
@@ -436,7 +436,7 @@ impl<R: Runtime> NodeAdmin<R> {
                     MemberLiveness::Suspect
                 }
                 (false, Some(peer)) => peer.membership,
-                (false, None) if unheard_since.is_some() => MemberLiveness::Dead,
+                (false, None) if silent_since.is_some() => MemberLiveness::Dead,
                 // This node has just started and has not heard of it yet.
                 (false, None) => MemberLiveness::Suspect,
             };
@@ -451,13 +451,13 @@ impl<R: Runtime> NodeAdmin<R> {
                 Some(matched) if raft.leads => raft.last_index.saturating_sub(*matched),
                 _ => newest.saturating_sub(applied),
             };
-            let initial = driver.genesis.founders().get(&id);
+            let initial = driver.genesis.initial_members().get(&id);
             let name = record
                 .map(|record| record.name.clone())
                 .or_else(|| initial.map(|initial| initial.name.clone()))
                 .unwrap_or_else(|| id.short());
             let lost_since_ms = record.and_then(|record| record.lost_since_ms).or_else(|| {
-                let since = peer.map(|peer| peer.since).or(unheard_since)?;
+                let since = peer.map(|peer| peer.since).or(silent_since)?;
                 Some(now_ms.saturating_sub(elapsed::<R>(since).as_millis() as u64))
             });
             let address = if me {
@@ -518,7 +518,11 @@ impl<R: Runtime> NodeAdmin<R> {
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
         // Initial members that have not joined yet count as well, so that the desired number of voters stays the same
         // while the cluster is bootstrapped.
-        let awaited = driver.genesis.founders().keys().filter(|id| roles.get(id).is_none());
+        let awaited = driver
+            .genesis
+            .initial_members()
+            .keys()
+            .filter(|id| roles.get(id).is_none());
         let members = roles.members().count() + awaited.count();
         let caught_up = nodes.iter().filter(|node| {
             node.voter && node.membership == MemberLiveness::Alive && node.lag <= limits::CAUGHT_UP_LAG_MAX
@@ -659,7 +663,7 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
 
     async fn trust(&self) -> Result<String, AdminError> {
         let mut trust = TrustedKeys::of_cluster(self.driver.genesis.digest());
-        for (id, initial) in self.driver.genesis.founders() {
+        for (id, initial) in self.driver.genesis.initial_members() {
             trust.insert(*id, &initial.name);
         }
         self.driver.consensus.read(|state| {

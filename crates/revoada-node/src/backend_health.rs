@@ -22,11 +22,14 @@ pub async fn check_reachability(store: &dyn StoreBackend) -> HealthCheck {
 fn summary(name: &str, checks: &[HealthCheck]) -> HealthCheck {
     let checks = checks.iter().filter(|check| OF_HEARING.contains(&&*check.name));
     let ok = checks.clone().all(|check| check.ok);
-    let told = checks.filter(|check| check.ok == ok);
+    let matching = checks.filter(|check| check.ok == ok);
     HealthCheck {
         name: name.to_owned(),
         ok,
-        detail: told.map(|check| check.detail.as_str()).collect::<Vec<_>>().join("; "),
+        detail: matching
+            .map(|check| check.detail.as_str())
+            .collect::<Vec<_>>()
+            .join("; "),
     }
 }
 
@@ -34,7 +37,7 @@ fn summary(name: &str, checks: &[HealthCheck]) -> HealthCheck {
 /// reports the previous result, and the next call has the newer one.
 pub(crate) struct BackendHealthCache {
     last: watch::Sender<Option<HealthCheck>>,
-    is_looking: AtomicBool,
+    is_checking: AtomicBool,
 }
 
 impl BackendHealthCache {
@@ -43,7 +46,7 @@ impl BackendHealthCache {
         kind.is_foreign().then(|| {
             Arc::new(Self {
                 last: watch::Sender::new(None),
-                is_looking: AtomicBool::new(false),
+                is_checking: AtomicBool::new(false),
             })
         })
     }
@@ -51,12 +54,12 @@ impl BackendHealthCache {
     /// Starts a check, unless one is running, and returns the newest result.
     pub(crate) async fn look<R: Runtime>(self: &Arc<Self>, store: &Arc<dyn StoreBackend>) -> HealthCheck {
         let mut last = self.last.subscribe();
-        if !self.is_looking.swap(true, Ordering::Relaxed) {
+        if !self.is_checking.swap(true, Ordering::Relaxed) {
             let (seen, store) = (Arc::clone(self), Arc::clone(store));
             R::detach(async move {
                 let check = check_reachability(&*store).await;
                 seen.last.send_replace(Some(check));
-                seen.is_looking.store(false, Ordering::Relaxed);
+                seen.is_checking.store(false, Ordering::Relaxed);
             });
         }
         let limit = Duration::from_millis(limits::STATUS_MS_MAX);

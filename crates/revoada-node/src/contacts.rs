@@ -57,8 +57,8 @@ pub(crate) async fn keep<R: Runtime>(
     let mut missed = BTreeSet::new();
     loop {
         let members: BTreeSet<NodeId> = consensus.read(|state| {
-            let founders = genesis.founders().keys();
-            let nodes = founders.chain(state.roles().nodes.keys()).copied();
+            let initial_members = genesis.initial_members().keys();
+            let nodes = initial_members.chain(state.roles().nodes.keys()).copied();
             nodes.filter(|id| *id != me && state.is_member(id)).collect()
         });
         let alive: BTreeSet<NodeId> = {

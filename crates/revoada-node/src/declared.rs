@@ -95,8 +95,8 @@ impl DeclarationInForce {
         let applied = consensus.read(|state| state.declared().cloned());
         let applied_at = applied.as_ref().map(|declared| declared.position()).unwrap_or_default();
         if self.directory.declared_at() > applied_at {
-            let heard = self.directory.declared()?;
-            return Some(self.read(heard.change.digest, &heard.change.text));
+            let received = self.directory.declared()?;
+            return Some(self.read(received.change.digest, &received.change.text));
         }
         applied.map(|applied| self.read(applied.change.digest, &applied.change.text))
     }
@@ -137,8 +137,8 @@ mod tests {
     fn a_declaration_that_cannot_be_read_leaves_the_last_one_in_force() {
         let mut draft = prescribed_for("solo", 1).unwrap();
         let first = ClusterDeclaration::prove(draft.clone()).unwrap();
-        let founder = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
-        let genesis = Arc::new(Genesis::prove(first.clone(), [founder], None).unwrap());
+        let initial_member = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
+        let genesis = Arc::new(Genesis::prove(first.clone(), [initial_member], None).unwrap());
         let folder = tempfile::tempdir().unwrap();
         let directory = StoredDirectory::open(Arc::new(SystemFiles::default()), folder.path().join("directory.json"));
         let in_force = DeclarationInForce::new(genesis, Arc::new(directory.unwrap()));

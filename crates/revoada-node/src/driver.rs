@@ -47,7 +47,7 @@ pub(crate) struct NamedMember {
 }
 
 /// The next steps of the policy.
-pub(crate) struct PlanOutlook {
+pub(crate) struct PlanPreview {
     /// The plan that a leader would follow now.
     pub plan: RolePlan,
     /// A node that does not vote has to wait before its role may change again.
@@ -89,7 +89,7 @@ pub(crate) struct Driver<R: Runtime = Tokio> {
     /// Obstacles to the desired topology, as of the newest plan.
     pub why: Arc<Mutex<Vec<String>>>,
     /// Contacts with other nodes outside of gossip.
-    pub spoke: Arc<Mutex<DirectContacts<R>>>,
+    pub direct_contacts: Arc<Mutex<DirectContacts<R>>>,
     /// Minimum silence of a node before it counts as down.
     pub silence_min: Duration,
     /// The leader compacts the history to keep it within limits.
@@ -152,7 +152,7 @@ impl<R: Runtime> Clone for Driver<R> {
             untrusted: self.untrusted.clone(),
             acting: self.acting.clone(),
             why: self.why.clone(),
-            spoke: self.spoke.clone(),
+            direct_contacts: self.direct_contacts.clone(),
             silence_min: self.silence_min,
             bounds_history: self.bounds_history,
             programs: self.programs.clone(),
@@ -221,7 +221,7 @@ impl<R: Runtime> Driver<R> {
                 return;
             }
             self.remember(&raft);
-            self.spoke.lock().lead(raft.leads);
+            self.direct_contacts.lock().lead(raft.leads);
             has_led |= raft.leads;
             if raft.leads || (has_led && is_planted(Bug::ActsWhenDeposed)) {
                 self.reconcile().await;
@@ -338,16 +338,16 @@ impl<R: Runtime> Driver<R> {
                 )
             })
             .collect();
-        let founders = self.genesis.founders().iter().map(|(id, founder)| {
+        let initial_members = self.genesis.initial_members().iter().map(|(id, initial_member)| {
             let location = NodeLocation {
                 address: String::new(),
-                zone: founder.zone.clone(),
-                rack: founder.rack.clone(),
+                zone: initial_member.zone.clone(),
+                rack: initial_member.rack.clone(),
             };
             (
                 *id,
                 LocatedInitialMember {
-                    name: founder.name.clone(),
+                    name: initial_member.name.clone(),
                     location,
                 },
             )
@@ -361,7 +361,7 @@ impl<R: Runtime> Driver<R> {
             voters: raft.voters.clone(),
             learners: raft.learners.clone(),
             membership_change_in_flight: raft.changing,
-            founders: founders.collect(),
+            founders: initial_members.collect(),
         }
     }
 
@@ -374,9 +374,9 @@ impl<R: Runtime> Driver<R> {
     pub fn unreported_down_since(&self, id: &NodeId, raft: &RaftView) -> Option<InstantOf<R>> {
         let now = InstantOf::<R>::now();
         let answered = raft.answered.get(id).map(|ago| now - *ago);
-        let spoke = self.spoke.lock();
-        let last = answered.max(spoke.formed_with.get(id).copied());
-        let leads_since = spoke.leads_since.filter(|_| raft.leads);
+        let direct_contacts = self.direct_contacts.lock();
+        let last = answered.max(direct_contacts.formed_with.get(id).copied());
+        let leads_since = direct_contacts.leads_since.filter(|_| raft.leads);
         let fell_silent = last.zip(leads_since).and_then(|(last, leads_since)| {
             (now.saturating_duration_since(last.max(leads_since)) >= self.silence_min).then_some(last)
         });
@@ -386,17 +386,17 @@ impl<R: Runtime> Driver<R> {
         // Another leader's clock may have been ahead.
         let member_for = joined_ms.map(|joined_ms| Duration::from_millis((self.clock_ms)().abs_diff(joined_ms)));
         let awaited_since = member_for.map_or(self.started, |member_for| self.started.max(now - member_for));
-        let never_spoke = elapsed::<R>(awaited_since) > Duration::from_millis(limits::UNHEARD_MS_MAX);
-        fell_silent.or(never_spoke.then_some(awaited_since))
+        let was_never_reached = elapsed::<R>(awaited_since) > Duration::from_millis(limits::UNHEARD_MS_MAX);
+        fell_silent.or(was_never_reached.then_some(awaited_since))
     }
 
     /// Returns the plan that this node would follow now if it led.
-    pub fn outlook(&self) -> PlanOutlook {
+    pub fn preview_plan(&self) -> PlanPreview {
         let now_ms = (self.clock_ms)();
         let observed = self.observe();
         let mut others = observed.roles.members().filter(|record| !record.is_voter());
         let waits = others.any(|record| record.is_fit() && record.is_damped(now_ms));
-        PlanOutlook {
+        PlanPreview {
             plan: plan(&observed, &self.intent(&self.declaration()), now_ms),
             waits,
         }
@@ -551,7 +551,7 @@ impl<R: Runtime> Driver<R> {
             .consensus
             .read(|state| (state.chain().cluster(), state.chain().len()));
         failpoints::hit(Point::BeforeTransition);
-        let said = format!("{}: {} ({})", transition.name, transition.kind, transition.reason);
+        let summary = format!("{}: {} ({})", transition.name, transition.kind, transition.reason);
         let body = BlockBody {
             cluster,
             index,
@@ -572,7 +572,7 @@ impl<R: Runtime> Driver<R> {
         {
             Ok(CommandResult::Chained { index, digest }) => {
                 failpoints::hit(Point::AfterTransition);
-                tracing::info!(index, "{said}");
+                tracing::info!(index, "{summary}");
                 Ok((index, digest))
             }
             Ok(other) => Err(StepError::Refused(format!(
@@ -666,7 +666,7 @@ impl<R: Runtime> Driver<R> {
     /// Compacts the history, and revokes expired leases, whose TTLs it restarts once in each term.
     async fn keep_house(&self) {
         let (now_ms, term) = (self.consensus.own_time_ms(), self.consensus.term());
-        let has_renewed = self.spoke.lock().renewed_in == term;
+        let has_renewed = self.direct_contacts.lock().renewed_in == term;
         let operations = self.consensus.read(|state| {
             let keyspace = state.keyspace();
             let leases = if has_renewed {
@@ -686,7 +686,7 @@ impl<R: Runtime> Driver<R> {
             let renews = matches!(operation, KeyspaceOperation::LeasesRenew { .. });
             match self.consensus.propose(ClusterCommand::Keyspace(operation)).await {
                 Ok(_) if renews => {
-                    self.spoke.lock().renewed_in = term;
+                    self.direct_contacts.lock().renewed_in = term;
                     self.consensus.restarted_leases(term);
                 }
                 Ok(_) => {}

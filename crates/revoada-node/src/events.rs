@@ -267,7 +267,7 @@ mod tests {
 
     const NODE: NodeId = NodeId::from_bytes([7; 32]);
 
-    fn told(observed: &ObservedEvents) -> Vec<String> {
+    fn lines(observed: &ObservedEvents) -> Vec<String> {
         let line = |event: ClusterEvent| format!("{} {} {}", event.event.name(), event.node, event.detail);
         observed.events().into_iter().map(line).collect()
     }
@@ -303,7 +303,7 @@ mod tests {
         }
         observed.see_leader(3_000, 4, NODE, || "node-7".to_owned());
         assert_eq!(
-            told(&observed),
+            lines(&observed),
             [
                 "leader-changed node-7 term 3",
                 "low-disk node-7 5 MiB free",
@@ -324,7 +324,7 @@ mod tests {
         assert!(before.are_new());
         before.save();
         assert!(!before.are_new());
-        assert_eq!(told(&open().observed.lock()), ["leader-changed node-7 term 3"]);
+        assert_eq!(lines(&open().observed.lock()), ["leader-changed node-7 term 3"]);
     }
 
     #[test]
@@ -334,7 +334,7 @@ mod tests {
         observed.see_leader(1_000, 3, NODE, || "node-7".to_owned());
         observed.see_term(4);
         observed.see_leader(2_000, 4, NODE, || "node-7".to_owned());
-        assert_eq!(told(&observed), ["leader-changed node-7 term 4"]);
+        assert_eq!(lines(&observed), ["leader-changed node-7 term 4"]);
     }
 
     #[test]
@@ -356,7 +356,7 @@ mod tests {
         roles.apply_note(&back).unwrap();
         observed.see_roles(2_000, &roles);
         observed.see_roles(3_000, &roles);
-        assert_eq!(told(&observed), ["node-down node-7 ", "node-back node-7 "]);
+        assert_eq!(lines(&observed), ["node-down node-7 ", "node-back node-7 "]);
         assert_eq!(observed.events()[0].time, "1970-01-01T00:00:01.100Z");
     }
 
@@ -378,7 +378,7 @@ mod tests {
         ] {
             observed.see_fences(now_ms, out);
         }
-        assert_eq!(told(&observed), ["out-of-service node-7 ", "in-service node-7 "]);
+        assert_eq!(lines(&observed), ["out-of-service node-7 ", "in-service node-7 "]);
         assert_eq!(observed.events()[0].time, "1970-01-01T00:00:01.500Z");
     }
 

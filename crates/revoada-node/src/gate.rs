@@ -106,10 +106,11 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
         let distrust = match &decided {
             Err(refusal) => matches!(refusal.kind, NodeRefusalKind::LogWentBack | NodeRefusalKind::OtherDisk)
                 .then_some(DistrustReason::Refused),
-            Ok(()) => is_unvouched(standing, hello).then_some(DistrustReason::Unvouched),
+            Ok(()) => is_unconfirmed(standing, hello).then_some(DistrustReason::Unconfirmed),
         };
         self.positions.answered(peer, distrust);
-        if decided.is_ok() && self.genesis.founders().contains_key(peer) && hello.shown.disk != DiskId::default() {
+        if decided.is_ok() && self.genesis.initial_members().contains_key(peer) && hello.shown.disk != DiskId::default()
+        {
             self.positions.saw_disk(*peer, hello.shown.disk);
         }
         if decided.is_ok() {
@@ -206,7 +207,7 @@ impl<R: Runtime> NodeGate<R> {
                 Some(ListedStanding::Member) => (true, true),
                 Some(ListedStanding::Removed) => (false, true),
                 // The initial members may not all have been admitted when it was told.
-                Some(ListedStanding::Unknown) => (self.genesis.founders().contains_key(peer), false),
+                Some(ListedStanding::Unknown) => (self.genesis.initial_members().contains_key(peer), false),
                 None => (member, known),
             };
             CommittedPeerState {
@@ -223,7 +224,7 @@ impl<R: Runtime> NodeGate<R> {
         let (member, known) = standing.map_or_else(
             || match self.directory.standing(peer, 0) {
                 Some(listed) => (listed == ListedStanding::Member, listed == ListedStanding::Removed),
-                None => (self.genesis.founders().contains_key(peer), false),
+                None => (self.genesis.initial_members().contains_key(peer), false),
             },
             |standing| (standing.member, standing.known),
         );
@@ -276,7 +277,7 @@ impl<R: Runtime> NodeGate<R> {
             .and_then(|standing| standing.seat);
         let votes_with = match votes {
             Some(VoterSeat::Disk(disk)) => Some(disk),
-            Some(VoterSeat::Founder) => self.positions.first_disk(peer),
+            Some(VoterSeat::InitialMember) => self.positions.first_disk(peer),
             Some(VoterSeat::Any) | None => None,
         };
         if let Some(disk) = votes_with
@@ -317,8 +318,9 @@ impl<R: Runtime> NodeGate<R> {
 /// Returns true for an initial voter whose disk too few others have confirmed. Its votes are not counted. If that
 /// lasts, it counts as down like a voter whose log went back, and can be admitted again in the same way. It may connect
 /// meanwhile, to get its disk confirmed.
-fn is_unvouched(standing: Option<CommittedPeerState>, hello: &Hello) -> bool {
-    standing.is_some_and(|standing| standing.votes && standing.seat == Some(VoterSeat::Founder)) && !hello.shown.vouched
+fn is_unconfirmed(standing: Option<CommittedPeerState>, hello: &Hello) -> bool {
+    standing.is_some_and(|standing| standing.votes && standing.seat == Some(VoterSeat::InitialMember))
+        && !hello.shown.confirmed
 }
 
 fn unknown(me: &str, them: &str, peer: &NodeId) -> String {
@@ -342,10 +344,10 @@ mod tests {
 
     fn gate(folder: &std::path::Path) -> NodeGate {
         let declaration = ClusterDeclaration::prove(prescribed_for("quorum-3m", 3).unwrap()).unwrap();
-        let founders = (1..=3).map(|n| (id(n), InitialMember::named(format!("node-{n}"))));
+        let initial_members = (1..=3).map(|n| (id(n), InitialMember::named(format!("node-{n}"))));
         NodeGate {
             me: id(1),
-            genesis: Arc::new(Genesis::prove(declaration, founders, None).unwrap()),
+            genesis: Arc::new(Genesis::prove(declaration, initial_members, None).unwrap()),
             name: "node-1".to_owned(),
             address: Arc::new(OwnAddress::new(
                 NodeKey::from_seed([1; 32]),
@@ -374,7 +376,7 @@ mod tests {
             last_index,
             shown: PresentedDisk {
                 disk: DISK,
-                vouched: true,
+                confirmed: true,
             },
             ..gate.hello(&id(2))
         }
@@ -472,12 +474,12 @@ mod tests {
     fn a_voter_votes_with_one_disk() {
         let dir = tempfile::tempdir().unwrap();
         let gate = gate(dir.path());
-        let founder = Some(CommittedPeerState {
-            seat: Some(VoterSeat::Founder),
+        let initial_member = Some(CommittedPeerState {
+            seat: Some(VoterSeat::InitialMember),
             ..VOTER.unwrap()
         });
         let on = |disk| Hello {
-            shown: PresentedDisk { disk, vouched: false },
+            shown: PresentedDisk { disk, confirmed: false },
             ..says(&gate, 5, 100)
         };
         let decided = |node, disk, standing| {
@@ -488,11 +490,11 @@ mod tests {
         assert_eq!(decided(2, OTHER_DISK, VOTER), Err(NodeRefusalKind::OtherDisk));
         assert_eq!(decided(2, OTHER_DISK, LEARNER), Ok(()));
         // In the first membership, the first disk that was seen counts.
-        assert_eq!(decided(2, OTHER_DISK, founder), Ok(()));
+        assert_eq!(decided(2, OTHER_DISK, initial_member), Ok(()));
         gate.admit(&id(2), &on(DISK), &gate.known_positions()).unwrap();
         gate.admit(&id(2), &on(OTHER_DISK), &gate.known_positions()).unwrap();
-        assert_eq!(decided(2, DISK, founder), Ok(()));
-        assert_eq!(decided(2, OTHER_DISK, founder), Err(NodeRefusalKind::OtherDisk));
+        assert_eq!(decided(2, DISK, initial_member), Ok(()));
+        assert_eq!(decided(2, OTHER_DISK, initial_member), Err(NodeRefusalKind::OtherDisk));
         // It is told once it is durable, and after a restart as well.
         assert_eq!(gate.hello(&id(2)).your_first_disk, None);
         gate.positions.save_disks();

@@ -10,6 +10,7 @@
 mod admin;
 pub mod api_token;
 pub mod backend_health;
+mod bootstrap;
 pub mod contacts;
 mod declared;
 mod driver;
@@ -17,7 +18,6 @@ mod events;
 pub mod features;
 pub mod fencing;
 mod file_warning;
-mod formation;
 mod gate;
 pub mod generation;
 pub mod joining;

@@ -40,12 +40,12 @@ use crate::driver::{self, DirectContacts, Driver};
 use crate::events::StoredEvents;
 use crate::features::NodeFeatures;
 use crate::gate::NodeGate;
-use crate::joining::desk;
 use crate::joining::directory::{self, StoredDirectory};
+use crate::joining::handler;
 use crate::positions::PeerPositions;
 use crate::roster::RosterAccess;
 use crate::untrusted::UntrustedPeers;
-use crate::{formation, gate, metrics, positions, recovery, upgrade, witness};
+use crate::{bootstrap, gate, metrics, positions, recovery, upgrade, witness};
 
 /// Identity and settings of a member.
 pub struct MemberOptions {
@@ -211,7 +211,7 @@ pub struct MemberSurroundings<R: Runtime = Tokio> {
     /// The first facts that it reports about itself.
     pub facts: NodeFacts,
     /// Sends its facts to the other nodes.
-    pub tells: Arc<dyn AnnounceFacts>,
+    pub announcer: Arc<dyn AnnounceFacts>,
     /// Measures its process and its disk.
     pub measure: Arc<dyn Fn() -> ResourceUsage + Send + Sync>,
     /// The storage backend for resources.
@@ -264,7 +264,7 @@ pub struct WorkingMember<R: Runtime = Tokio> {
     /// The facts that it reports about itself.
     pub facts: watch::Receiver<NodeFacts>,
     /// An operator's request to its host.
-    pub told: watch::Receiver<Option<StopReason>>,
+    pub stop_request: watch::Receiver<Option<StopReason>>,
     /// Changes the member list, where clients do that.
     pub roster: RosterAccess<R>,
     /// The token for the native API over TLS.
@@ -310,8 +310,8 @@ impl<R: Runtime> ClusterMember<R> {
     /// Creates its admin port, its handlers, and its tasks.
     pub fn work(&self, surroundings: MemberSurroundings<R>) -> WorkingMember<R> {
         let declaration = self.genesis.declaration();
-        let spoke: Arc<Mutex<DirectContacts<R>>> = Arc::default();
-        let (stop, told) = watch::channel(None);
+        let direct_contacts: Arc<Mutex<DirectContacts<R>>> = Arc::default();
+        let (stop, stop_request) = watch::channel(None);
         let driver = Driver {
             me: self.key.id(),
             seen: driver::itself(self.address.get(), &surroundings.facts, (self.clock_ms)()),
@@ -332,14 +332,14 @@ impl<R: Runtime> ClusterMember<R> {
             untrusted: self.gate.untrusted.clone(),
             acting: Arc::default(),
             why: Arc::new(Mutex::new(Vec::new())),
-            spoke: spoke.clone(),
+            direct_contacts: direct_contacts.clone(),
             silence_min: judgement(&self.genesis).silence_min,
             bounds_history: surroundings.bounds_history,
             programs: surroundings.programs.clone(),
             check_declaration: surroundings.check_declaration,
             supports: FeatureLevel::up_to(surroundings.facts.feature_level),
         };
-        let (facts_told, facts) = watch::channel(surroundings.facts);
+        let (facts_receiver, facts) = watch::channel(surroundings.facts);
         let admin = Arc::new(NodeAdmin {
             driver: driver.clone(),
             name: self.name.clone(),
@@ -355,19 +355,19 @@ impl<R: Runtime> ClusterMember<R> {
             directory: self.gate.directory.clone(),
         });
         let shared_driver = Arc::new(driver.clone());
-        desk::open(&shared_driver, self.peers.transport());
+        handler::open(&shared_driver, self.peers.transport());
         let forward = self.consensus.forward_handler(admin::extra(admin.clone()));
         let (me, genesis, seeds) = (self.key.id(), self.genesis.clone(), self.seeds.clone());
         let (peers, consensus, view) = (self.peers.clone(), self.consensus.clone(), surroundings.view);
         let mut tasks: Vec<BoxFuture<'static, ()>> = vec![
             Box::pin(async move {
-                let formed = formation::run(
+                let formed = bootstrap::run(
                     me,
                     genesis.clone(),
                     seeds.clone(),
                     peers.clone(),
                     consensus.clone(),
-                    spoke,
+                    direct_contacts,
                 );
                 formed.await;
                 contacts::keep(me, genesis, seeds, peers, consensus, view).await;
@@ -391,9 +391,9 @@ impl<R: Runtime> ClusterMember<R> {
             )),
             Box::pin(witness::run(self.consensus.clone(), self.key.clone())),
             Box::pin(upgrade::announce(driver.clone(), facts.clone())),
-            Box::pin(tell(
-                facts_told,
-                surroundings.tells,
+            Box::pin(announce_facts(
+                facts_receiver,
+                surroundings.announcer,
                 (self.consensus.clone(), self.address.clone()),
                 declaration.strategy().membership.gossip_cadence,
                 (surroundings.measure, surroundings.programs, self.clock_ms.clone()),
@@ -419,7 +419,7 @@ impl<R: Runtime> ClusterMember<R> {
             ]),
             tasks,
             facts,
-            told,
+            stop_request,
         }
     }
 
@@ -438,9 +438,9 @@ impl<R: Runtime> ClusterMember<R> {
 }
 
 /// Keeps the facts that this node reports about itself up to date, and sends them.
-async fn tell<R: Runtime>(
+async fn announce_facts<R: Runtime>(
     facts: watch::Sender<NodeFacts>,
-    tells: Arc<dyn AnnounceFacts>,
+    announcer: Arc<dyn AnnounceFacts>,
     (consensus, address): (Consensus<R>, Arc<OwnAddress>),
     cadence: Duration,
     (measure, programs, clock_ms): (Arc<dyn Fn() -> ResourceUsage + Send + Sync>, RunsPrograms, WallClock),
@@ -494,7 +494,7 @@ async fn tell<R: Runtime>(
             next.clock_ms = last.clock_ms;
         }
         if last.is_none_or(|(last, _)| last != next) {
-            tells.tell(&next).await;
+            announcer.announce(&next).await;
         }
         announced = Some((next, since));
     }
@@ -513,8 +513,8 @@ mod tests {
         let genesis = |name: &str| {
             let mut draft = prescribed_for("quorum-3m", 3).unwrap();
             draft.name = name.to_owned();
-            let founders = (1..=3).map(|n| (key(n).id(), InitialMember::named(format!("node-{n}"))));
-            Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), founders, None).unwrap()
+            let initial_members = (1..=3).map(|n| (key(n).id(), InitialMember::named(format!("node-{n}"))));
+            Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap()
         };
         let mine = log_identity(&genesis("homelab"), &key(1));
         assert_eq!(mine, log_identity(&genesis("homelab"), &key(1)));

@@ -6,7 +6,7 @@
 //! first one, the node's own log, never loses what it has acknowledged.
 //!
 //! The first disks are synced before they are reported to other nodes. They count until the first membership names
-//! disks, and only if a majority of the initial members reports the same ([`revoada_mesh::consensus::Seat::Founder`]).
+//! disks, and only if a majority of the initial members reports the same ([`revoada_mesh::consensus::VoterSeat::InitialMember`]).
 //! A report is never withdrawn.
 
 #[cfg(test)]
@@ -48,9 +48,9 @@ pub(crate) struct PeerPositions<R: Runtime = Tokio> {
 struct KnownPeerPositions<R: Runtime> {
     positions: KnownPositions,
     changed: bool,
-    /// The first disk of each initial member, and in `told` those that are durable here.
+    /// The first disk of each initial member, and in `durable_disks` those that are durable here.
     disks: BTreeMap<NodeId, DiskId>,
-    told: BTreeMap<NodeId, DiskId>,
+    durable_disks: BTreeMap<NodeId, DiskId>,
     distrusted: BTreeMap<NodeId, DistrustPeriod<InstantOf<R>>>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) enum DistrustReason {
     /// Its connection was refused: its log went back, or it has another disk than the one that votes.
     Refused,
     /// Too few initial members have confirmed its disk.
-    Unvouched,
+    Unconfirmed,
 }
 
 impl DistrustReason {
@@ -71,7 +71,7 @@ impl DistrustReason {
             Self::Refused => Duration::from_millis(500),
             // The cause may be a slow or full disk of another member. The voter waits for it as long as a bootstrap
             // waits for missing members, and then needs fewer confirmations.
-            Self::Unvouched => Duration::from_millis(limits::FORMATION_PATIENCE_MS + 1_000),
+            Self::Unconfirmed => Duration::from_millis(limits::FORMATION_PATIENCE_MS + 1_000),
         }
     }
 }
@@ -107,7 +107,7 @@ impl<R: Runtime> PeerPositions<R> {
             known: Mutex::new(KnownPeerPositions {
                 positions,
                 changed: false,
-                told: disks.clone(),
+                durable_disks: disks.clone(),
                 disks,
                 distrusted: BTreeMap::new(),
             }),
@@ -130,7 +130,7 @@ impl<R: Runtime> PeerPositions<R> {
 
     /// Returns the first disk of an initial member once it is durable here.
     pub fn durable_first_disk(&self, node: &NodeId) -> Option<DiskId> {
-        self.known.lock().told.get(node).copied()
+        self.known.lock().durable_disks.get(node).copied()
     }
 
     /// Stores new first disks durably. They are reported to other nodes from then on. Blocks as [`PeerPositions::save`]
@@ -138,7 +138,7 @@ impl<R: Runtime> PeerPositions<R> {
     pub fn save_disks(&self) {
         let disks = {
             let known = self.known.lock();
-            if known.disks == known.told {
+            if known.disks == known.durable_disks {
                 return;
             }
             known.disks.clone()
@@ -152,7 +152,7 @@ impl<R: Runtime> PeerPositions<R> {
             .disks_warning
             .note("other nodes' first disks", &self.disks_path, written)
         {
-            self.known.lock().told = disks;
+            self.known.lock().durable_disks = disks;
         }
     }
 

@@ -81,7 +81,7 @@ impl<R: Runtime> Driver<R> {
 
     /// Returns true if the node restarts because the leader told it to, so that nobody replaces it.
     pub fn awaits(&self, node: &NodeId) -> bool {
-        let restarting = self.spoke.lock().restarting;
+        let restarting = self.direct_contacts.lock().restarting;
         let limit = Duration::from_millis(limits::RESTART_MS_MAX);
         restarting.is_some_and(|restart| restart.node == *node && elapsed::<R>(restart.since) < limit)
     }
@@ -142,7 +142,7 @@ impl<R: Runtime> Driver<R> {
             (Some(NamedMember { id: node, name }), _) if *node != self.me => {
                 tracing::info!("{name} restarts its services with the changed declaration");
                 let generation = self.view.borrow().get(node).map_or(0, |peer| peer.generation);
-                self.spoke.lock().restarting = Some(RequestedRestart {
+                self.direct_contacts.lock().restarting = Some(RequestedRestart {
                     node: *node,
                     generation,
                     since: InstantOf::<R>::now(),
@@ -163,7 +163,7 @@ impl<R: Runtime> Driver<R> {
 
     /// Returns true while a node restarts, and forgets it when it is back.
     fn is_any_awaited(&self) -> bool {
-        let Some(RequestedRestart { node, generation, .. }) = self.spoke.lock().restarting else {
+        let Some(RequestedRestart { node, generation, .. }) = self.direct_contacts.lock().restarting else {
             return false;
         };
         let is_back = self.view.borrow().get(&node).is_some_and(|peer| {
@@ -171,7 +171,7 @@ impl<R: Runtime> Driver<R> {
             has_decided && peer.membership == MemberLiveness::Alive
         });
         if is_back || !self.awaits(&node) {
-            self.spoke.lock().restarting = None;
+            self.direct_contacts.lock().restarting = None;
             return false;
         }
         true

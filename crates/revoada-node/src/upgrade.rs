@@ -42,9 +42,12 @@ impl VersionAnnouncement {
     }
 
     /// Returns the newer of a node's announcements: that in gossip, or the committed one.
-    fn newest(state: &ReplicatedState, node: &NodeId, told: Option<Self>) -> Option<Self> {
+    fn newest(state: &ReplicatedState, node: &NodeId, announced: Option<Self>) -> Option<Self> {
         let committed = Self::committed(state, node);
-        [committed, told].into_iter().flatten().max_by_key(|one| one.started_ms)
+        [committed, announced]
+            .into_iter()
+            .flatten()
+            .max_by_key(|one| one.started_ms)
     }
 
     /// The one that is committed for a node.
@@ -90,11 +93,11 @@ pub(crate) async fn announce<R: Runtime>(driver: Driver<R>, mine: watch::Receive
         }
         let mine = VersionAnnouncement::of(&mine.borrow());
         let view = driver.view.borrow().clone();
-        let told = view
+        let announced = view
             .iter()
             .map(|(id, peer)| (*id, VersionAnnouncement::of(&peer.facts)));
-        let told: BTreeMap<NodeId, VersionAnnouncement> = told.chain([(driver.me, mine)]).collect();
-        let changes = driver.consensus.read(|state| changes(state, &told));
+        let announced: BTreeMap<NodeId, VersionAnnouncement> = announced.chain([(driver.me, mine)]).collect();
+        let changes = driver.consensus.read(|state| changes(state, &announced));
         if changes.is_empty() {
             continue;
         }
@@ -105,15 +108,15 @@ pub(crate) async fn announce<R: Runtime>(driver: Driver<R>, mine: watch::Receive
     }
 }
 
-/// The operations that bring the committed announcements up to date with what nodes were `told` to run.
-fn changes(state: &ReplicatedState, told: &BTreeMap<NodeId, VersionAnnouncement>) -> Vec<TxnOp> {
+/// The operations that bring the committed announcements up to date with what nodes were `announced` to run.
+fn changes(state: &ReplicatedState, announced: &BTreeMap<NodeId, VersionAnnouncement>) -> Vec<TxnOp> {
     // A cluster that nothing was ever written to can still take over the keys of an etcd with their revisions.
     if state.keyspace().revision() == FIRST_REVISION {
         return Vec::new();
     }
     let mut changes = Vec::new();
     let mut went_back = false;
-    for (node, now) in told {
+    for (node, now) in announced {
         let committed = VersionAnnouncement::committed(state, node);
         if committed
             .as_ref()
@@ -125,11 +128,11 @@ fn changes(state: &ReplicatedState, told: &BTreeMap<NodeId, VersionAnnouncement>
     }
     // Where a node went back, others may have gone back unseen: what is committed for them proves nothing any more.
     if went_back {
-        let told: BTreeSet<Bytes> = told.keys().map(key_of).collect();
+        let announced: BTreeSet<Bytes> = announced.keys().map(key_of).collect();
         let committed = RangeQuery::of(KeyRange::Prefix(Bytes::from_static(space::ANNOUNCED_LEVELS)));
         let committed = state.keyspace().range(&committed).map(|answer| answer.entries);
         let unseen = committed.unwrap_or_default().into_iter().map(|entry| entry.key);
-        let unseen = unseen.filter(|key| !told.contains(key));
+        let unseen = unseen.filter(|key| !announced.contains(key));
         changes.extend(unseen.map(|key| TxnOp::delete(KeyRange::One(key))));
     }
     changes
@@ -148,9 +151,9 @@ pub(crate) fn status<R: Runtime>(driver: &Driver<R>) -> Option<UpgradeStatus> {
             return None;
         }
         let roles = state.roles();
-        let founders = driver.genesis.founders().iter();
-        let unadmitted = founders.filter(|(id, _)| roles.get(id).is_none());
-        let unadmitted = unadmitted.map(|(id, founder)| (*id, founder.name.clone()));
+        let initial_members = driver.genesis.initial_members().iter();
+        let unadmitted = initial_members.filter(|(id, _)| roles.get(id).is_none());
+        let unadmitted = unadmitted.map(|(id, initial_member)| (*id, initial_member.name.clone()));
         let members = roles.members().map(|record| (record.id, record.name.clone()));
         let others = members.chain(unadmitted).filter(|(id, _)| *id != driver.me);
         let mut waits_for: Vec<OutdatedNode> = others

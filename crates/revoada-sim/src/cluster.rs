@@ -125,7 +125,7 @@ pub struct SimCluster {
     /// The cluster file, with the initial members.
     pub genesis: Arc<Genesis>,
     /// Number of initial members.
-    founders: usize,
+    initial_members: usize,
     /// The ids of the machines' keys, by place.
     pub ids: Arc<Vec<NodeId>>,
     /// Its network.
@@ -160,7 +160,7 @@ impl SimCluster {
         mut keys: Vec<NodeKey>,
         newcomers: usize,
     ) -> Arc<Self> {
-        let founders = keys.len();
+        let initial_members = keys.len();
         // The spare machine has no key of its own, and this one is never used.
         keys.extend((0..=newcomers).map(|number| joining::key_of(seed, &format!("newcomer {number}"))));
         let machines = (0..keys.len())
@@ -195,7 +195,7 @@ impl SimCluster {
             seed,
             pace,
             genesis,
-            founders,
+            initial_members,
             ids: Arc::new(keys.iter().map(NodeKey::id).collect()),
             net: SimNetwork::new(keys.len(), SeededRng::of(seed, "net")),
             trace: Trace::default(),
@@ -214,21 +214,21 @@ impl SimCluster {
 
     /// Returns the number of initial members, which have the first places.
     pub fn size(&self) -> usize {
-        self.founders
+        self.initial_members
     }
 
     /// Returns the places of all members: the initial ones, and those that joined, without the removed ones.
     pub fn members(&self) -> Vec<MachineIndex> {
         let is_member = |place: &MachineIndex| {
             let machine = self.machines[*place].lock();
-            (*place < self.founders || machine.has_joined) && !machine.is_removed
+            (*place < self.initial_members || machine.has_joined) && !machine.is_removed
         };
         self.places().filter(is_member).collect()
     }
 
     /// Returns the place of a machine that can join, by its number.
     pub fn newcomer(&self, number: usize) -> MachineIndex {
-        self.founders + 1 + number
+        self.initial_members + 1 + number
     }
 
     /// Returns the machines that were invited and have not joined yet. Of several with one token, or in the place of one
@@ -298,7 +298,7 @@ impl SimCluster {
 
     /// The place of the spare machine.
     pub fn spare(&self) -> MachineIndex {
-        self.founders
+        self.initial_members
     }
 
     /// Returns the id of the key that the machine at a place holds.
@@ -585,7 +585,7 @@ impl SimCluster {
         let working = member.work(MemberSurroundings {
             view: gossip.view(),
             facts,
-            tells: gossip.clone(),
+            announcer: gossip.clone(),
             measure: Arc::new(|| ResourceUsage {
                 resident_bytes: 1,
                 disk_free_bytes: None,
@@ -625,7 +625,7 @@ impl SimCluster {
             evicted.cancelled().await;
             cluster.was_removed(place, starts);
         });
-        let (cluster, mut told) = (self.clone(), working.told);
+        let (cluster, mut told) = (self.clone(), working.stop_request);
         SimNodeRuntime::detach(async move {
             if told.wait_for(Option::is_some).await.is_ok() {
                 cluster.restart(place, starts);

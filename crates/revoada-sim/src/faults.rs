@@ -384,8 +384,8 @@ fn declared_otherwise(cluster: &SimCluster, standbys: u32) -> Option<Arc<Genesis
     let mut draft = cluster.genesis.declaration().draft();
     draft.strategy.standbys = standbys;
     let declaration = ClusterDeclaration::prove(draft).ok()?;
-    let founders = cluster.genesis.founders().clone();
-    Genesis::prove(declaration, founders, None).ok().map(Arc::new)
+    let initial_members = cluster.genesis.initial_members().clone();
+    Genesis::prove(declaration, initial_members, None).ok().map(Arc::new)
 }
 
 async fn cut(cluster: &SimCluster, ways: &[(MachineIndex, MachineIndex)], lasts: Duration) {

@@ -18,7 +18,7 @@ use revoada_attest::NodeId;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::consensus::peers::AddressBook;
 use revoada_mesh::membership::{
-    AnnounceFacts, DetectorThresholds, FailureDetector, GossipCourier, GossipPeer, GossipView, NodeFacts,
+    AnnounceFacts, DetectorThresholds, FailureDetector, GossipPeer, GossipSender, GossipView, NodeFacts,
 };
 use revoada_mesh::runtime::{PeriodicTimer, Runtime};
 use revoada_mesh::transport::{ConnectionHandler, NodeTransport};
@@ -148,7 +148,7 @@ impl SimGossip {
 
 #[async_trait]
 impl AnnounceFacts for SimGossip {
-    async fn tell(&self, facts: &NodeFacts) {
+    async fn announce(&self, facts: &NodeFacts) {
         let mut state = self.state.lock();
         let me = state.me;
         let version = self.board.put(me, state.id, facts);
@@ -214,7 +214,7 @@ async fn spread(
     judgement: DetectorThresholds,
     mut chance: SeededRng,
 ) {
-    let mut courier = GossipCourier::new(transport);
+    let mut courier = GossipSender::new(transport);
     let mut ticks = PeriodicTimer::<SimNodeRuntime>::every(judgement.interval);
     loop {
         ticks.tick().await;

@@ -173,11 +173,12 @@ pub(crate) fn genesis(options: &SimulationOptions, pace: ClusterPace) -> (Arc<Ge
         *cadence = pace.stretched(*cadence);
     }
     let declaration = ClusterDeclaration::prove(draft).expect("what is prescribed is proved");
-    let founders = keys
+    let initial_members = keys
         .iter()
         .enumerate()
         .map(|(place, key)| (key.id(), InitialMember::named(name_of(place))));
-    let genesis = Genesis::prove(declaration, founders, None).expect("the founders have names of their own");
+    let genesis =
+        Genesis::prove(declaration, initial_members, None).expect("the initial members have names of their own");
     let level = match options.scenario {
         Scenario::Upgrades => FeatureLevel::FIRST,
         _ => FeatureLevel::NEWEST,

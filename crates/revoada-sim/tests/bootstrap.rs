@@ -63,11 +63,11 @@ fn five(seed: u64) -> Arc<SimCluster> {
 fn cluster_of(topology: &str, nodes: u8, seed: u64) -> Arc<SimCluster> {
     let keys: Vec<_> = (1..=nodes).map(|n| NodeKey::from_seed([n; 32])).collect();
     let declaration = ClusterDeclaration::prove(prescribed_for(topology, nodes.into()).unwrap()).unwrap();
-    let founders = keys
+    let initial_members = keys
         .iter()
         .enumerate()
         .map(|(place, key)| (key.id(), InitialMember::named(name_of(place))));
-    let genesis = Arc::new(Genesis::prove(declaration, founders, None).unwrap());
+    let genesis = Arc::new(Genesis::prove(declaration, initial_members, None).unwrap());
     SimCluster::new(seed, ClusterPace::PRESCRIBED, genesis, keys, 0)
 }
 
@@ -161,13 +161,13 @@ fn a_founder_keeps_its_vote_while_another_cannot_write_down_its_disk() {
                 ..DiskFaults::default()
             });
             cluster.start(0);
-            let is_vouched = || cluster.running(0).unwrap().consensus().shown().vouched;
+            let is_confirmed = || cluster.running(0).unwrap().consensus().shown().confirmed;
             let began = SimInstant::now();
             while began.elapsed() < 4 * FULL {
                 SimNodeRuntime::sleep(Duration::from_millis(50)).await;
                 if began.elapsed() >= FULL && disk.ills().is_full && !is_full_for_good {
                     assert!(cluster.leader().is_some(), "{seed}: two do not form the cluster");
-                    assert!(!is_vouched(), "{seed}: it was written down on a full disk");
+                    assert!(!is_confirmed(), "{seed}: it was written down on a full disk");
                     disk.suffer(DiskFaults::default());
                 }
                 for running in cluster.all_running().values() {
@@ -175,7 +175,7 @@ fn a_founder_keeps_its_vote_while_another_cannot_write_down_its_disk() {
                     assert!(voters.is_empty() || voters.len() == 3, "{seed}: somebody was let go");
                 }
             }
-            assert!(is_vouched(), "{seed}: its disk is still unknown");
+            assert!(is_confirmed(), "{seed}: its disk is still unknown");
             cluster.end_all();
         });
     }

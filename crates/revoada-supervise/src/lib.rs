@@ -8,12 +8,12 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
-mod edition;
+mod detached;
+mod fingerprint;
 pub mod guard;
-mod holder;
-mod lasting;
 mod log;
 mod parts;
+mod port_owner;
 mod probe;
 #[expect(
     unsafe_code,
@@ -23,9 +23,9 @@ mod process;
 mod program;
 mod retry;
 
-pub use edition::FileStamp;
-pub use holder::holder;
+pub use fingerprint::FileStamp;
 pub use parts::{LogPart, LogPosition, log_begin, log_part};
+pub use port_owner::port_owner;
 pub use probe::ReadinessProbe;
 pub use program::{ComponentLaunch, ComponentLifetime, FindBinary, FoundBinary, SupervisedComponent};
 pub use retry::RetryBackoff;

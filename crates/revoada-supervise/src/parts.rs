@@ -122,7 +122,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::lasting;
+    use crate::detached;
     use crate::log::RotatedLog;
 
     /// All that follows a position.
@@ -187,7 +187,7 @@ mod tests {
         let mut at = log_begin(&path, Some(0)).unwrap();
         let long = "x".repeat(limits::PROGRAM_LOG_BYTES_MAX as usize);
         fs::write(&path, format!("one\n{long}\n")).unwrap();
-        lasting::cut(&path).unwrap();
+        detached::cut(&path).unwrap();
         assert_eq!(rest(&path, &mut at), format!("{long}\n"));
         fs::write(&path, "two\n").unwrap();
         assert_eq!(rest(&path, &mut at), "two\n");

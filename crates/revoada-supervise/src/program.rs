@@ -21,12 +21,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::edition::edition;
-use super::lasting::{self, DetachedProcess};
+use super::detached::{self, DetachedProcess};
+use super::fingerprint::fingerprint;
 use super::log::RotatedLog;
 use super::probe::ProbeFailure;
 use super::{ReadinessProbe, RetryBackoff, process};
-use crate::holder::holder;
+use crate::port_owner::port_owner;
 
 /// Number of bytes of a component's output to read at a time.
 const CHUNK: usize = 16 * 1024;
@@ -92,7 +92,7 @@ pub struct SupervisedComponent {
 impl SupervisedComponent {
     /// Starts it, and restarts it whenever it exits by itself, with growing pauses.
     pub fn start(launch: ComponentLaunch) -> Self {
-        let (tell, seen) = watch::channel(ProgramSeen {
+        let (reports, seen) = watch::channel(ProgramSeen {
             name: launch.name.to_owned(),
             state: ProgramState::NotReady,
             since_ms: (launch.clock_ms)(),
@@ -104,10 +104,10 @@ impl SupervisedComponent {
         let stop = CancellationToken::new();
         let supervised = ComponentSupervisor {
             launch,
-            tell,
+            reports,
             stop: stop.clone(),
             last_line: Mutex::default(),
-            edition: Mutex::default(),
+            fingerprint: Mutex::default(),
             outdated: Arc::default(),
         };
         let outdated = supervised.outdated.clone();
@@ -157,12 +157,12 @@ impl Drop for SupervisedComponent {
 
 struct ComponentSupervisor {
     launch: ComponentLaunch,
-    tell: watch::Sender<ProgramSeen>,
+    reports: watch::Sender<ProgramSeen>,
     stop: CancellationToken,
     /// The last line of its output, which is mostly the reason for its exit.
     last_line: Mutex<String>,
     /// Fingerprint of what the running process was started with.
-    edition: Mutex<String>,
+    fingerprint: Mutex<String>,
     /// Time since which it has been outdated.
     outdated: Arc<Mutex<Option<Instant>>>,
 }
@@ -174,11 +174,11 @@ impl ComponentSupervisor {
             let began = Instant::now();
             let attended = match &self.launch.lifetime {
                 ComponentLifetime::OfNode => match self.start().await {
-                    Ok((process, output)) => self.attend(process, output).await,
+                    Ok((process, output)) => self.supervise(process, output).await,
                     Err(why) => Some(why),
                 },
-                ComponentLifetime::OfMachine => match self.start_lasting().await {
-                    Ok(process) => self.attend_lasting(process).await,
+                ComponentLifetime::OfMachine => match self.start_detached().await {
+                    Ok(process) => self.supervise_detached(process).await,
                     Err(why) => Some(why),
                 },
             };
@@ -189,7 +189,7 @@ impl ComponentSupervisor {
             let pause = retry.failed();
             tracing::warn!(program = self.launch.name, why, "a component is not running");
             let again = humantime::format_duration(pause);
-            self.tell(ProgramState::Failing, &format!("{why}; next attempt in {again}"));
+            self.report(ProgramState::Failing, &format!("{why}; next attempt in {again}"));
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 () = sleep(pause) => {}
@@ -206,37 +206,37 @@ impl ComponentSupervisor {
         );
         let found = task::spawn_blocking(move || {
             let found = find()?;
-            let edition = edition(&found, &arguments, &reads);
-            let edition = edition
+            let fingerprint = fingerprint(&found, &arguments, &reads);
+            let fingerprint = fingerprint
                 .map_err(|error| format!("cannot read the files that {} needs: {error}", found.file.display()))?;
-            Ok((found, edition))
+            Ok((found, fingerprint))
         });
         found.await.map_err(|error| error.to_string())?
     }
 
     async fn start(&self) -> Result<(Child, pipe::Receiver), String> {
-        let (found, edition) = self.find().await?;
+        let (found, fingerprint) = self.find().await?;
         let started = self
             .spawn(&found.file)
             .map_err(|error| format!("{} cannot be started: {error}", found.file.display()))?;
-        self.runs(&found.version, edition);
+        self.runs(&found.version, fingerprint);
         Ok(started)
     }
 
-    async fn start_lasting(&self) -> Result<DetachedProcess, String> {
+    async fn start_detached(&self) -> Result<DetachedProcess, String> {
         // A running process needs nothing of what is necessary to start it.
         let running = DetachedProcess::adopt(self.launch.name, &self.launch.folder);
         let running = running.map_err(|error| format!("cannot check if it is running: {error}"))?;
         if let Some(running) = running {
-            self.runs(&running.version, running.edition.clone());
+            self.runs(&running.version, running.fingerprint.clone());
             return Ok(running);
         }
-        let (found, edition) = self.find().await?;
-        let wanted = lasting::DetachedCommand {
+        let (found, fingerprint) = self.find().await?;
+        let wanted = detached::DetachedCommand {
             name: self.launch.name,
             file: &found.file,
             arguments: &self.launch.arguments,
-            edition: &edition,
+            fingerprint: &fingerprint,
             version: &found.version,
             folder: &self.launch.folder,
             log: &self.launch.log,
@@ -244,14 +244,14 @@ impl ComponentSupervisor {
         };
         let started = wanted.start().await;
         let started = started.map_err(|error| format!("{} cannot be started: {error}", found.file.display()))?;
-        self.runs(&started.version, started.edition.clone());
+        self.runs(&started.version, started.fingerprint.clone());
         Ok(started)
     }
 
-    fn runs(&self, version: &str, edition: String) {
-        *self.edition.lock() = edition;
+    fn runs(&self, version: &str, fingerprint: String) {
+        *self.fingerprint.lock() = fingerprint;
         *self.outdated.lock() = None;
-        self.tell.send_modify(|seen| {
+        self.reports.send_modify(|seen| {
             version.clone_into(&mut seen.version);
             seen.next.clear();
         });
@@ -261,7 +261,7 @@ impl ComponentSupervisor {
     /// empty string.
     async fn compare(&self) -> String {
         let (next, obstacle) = match self.find().await {
-            Ok((found, edition)) if edition != *self.edition.lock() => (found.version, String::new()),
+            Ok((found, fingerprint)) if fingerprint != *self.fingerprint.lock() => (found.version, String::new()),
             Ok(_) => Default::default(),
             Err(why) => (String::new(), format!("it cannot restart after it exits: {why}")),
         };
@@ -269,7 +269,7 @@ impl ComponentSupervisor {
             let mut outdated = self.outdated.lock();
             *outdated = (!next.is_empty()).then(|| outdated.unwrap_or_else(Instant::now));
         }
-        self.tell.send_if_modified(|seen| {
+        self.reports.send_if_modified(|seen| {
             let changes = seen.next != next;
             seen.next = next;
             changes
@@ -277,12 +277,12 @@ impl ComponentSupervisor {
         obstacle
     }
 
-    /// Like [`Self::attend`], for a process that writes its log itself.
-    async fn attend_lasting(&self, process: DetachedProcess) -> Option<String> {
+    /// Like [`Self::supervise`], for a process that writes its log itself.
+    async fn supervise_detached(&self, process: DetachedProcess) -> Option<String> {
         tokio::select! {
-            () = process.ended() => Some(self.why_it_ended("", &lasting::last_line(&self.launch.log)).await),
+            () = process.ended() => Some(self.why_it_ended("", &detached::last_line(&self.launch.log)).await),
             () = self.stop.cancelled() => {
-                self.tell(ProgramState::Stopping, "");
+                self.report(ProgramState::Stopping, "");
                 process.end().await;
                 None
             }
@@ -312,7 +312,7 @@ impl ComponentSupervisor {
     }
 
     /// Supervises a process until it exits. Returns the reason; none if it was asked to stop.
-    async fn attend(&self, mut process: Child, output: pipe::Receiver) -> Option<String> {
+    async fn supervise(&self, mut process: Child, output: pipe::Receiver) -> Option<String> {
         let group = ProcessGroup::of(&process);
         let mut output = std::pin::pin!(self.keep_log(output));
         let mut is_written = false;
@@ -330,7 +330,7 @@ impl ComponentSupervisor {
             }
         };
         let Some(ended) = ended else {
-            self.tell(ProgramState::Stopping, "");
+            self.report(ProgramState::Stopping, "");
             let end = async {
                 let asked = async {
                     group.signal_first(Signal::TERM);
@@ -360,14 +360,14 @@ impl ComponentSupervisor {
             drop(timeout(Duration::from_millis(limits::GOODBYE_MS_MAX), output).await);
         }
         let status = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
-        let said = self.last_line.lock().clone();
-        Some(self.why_it_ended(&format!(" with {status}"), &said).await)
+        let last_line = self.last_line.lock().clone();
+        Some(self.why_it_ended(&format!(" with {status}"), &last_line).await)
     }
 
     /// Explains an unexpected exit: another process has its port, or else its last line tells the reason.
-    async fn why_it_ended(&self, how: &str, said: &str) -> String {
+    async fn why_it_ended(&self, how: &str, last_line: &str) -> String {
         let address = self.launch.probe.address;
-        let holder = task::spawn_blocking(move || holder(address)).await;
+        let holder = task::spawn_blocking(move || port_owner(address)).await;
         if let Ok(Some(holder)) = holder {
             let other = self
                 .launch
@@ -376,15 +376,15 @@ impl ComponentSupervisor {
             let other = other.unwrap_or_default();
             return format!("it exited{how}: {holder} uses {address}: stop that{other}");
         }
-        let said = &said[..said.floor_char_boundary(limits::PROGRAM_WORDS_BYTES_MAX)];
-        let colon = if said.is_empty() { "" } else { ": " };
-        format!("it exited{how}{colon}{said} (see `{}`)", self.launch.see)
+        let last_line = &last_line[..last_line.floor_char_boundary(limits::PROGRAM_WORDS_BYTES_MAX)];
+        let colon = if last_line.is_empty() { "" } else { ": " };
+        format!("it exited{how}{colon}{last_line} (see `{}`)", self.launch.see)
     }
 
     /// Probes it periodically and reports its state. Returns only when it has not answered for too long, with the
     /// reason for killing it.
     async fn ask(&self) -> String {
-        let (mut is_ready, mut complaints, began) = (false, 0, Instant::now());
+        let (mut is_ready, mut warnings, began) = (false, 0, Instant::now());
         let mut silent: Option<Instant> = None;
         let (mut compared, mut obstacle) = (Instant::now(), String::new());
         loop {
@@ -394,8 +394,8 @@ impl ComponentSupervisor {
             }
             match self.launch.probe.ask().await {
                 Ok(()) => {
-                    (is_ready, complaints, silent) = (true, 0, None);
-                    self.tell(ProgramState::Ready, &obstacle);
+                    (is_ready, warnings, silent) = (true, 0, None);
+                    self.report(ProgramState::Ready, &obstacle);
                 }
                 Err(unready) => {
                     let why = match unready {
@@ -416,24 +416,24 @@ impl ComponentSupervisor {
                             self.launch.see
                         );
                     }
-                    complaints += 1;
-                    is_ready &= complaints < limits::PROGRAM_UNREADY_ANSWERS;
+                    warnings += 1;
+                    is_ready &= warnings < limits::PROGRAM_UNREADY_ANSWERS;
                     if !is_ready && began.elapsed() < limits::PROGRAM_STEADY {
-                        self.tell(ProgramState::NotReady, &why);
+                        self.report(ProgramState::NotReady, &why);
                     } else if !is_ready {
                         // It has had enough time to start.
-                        self.tell(ProgramState::NotReady, &format!("{why} (see `{}`)", self.launch.see));
+                        self.report(ProgramState::NotReady, &format!("{why} (see `{}`)", self.launch.see));
                     }
                 }
             }
-            let pause = if is_ready && complaints == 0 {
+            let pause = if is_ready && warnings == 0 {
                 limits::PROGRAM_ASKED_READY
             } else {
                 limits::PROGRAM_ASKED
             };
             sleep(pause).await;
             if matches!(self.launch.lifetime, ComponentLifetime::OfMachine)
-                && let Err(error) = lasting::cut(&self.launch.log)
+                && let Err(error) = detached::cut(&self.launch.log)
             {
                 tracing::debug!(program = self.launch.name, %error, "cannot truncate the log of a component");
             }
@@ -463,11 +463,11 @@ impl ComponentSupervisor {
         }
     }
 
-    fn tell(&self, state: ProgramState, detail: &str) {
+    fn report(&self, state: ProgramState, detail: &str) {
         let now_ms = (self.launch.clock_ms)();
         let end = detail.floor_char_boundary(limits::PROGRAM_DETAIL_BYTES_MAX);
         let detail = &detail[..end];
-        self.tell.send_if_modified(|seen| {
+        self.reports.send_if_modified(|seen| {
             let changes = seen.state != state || seen.detail != detail;
             if seen.state != state {
                 (seen.state, seen.since_ms) = (state, now_ms);

@@ -56,7 +56,7 @@ pub(super) fn taken_port(of: &AllocationContext) -> Option<String> {
             .bind(address)
             .err()
             .filter(|error| error.kind() == std::io::ErrorKind::AddrInUse)?;
-        let holder = revoada_supervise::holder(address).unwrap_or_else(|| "another program".to_owned());
+        let holder = revoada_supervise::port_owner(address).unwrap_or_else(|| "another program".to_owned());
         Some(format!(
             "port {:?} ({address}) is already in use by {holder}: stop that program, or give the job another port",
             port.label

@@ -44,7 +44,7 @@ struct BlobLink {
     requests: mpsc::Sender<Bytes>,
     calls: BTreeMap<u64, ReplyAddress>,
     /// The time of the last reply, or of the call that ended an idle period.
-    heard: Instant,
+    received_at: Instant,
 }
 
 /// The receiver of a call's replies. Its queue is bounded by its calls, which it reads without pause.
@@ -100,7 +100,7 @@ impl BlobLinks {
         }
         let link = table.links.entry(node).or_insert_with(|| self.start(node, number));
         if link.calls.is_empty() {
-            link.heard = Instant::now();
+            link.received_at = Instant::now();
         }
         if link.calls.len() < limits::CALLS_MAX && link.requests.try_send(wire::encode(number, request)).is_ok() {
             link.calls.insert(number, replies);
@@ -118,22 +118,22 @@ impl BlobLinks {
     pub async fn ask(&self, node: NodeId, request: &BlobRequest) -> Result<BlobReply, ContentError> {
         let (queue, mut replies) = mpsc::unbounded_channel();
         let _call = self.call(node, request, ReplyAddress { ticket: 0, queue });
-        let mut heard = Instant::now();
+        let mut received_at = Instant::now();
         loop {
             let received = tokio::time::timeout(limits::HEARTBEAT_PERIOD, replies.recv()).await;
             match received.map(|received| received.map(|received| received.reply)) {
-                Ok(Some(BlobReply::Waiting)) => heard = Instant::now(),
+                Ok(Some(BlobReply::Waiting)) => received_at = Instant::now(),
                 Ok(Some(BlobReply::Failed { kind, message })) => return Err(ContentError::new(kind, message)),
                 Ok(Some(reply)) => return Ok(reply),
-                Err(_) if heard.elapsed() < limits::REPLY_WAIT_MAX && !self.is_silent(&node) => {}
+                Err(_) if received_at.elapsed() < limits::REPLY_WAIT_MAX && !self.is_silent(&node) => {}
                 _ => return Err(ContentError::new(ErrorKind::Unavailable, "it does not answer")),
             }
         }
     }
 
     fn is_silent(&self, node: &NodeId) -> bool {
-        let heard = self.table.lock().links.get(node).map(|link| link.heard);
-        heard.is_some_and(|heard| heard.elapsed() >= limits::CALL_SILENCE_MAX)
+        let received_at = self.table.lock().links.get(node).map(|link| link.received_at);
+        received_at.is_some_and(|received_at| received_at.elapsed() >= limits::CALL_SILENCE_MAX)
     }
 
     fn start(&self, node: NodeId, number: u64) -> BlobLink {
@@ -148,7 +148,7 @@ impl BlobLinks {
             number,
             requests,
             calls: BTreeMap::new(),
-            heard: Instant::now(),
+            received_at: Instant::now(),
         }
     }
 }
@@ -210,11 +210,11 @@ impl BlobLinkTask {
                 return;
             };
             let is_idle = link.calls.is_empty();
-            if is_idle && link.heard.elapsed() >= limits::LINK_IDLE_MAX {
+            if is_idle && link.received_at.elapsed() >= limits::LINK_IDLE_MAX {
                 // Under the same lock, so that no new call fails with it.
                 return self.close(&mut table, "");
             }
-            if !is_idle && link.heard.elapsed() >= limits::LINK_SILENCE_MAX {
+            if !is_idle && link.received_at.elapsed() >= limits::LINK_SILENCE_MAX {
                 return;
             }
         }
@@ -260,7 +260,7 @@ impl BlobLinkTask {
         let Some(link) = self.link(&mut table) else {
             return;
         };
-        link.heard = Instant::now();
+        link.received_at = Instant::now();
         let replies = match reply {
             BlobReply::Waiting => link.calls.get(&call).cloned(),
             _ => link.calls.remove(&call),

@@ -54,9 +54,9 @@ impl FieldNote {
             [] | [_] => String::new(),
             choices => format!(" One of {}.", choices.join(", ")),
         };
-        let said = format!("{}{choices}", self.text);
+        let comment = format!("{}{choices}", self.text);
         let mut lines: Vec<String> = Vec::new();
-        for word in said.split_whitespace() {
+        for word in comment.split_whitespace() {
             match lines.last_mut() {
                 Some(line) if indent + line.len() + word.len() < WIDTH => {
                     line.push(' ');

@@ -17,7 +17,6 @@ mod kubernetes;
 #[cfg(test)]
 mod pinned;
 mod prescribed;
-mod proof;
 mod read;
 mod reader;
 mod spelling;
@@ -26,6 +25,7 @@ mod strategy;
 mod tests;
 mod tree;
 mod upstream;
+mod validation;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -52,13 +52,13 @@ pub use strategy::{
 pub use upstream::UpstreamRegistry;
 
 pub(crate) use format::parse as parse_tree;
-pub(crate) use proof::is_name;
 pub(crate) use tree::DocumentTree;
+pub(crate) use validation::is_name;
 
 use crate::topology::TopologyStrategy;
 use file::ClusterFile;
-use proof::DeclarationParts;
 use reader::DeclarationReader;
+use validation::DeclarationParts;
 
 /// The BLAKE3 context of the digest of a declaration, so that it never equals the digest of anything else (BLAKE3
 /// §2.3).
@@ -194,7 +194,7 @@ fn judge_tree(
 ) -> DeclarationValidation {
     let mut reader = DeclarationReader::default();
     let read = read::read(&mut reader, tree, own);
-    let judged = proof::judge(DeclarationParts {
+    let judged = validation::judge(DeclarationParts {
         name: &read.name,
         strategy: &read.strategy,
         face: &read.face,
@@ -268,7 +268,7 @@ impl ClusterDeclaration {
     /// # Errors
     /// [`ClusterCoherenceError`] with all findings, if at least one is an error.
     pub fn prove(draft: DraftDeclaration) -> Result<Self, ClusterCoherenceError> {
-        let judged = proof::judge(DeclarationParts {
+        let judged = validation::judge(DeclarationParts {
             name: &draft.name,
             strategy: &draft.strategy,
             face: &draft.face,

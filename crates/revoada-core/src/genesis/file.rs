@@ -49,17 +49,20 @@ struct InitialMemberEntry<'a> {
 const WRITABLE: &str = "a genesis is texts, booleans and finite numbers under texts";
 
 fn file(genesis: &Genesis) -> GenesisFile<'_> {
-    let founders = genesis.founders.iter().map(|(id, founder)| InitialMemberEntry {
-        id,
-        name: &founder.name,
-        zone: founder.zone.as_deref(),
-        rack: founder.rack.as_deref(),
-    });
+    let initial_members = genesis
+        .initial_members
+        .iter()
+        .map(|(id, initial_member)| InitialMemberEntry {
+            id,
+            name: &initial_member.name,
+            zone: initial_member.zone.as_deref(),
+            rack: initial_member.rack.as_deref(),
+        });
     GenesisFile {
         api_version: API_VERSION,
         kind: KIND,
         declaration: &genesis.declaration,
-        founders: founders.collect(),
+        founders: initial_members.collect(),
         token_digest: genesis.token_digest,
         feature_level: (genesis.feature_level != FeatureLevel::FIRST).then_some(genesis.feature_level),
         grows: genesis.grows,
@@ -86,8 +89,12 @@ pub(super) fn parse(bytes: &[u8], own: &[Arc<dyn TopologyStrategy>]) -> Result<G
     let declaration = check_sealed(fields.required("declaration")?, own)
         .into_result()
         .map_err(|source| GenesisParseError::Declaration { source })?;
-    let founders = match fields.required("founders")? {
-        DocumentTree::List(items) => items.iter().enumerate().map(founder).collect::<Result<Vec<_>, _>>()?,
+    let initial_members = match fields.required("founders")? {
+        DocumentTree::List(items) => items
+            .iter()
+            .enumerate()
+            .map(initial_member)
+            .collect::<Result<Vec<_>, _>>()?,
         other => return Err(fields.shape("founders", format!("it is {}, not a list", other.describe()))),
     };
     let token_digest = match fields.text("tokenDigest")? {
@@ -109,12 +116,12 @@ pub(super) fn parse(bytes: &[u8], own: &[Arc<dyn TopologyStrategy>]) -> Result<G
         Some(other) => return Err(fields.shape("grows", format!("it is {}, not a boolean", other.describe()))),
     };
     fields.finish()?;
-    let genesis = Genesis::check(declaration, founders, token_digest, grows);
+    let genesis = Genesis::check(declaration, initial_members, token_digest, grows);
     let genesis = genesis.map_err(|source| GenesisParseError::Founders { source })?;
     Ok(genesis.at_level(feature_level))
 }
 
-fn founder((nth, tree): (usize, &DocumentTree)) -> Result<(NodeId, InitialMember), GenesisParseError> {
+fn initial_member((nth, tree): (usize, &DocumentTree)) -> Result<(NodeId, InitialMember), GenesisParseError> {
     let mut fields = UnreadFields::of(tree, &format!("founders[{nth}] of the cluster file"))?;
     let id = fields
         .required_text("id")?

@@ -68,7 +68,7 @@ pub struct Genesis {
     declaration: ClusterDeclaration,
     /// The declaration with which the cluster continues, if it was changed.
     in_force: Option<ClusterDeclaration>,
-    founders: Arc<BTreeMap<NodeId, InitialMember>>,
+    initial_members: Arc<BTreeMap<NodeId, InitialMember>>,
     token_digest: Option<Digest>,
     feature_level: FeatureLevel,
     grows: bool,
@@ -85,10 +85,10 @@ impl Genesis {
     /// [`GenesisError`], which names the invalid member or number.
     pub fn prove(
         declaration: ClusterDeclaration,
-        founders: impl IntoIterator<Item = (NodeId, InitialMember)>,
+        initial_members: impl IntoIterator<Item = (NodeId, InitialMember)>,
         token_digest: Option<Digest>,
     ) -> Result<Self, GenesisError> {
-        Self::check(declaration, founders, token_digest, false)
+        Self::check(declaration, initial_members, token_digest, false)
     }
 
     /// Validates the contents of a cluster file for a cluster that starts with fewer nodes than its topology requires,
@@ -98,27 +98,29 @@ impl Genesis {
     /// [`GenesisError`], which names the invalid member.
     pub fn growing(
         declaration: ClusterDeclaration,
-        founders: impl IntoIterator<Item = (NodeId, InitialMember)>,
+        initial_members: impl IntoIterator<Item = (NodeId, InitialMember)>,
         token_digest: Option<Digest>,
     ) -> Result<Self, GenesisError> {
-        Self::check(declaration, founders, token_digest, true)
+        Self::check(declaration, initial_members, token_digest, true)
     }
 
     fn check(
         declaration: ClusterDeclaration,
-        founders: impl IntoIterator<Item = (NodeId, InitialMember)>,
+        initial_members: impl IntoIterator<Item = (NodeId, InitialMember)>,
         token_digest: Option<Digest>,
         grows: bool,
     ) -> Result<Self, GenesisError> {
         let mut by_key = BTreeMap::new();
         let mut names = BTreeSet::new();
-        for (id, founder) in founders {
-            check_founder(&id, &founder)?;
-            if !names.insert(founder.name.clone()) {
-                return Err(GenesisError::DuplicateName { name: founder.name });
+        for (id, initial_member) in initial_members {
+            check_initial_member(&id, &initial_member)?;
+            if !names.insert(initial_member.name.clone()) {
+                return Err(GenesisError::DuplicateName {
+                    name: initial_member.name,
+                });
             }
-            let name = founder.name.clone();
-            if by_key.insert(id, founder).is_some() {
+            let name = initial_member.name.clone();
+            if by_key.insert(id, initial_member).is_some() {
                 return Err(GenesisError::DuplicateKey { id, name });
             }
         }
@@ -146,7 +148,7 @@ impl Genesis {
         Ok(Self {
             declaration,
             in_force: None,
-            founders: Arc::new(by_key),
+            initial_members: Arc::new(by_key),
             token_digest,
             feature_level,
             grows,
@@ -196,8 +198,14 @@ impl Genesis {
     }
 
     /// Returns the initial members, by key.
+    pub fn initial_members(&self) -> &BTreeMap<NodeId, InitialMember> {
+        &self.initial_members
+    }
+
+    /// The former name of [`Self::initial_members`].
+    #[deprecated(since = "0.7.0", note = "use `initial_members`")]
     pub fn founders(&self) -> &BTreeMap<NodeId, InitialMember> {
-        &self.founders
+        self.initial_members()
     }
 
     /// Returns the digest of the token with which the initial members admit each other, if they use one.
@@ -214,7 +222,7 @@ impl Genesis {
     /// places them, and otherwise the first by name (`node-2` before `node-10`). A declared witness is always among
     /// them.
     pub fn first_voters(&self) -> BTreeSet<NodeId> {
-        voters::first(&self.declaration, &self.founders)
+        voters::first(&self.declaration, &self.initial_members)
     }
 
     /// Parses and validates a cluster file.
@@ -264,15 +272,15 @@ impl PartialEq for Genesis {
 
 impl Eq for Genesis {}
 
-fn check_founder(id: &NodeId, founder: &InitialMember) -> Result<(), GenesisError> {
-    let name = || founder.name.clone();
-    if !is_name(&founder.name) {
+fn check_initial_member(id: &NodeId, initial_member: &InitialMember) -> Result<(), GenesisError> {
+    let name = || initial_member.name.clone();
+    if !is_name(&initial_member.name) {
         return Err(GenesisError::InvalidName {
             what: "name",
             name: name(),
         });
     }
-    for (what, place) in [("zone", &founder.zone), ("rack", &founder.rack)] {
+    for (what, place) in [("zone", &initial_member.zone), ("rack", &initial_member.rack)] {
         if let Some(place) = place
             && !is_name(place)
         {

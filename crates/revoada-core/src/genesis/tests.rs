@@ -11,7 +11,7 @@ fn key(seed: u8) -> NodeId {
     NodeId::from_bytes(SigningKey::from_bytes(&[seed; 32]).verifying_key().to_bytes())
 }
 
-fn founders(count: u8) -> Vec<(NodeId, InitialMember)> {
+fn initial_members(count: u8) -> Vec<(NodeId, InitialMember)> {
     (1..=count)
         .map(|nth| (key(nth), InitialMember::named(format!("node-{nth}"))))
         .collect()
@@ -26,7 +26,7 @@ fn declaration(topology: &str) -> ClusterDeclaration {
 }
 
 fn genesis(topology: &str, count: u8) -> Genesis {
-    Genesis::prove(declaration(topology), founders(count), None).expect("a genesis")
+    Genesis::prove(declaration(topology), initial_members(count), None).expect("a genesis")
 }
 
 /// The names of the first voters.
@@ -34,7 +34,7 @@ fn voters(genesis: &Genesis) -> String {
     let mut names: Vec<&str> = genesis
         .first_voters()
         .iter()
-        .map(|id| genesis.founders()[id].name.as_str())
+        .map(|id| genesis.initial_members()[id].name.as_str())
         .collect();
     names.sort_unstable();
     names.join(" ")
@@ -55,10 +55,10 @@ fn the_first_voters_are_the_first_by_name() {
 #[test]
 fn the_first_voters_are_spread_as_the_strategy_places_them() {
     let places = [("a", "1"), ("a", "2"), ("a", "3"), ("b", "1"), ("b", "1"), ("c", "1")];
-    let standing: Vec<(NodeId, InitialMember)> = founders(6)
+    let standing: Vec<(NodeId, InitialMember)> = initial_members(6)
         .into_iter()
         .zip(places)
-        .map(|((id, founder), (zone, rack))| (id, founder.in_zone(zone).in_rack(rack)))
+        .map(|((id, initial_member), (zone, rack))| (id, initial_member.in_zone(zone).in_rack(rack)))
         .collect();
     let cases = [
         (Placement::ZoneAware, "node-1 node-4 node-6"),
@@ -82,9 +82,9 @@ fn a_declared_witness_votes_first_and_has_to_be_there() {
     draft.topology = Arc::new(Pair::with_witness("node-4"));
     draft.strategy.consensus.size = 3;
     let declaration = ClusterDeclaration::prove(draft).expect("coherent");
-    let genesis = Genesis::prove(declaration.clone(), founders(4), None).expect("a genesis");
+    let genesis = Genesis::prove(declaration.clone(), initial_members(4), None).expect("a genesis");
     assert_eq!(voters(&genesis), "node-1 node-2 node-4");
-    let error = Genesis::prove(declaration, founders(3), None).expect_err("no witness");
+    let error = Genesis::prove(declaration, initial_members(3), None).expect_err("no witness");
     assert_eq!(
         error.to_string(),
         "the witness node-4 is not among the initial members: add it, or declare another witness"
@@ -93,28 +93,28 @@ fn a_declared_witness_votes_first_and_has_to_be_there() {
 
 #[test]
 fn what_is_no_genesis_is_refused_by_name() {
-    let refused = |founders: Vec<(NodeId, InitialMember)>| {
-        let error = Genesis::prove(declaration("cluster-3m-nw"), founders, None).expect_err("refused");
+    let refused = |initial_members: Vec<(NodeId, InitialMember)>| {
+        let error = Genesis::prove(declaration("cluster-3m-nw"), initial_members, None).expect_err("refused");
         assert_eq!(error.kind(), crate::error::ErrorKind::Invalid);
         error.to_string()
     };
     assert_eq!(
-        refused(founders(3)),
+        refused(initial_members(3)),
         "the topology cluster-3m-nw requires at least 4 initial members, and there are 3"
     );
-    let mut twice = founders(4);
+    let mut twice = initial_members(4);
     twice[3].1.name = "node-1".to_owned();
     assert_eq!(
         refused(twice),
         "two initial members are named node-1: give each one a name of its own"
     );
-    let mut twice = founders(4);
+    let mut twice = initial_members(4);
     twice[3].0 = twice[0].0;
     assert!(refused(twice).starts_with("the initial member node-4 has the same key as another one: "));
-    let mut bad = founders(4);
+    let mut bad = initial_members(4);
     bad[1].1.name = "../node".to_owned();
     assert!(refused(bad).starts_with("the name \"../node\" of an initial member is invalid"));
-    let mut bad = founders(4);
+    let mut bad = initial_members(4);
     bad[1].1.zone = Some("a b".to_owned());
     assert!(refused(bad).starts_with("the zone \"a b\" of an initial member is invalid"));
     // One that is not a point of the curve, and two of small order.
@@ -124,7 +124,7 @@ fn what_is_no_genesis_is_refused_by_name() {
     let mut one = [0; 32];
     one[0] = 1;
     for key in [no_point.expect("half of all texts are no point"), [0; 32], one] {
-        let mut bad = founders(4);
+        let mut bad = initial_members(4);
         bad[2].0 = NodeId::from_bytes(key);
         assert!(refused(bad).starts_with("the key of the initial member node-3 is not an ed25519 public key"));
     }
@@ -134,14 +134,19 @@ fn what_is_no_genesis_is_refused_by_name() {
 fn the_digest_is_the_identity() {
     let five = genesis("cluster-3m-nw", 5);
     let reversed =
-        Genesis::prove(declaration("cluster-3m-nw"), founders(5).into_iter().rev(), None).expect("a genesis");
-    assert_eq!(five, reversed, "the order of the founders does not matter");
-    let mut moved = founders(5);
+        Genesis::prove(declaration("cluster-3m-nw"), initial_members(5).into_iter().rev(), None).expect("a genesis");
+    assert_eq!(five, reversed, "the order of the initial members does not matter");
+    let mut moved = initial_members(5);
     moved[4].1.zone = Some("b".to_owned());
     let others = [
         genesis("cluster-3m-nw", 4),
         genesis("quorum-3m", 5),
-        Genesis::prove(declaration("cluster-3m-nw"), founders(5), Some(Digest::default())).expect("a genesis"),
+        Genesis::prove(
+            declaration("cluster-3m-nw"),
+            initial_members(5),
+            Some(Digest::default()),
+        )
+        .expect("a genesis"),
         Genesis::prove(declaration("cluster-3m-nw"), moved, None).expect("a genesis"),
     ];
     for other in others {
@@ -269,11 +274,11 @@ proptest! {
         count in 5..12_u8, topology in proptest::sample::select(&crate::topology::NAMES[..]),
         zones in proptest::collection::vec(proptest::option::of("[a-c]"), 12), token in proptest::option::of(any::<[u8; 32]>()),
     ) {
-        let placed = founders(count).into_iter().zip(zones).map(|((id, founder), zone)| (id, InitialMember { zone, ..founder }));
+        let placed = initial_members(count).into_iter().zip(zones).map(|((id, initial_member), zone)| (id, InitialMember { zone, ..initial_member }));
         let genesis = Genesis::prove(declaration(topology), placed, token.map(Digest::from_bytes)).expect("a genesis");
         let again = Genesis::parse(genesis.render().as_bytes()).expect("it was rendered");
         prop_assert_eq!(again.digest(), genesis.digest());
-        prop_assert_eq!(again.founders(), genesis.founders());
+        prop_assert_eq!(again.initial_members(), genesis.initial_members());
         prop_assert_eq!(again.token_digest(), genesis.token_digest());
         prop_assert_eq!(again.first_voters(), genesis.first_voters());
         let wanted = genesis.declaration().topology().voters(usize::from(count));
@@ -283,12 +288,12 @@ proptest! {
     /// As many zones have a voter as possible.
     #[test]
     fn zones_are_used_before_one_is_used_twice(zones in proptest::collection::vec("[a-e]", 4..12)) {
-        let placed = founders(zones.len() as u8).into_iter().zip(&zones);
-        let placed = placed.map(|((id, founder), zone)| (id, founder.in_zone(zone)));
+        let placed = initial_members(zones.len() as u8).into_iter().zip(&zones);
+        let placed = placed.map(|((id, initial_member), zone)| (id, initial_member.in_zone(zone)));
         let genesis = Genesis::prove(declaration("cluster-3m-nw"), placed, None).expect("a genesis");
         let all: BTreeSet<&String> = zones.iter().collect();
         let first = genesis.first_voters();
-        let used: BTreeSet<_> = first.iter().map(|id| genesis.founders()[id].zone.clone()).collect();
+        let used: BTreeSet<_> = first.iter().map(|id| genesis.initial_members()[id].zone.clone()).collect();
         prop_assert_eq!(used.len(), all.len().min(3));
     }
 

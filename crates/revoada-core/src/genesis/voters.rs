@@ -14,15 +14,20 @@ use crate::placement::{NodeSite, SiteCounts};
 
 /// Chooses one initial member after the other: from the zone or rack with the fewest so far, and there the first by
 /// name.
-pub(super) fn first(declaration: &ClusterDeclaration, founders: &BTreeMap<NodeId, InitialMember>) -> BTreeSet<NodeId> {
-    let wanted = declaration.topology().voters(founders.len());
+pub(super) fn first(
+    declaration: &ClusterDeclaration,
+    initial_members: &BTreeMap<NodeId, InitialMember>,
+) -> BTreeSet<NodeId> {
+    let wanted = declaration.topology().voters(initial_members.len());
     let placement = declaration.strategy().placement;
-    let mut candidates: Vec<(&NodeId, &InitialMember)> = founders.iter().collect();
-    candidates.sort_by_key(|(_, founder)| NaturalName(&founder.name));
+    let mut candidates: Vec<(&NodeId, &InitialMember)> = initial_members.iter().collect();
+    candidates.sort_by_key(|(_, initial_member)| NaturalName(&initial_member.name));
 
     let mut chosen: Vec<(&NodeId, &InitialMember)> = Vec::new();
     if let Some(witness) = declaration.witness()
-        && let Some(at) = candidates.iter().position(|(_, founder)| founder.name == witness)
+        && let Some(at) = candidates
+            .iter()
+            .position(|(_, initial_member)| initial_member.name == witness)
     {
         chosen.push(candidates.remove(at));
     }
@@ -32,7 +37,7 @@ pub(super) fn first(declaration: &ClusterDeclaration, founders: &BTreeMap<NodeId
         let (at, _) = candidates
             .iter()
             .enumerate()
-            .min_by_key(|(_, (_, founder))| counts.crowding(site(founder)))
+            .min_by_key(|(_, (_, initial_member))| counts.crowding(site(initial_member)))
             .expect("there are candidates, the loop asked");
         let next = candidates.remove(at);
         counts.add(site(next.1));
@@ -41,9 +46,9 @@ pub(super) fn first(declaration: &ClusterDeclaration, founders: &BTreeMap<NodeId
     chosen.into_iter().map(|(id, _)| *id).collect()
 }
 
-fn site(founder: &InitialMember) -> NodeSite<'_> {
+fn site(initial_member: &InitialMember) -> NodeSite<'_> {
     NodeSite {
-        zone: founder.zone.as_deref(),
-        rack: founder.rack.as_deref(),
+        zone: initial_member.zone.as_deref(),
+        rack: initial_member.rack.as_deref(),
     }
 }

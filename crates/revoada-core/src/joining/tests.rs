@@ -31,8 +31,8 @@ fn create(permit: JoinPermit) -> JoinPermitChange {
 
 fn genesis() -> Genesis {
     let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-    let founder = (key(1).id(), InitialMember::named("node-1"));
-    let genesis = Genesis::prove(declaration, [founder], None).unwrap();
+    let initial_member = (key(1).id(), InitialMember::named("node-1"));
+    let genesis = Genesis::prove(declaration, [initial_member], None).unwrap();
     genesis.at_level(FeatureLevel::JOINS)
 }
 

@@ -60,7 +60,7 @@ pub struct ReplicatedState {
     keyspace: KeyspaceView,
     roles: Arc<Roles>,
     chain: TransitionChain,
-    founders: Arc<BTreeSet<NodeId>>,
+    initial_members: Arc<BTreeSet<NodeId>>,
     staged: Option<Arc<StagedRestore>>,
     feature_level: FeatureLevel,
     https_authority: Option<Arc<CommittedHttpsAuthority>>,
@@ -79,7 +79,7 @@ impl ReplicatedState {
             keyspace: KeyspaceView::new(),
             roles: Arc::default(),
             chain: TransitionChain::new(genesis.digest()),
-            founders: Arc::new(genesis.founders().keys().copied().collect()),
+            initial_members: Arc::new(genesis.initial_members().keys().copied().collect()),
             staged: None,
             feature_level: genesis.feature_level(),
             https_authority: None,
@@ -130,7 +130,7 @@ impl ReplicatedState {
     pub fn is_member(&self, node: &NodeId) -> bool {
         match self.roles.get(node) {
             Some(record) => record.is_member(),
-            None => self.founders.contains(node),
+            None => self.initial_members.contains(node),
         }
     }
 
@@ -278,7 +278,7 @@ impl ReplicatedState {
     /// Returns the number for a node that joins: the last one of this name if it is free, because Kubernetes never
     /// changes the Pod addresses of a node, else the lowest. `next` has the removals that come with it.
     fn free_number(&self, next: &Self, name: &str) -> u32 {
-        let taken: BTreeSet<u32> = (self.founders.iter())
+        let taken: BTreeSet<u32> = (self.initial_members.iter())
             .chain(next.roles.nodes.keys())
             .filter(|id| next.is_member(id))
             .filter_map(|id| next.number_of(id))
@@ -299,7 +299,11 @@ impl ReplicatedState {
     /// it got when it joined.
     pub fn number_of(&self, node: &NodeId) -> Option<u32> {
         let joined = self.roles.get(node).and_then(|record| record.number);
-        let position = || self.founders.iter().position(|founder| founder == node);
+        let position = || {
+            self.initial_members
+                .iter()
+                .position(|initial_member| initial_member == node)
+        };
         joined.or_else(|| position()?.try_into().ok())
     }
 

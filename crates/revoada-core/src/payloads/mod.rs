@@ -179,8 +179,8 @@ pub fn to_text(programs: &[ProgramSeen]) -> String {
 /// Decodes a string of [`to_text`]. It skips components with values that only a newer version knows, and returns none
 /// if the string is invalid.
 pub fn from_text(text: &str) -> Vec<ProgramSeen> {
-    let told: Vec<serde_json::Value> = serde_json::from_str(text).unwrap_or_default();
-    let known = told.into_iter().filter_map(|seen| serde_json::from_value(seen).ok());
+    let values: Vec<serde_json::Value> = serde_json::from_str(text).unwrap_or_default();
+    let known = values.into_iter().filter_map(|seen| serde_json::from_value(seen).ok());
     known.collect()
 }
 

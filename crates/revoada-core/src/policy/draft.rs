@@ -39,7 +39,7 @@ impl<'a> PlanDraft<'a> {
             self.because("there is no quorum: nothing can be decided");
             return self.into_plan();
         }
-        self.admit_founders();
+        self.admit_initial_members();
         if !self.steps.is_empty() {
             // The topology needs the final number of nodes, which is known once all initial members are admitted.
             return self.into_plan();
@@ -47,7 +47,7 @@ impl<'a> PlanDraft<'a> {
         self.note_facts();
         self.judge_standing();
         self.confirm_moves();
-        self.evict_leavers();
+        self.evict_leaving_nodes();
         if self.observed.membership_change_in_flight {
             self.because("a change of the Raft membership is under way");
             return self.into_plan();
@@ -193,32 +193,32 @@ impl<'a> PlanDraft<'a> {
     /// Admits the initial members: the cluster file determines the first voters, and the topology the role of the
     /// others. A member that was never seen alive is admitted all the same, so that every plan counts the same number
     /// of nodes.
-    fn admit_founders(&mut self) {
+    fn admit_initial_members(&mut self) {
         let observed = self.observed;
         let missing = observed
             .founders
             .iter()
             .filter(|(node, _)| self.roles.get(node).is_none());
         let mut missing: Vec<_> = missing.collect();
-        missing.sort_by_key(|(node, founder)| (!observed.voters.contains(node), founder.name.clone()));
+        missing.sort_by_key(|(node, initial_member)| (!observed.voters.contains(node), initial_member.name.clone()));
         let nodes = self.roles.members().count() + missing.len();
-        for (node, founder) in missing {
+        for (node, initial_member) in missing {
             let (to, reason) = match observed.voters.contains(node) {
                 true => (Role::ControlPlane, "an initial voter"),
                 false => (others(self.intent.topology, nodes), "an initial member"),
             };
             let admitted = self.commit_transition(Transition {
                 node: *node,
-                name: founder.name.clone(),
+                name: initial_member.name.clone(),
                 kind: TransitionKind::Admit,
                 from: None,
                 to: Some(to),
                 reason: reason.to_owned(),
             });
-            if admitted && !founder.location.address.is_empty() {
+            if admitted && !initial_member.location.address.is_empty() {
                 self.note(RoleNote::Located {
                     node: *node,
-                    location: founder.location.clone(),
+                    location: initial_member.location.clone(),
                 });
             }
         }
@@ -247,12 +247,14 @@ impl<'a> PlanDraft<'a> {
                     excused,
                 });
             }
-            let said = self
+            let reported = self
                 .observed
                 .membership
                 .get(&node)
                 .and_then(|seen| seen.location.as_ref());
-            if let Some(location) = said.filter(|location| self.is_seen_alive(&node) && **location != record.location) {
+            if let Some(location) =
+                reported.filter(|location| self.is_seen_alive(&node) && **location != record.location)
+            {
                 self.note(RoleNote::Located {
                     node,
                     location: location.clone(),
@@ -307,15 +309,15 @@ impl<'a> PlanDraft<'a> {
     }
 
     /// Evicts the nodes that an operator removes, once they neither vote nor replicate.
-    fn evict_leavers(&mut self) {
+    fn evict_leaving_nodes(&mut self) {
         let (voters, learners) = (&self.observed.voters, &self.observed.learners);
         let replicates = |record: &NodeRecord| voters.contains(&record.id) || learners.contains(&record.id);
-        let leavers = self
+        let leaving = self
             .roles
             .members()
             .filter(|record| record.leaving && !record.is_voter() && !replicates(record));
-        let leavers: Vec<NodeRecord> = leavers.cloned().collect();
-        for record in leavers {
+        let leaving: Vec<NodeRecord> = leaving.cloned().collect();
+        for record in leaving {
             self.commit(
                 &record,
                 TransitionKind::Evict,
@@ -333,17 +335,17 @@ impl<'a> PlanDraft<'a> {
             return;
         }
         if !shape.voters.contains(&self.observed.leader) {
-            let heirs = shape
+            let successors = shape
                 .voters
                 .intersection(&self.observed.voters)
                 .filter(|node| !self.is_lost(node));
-            let heirs: Vec<NodeId> = heirs.copied().collect();
+            let successors: Vec<NodeId> = successors.copied().collect();
             // One noisy detector does not block the replacement of a leader: a voter that replicates and has all
             // entries can lead.
-            let ready = heirs.iter().filter(|node| self.has_caught_up(node));
+            let ready = successors.iter().filter(|node| self.has_caught_up(node));
             match ready.min_by_key(|node| (!self.is_alive(node), self.lag(node), self.name(node))) {
                 Some(to) => return self.steps.push(PlanStep::TransferLeader { to: *to }),
-                None if !heirs.is_empty() => {
+                None if !successors.is_empty() => {
                     self.because("the leader is to go, and no other voter has caught up");
                     return;
                 }

@@ -41,7 +41,7 @@ impl PlanDraft<'_> {
             };
             // Names of members need not be unique, but those of nodes must be.
             let name = match observed.founders.get(&node) {
-                Some(founder) => founder.name.clone(),
+                Some(initial_member) => initial_member.name.clone(),
                 None => format!("{:016x}", member.id),
             };
             self.commit_transition(Transition {
@@ -73,10 +73,10 @@ impl PlanDraft<'_> {
             return self.because("none of the members that are to vote has caught up");
         }
         if !voters.contains(&observed.leader) {
-            let heir = voters
+            let successor = voters
                 .iter()
                 .find(|node| observed.voters.contains(node) && self.has_caught_up(node));
-            return match heir.copied() {
+            return match successor.copied() {
                 Some(to) => self.steps.push(PlanStep::TransferLeader { to }),
                 None => self.because("the leader is to go, and no other voter has caught up"),
             };

@@ -175,7 +175,7 @@ pub fn admissible(
     if observed
         .founders
         .keys()
-        .any(|founder| observed.roles.get(founder).is_none())
+        .any(|initial_member| observed.roles.get(initial_member).is_none())
     {
         return Err(OperatorRequestRefused::Forming);
     }
@@ -378,10 +378,10 @@ fn refuse_irreplaceable(
         return Ok(());
     }
     let name = record.name.clone();
-    let mut unheard = members().filter(|other| !other.is_voter() && draft.is_undecided(&other.id));
-    if let Some(other) = unheard
+    let mut undecided = members().filter(|other| !other.is_voter() && draft.is_undecided(&other.id));
+    if let Some(other) = undecided
         .next()
-        .filter(|_| voters + able + 1 + unheard.count() >= declared)
+        .filter(|_| voters + able + 1 + undecided.count() >= declared)
     {
         let other = other.name.clone();
         return Err(OperatorRequestRefused::ReplacementSilent { name, other });

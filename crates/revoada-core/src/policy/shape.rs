@@ -88,18 +88,18 @@ impl ChosenVoters {
     /// unreachable standby keeps its place until a living node can take it, but a voter whose log went back leaves the
     /// membership first: the leader's knowledge of its log is no longer true.
     pub(super) fn standbys(&self, draft: &PlanDraft<'_>, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        let silent = || {
+        let non_voters = || {
             draft
                 .roles
                 .members()
                 .filter(|record| !record.is_voter() && !voters.contains(&record.id) && !draft.went_back(&record.id))
         };
-        let observers = silent()
+        let observers = non_voters()
             .filter(|record| record.role == Role::Observer && !record.leaving)
             .map(|record| record.id);
         let mut chosen: Vec<&NodeRecord> = Vec::new();
         let mut sites = sites_of(draft, []);
-        let mut workers: Vec<&NodeRecord> = silent()
+        let mut workers: Vec<&NodeRecord> = non_voters()
             .filter(|record| record.role != Role::Observer && record.is_fit())
             .collect();
         while chosen.len() < draft.intent.standbys {
@@ -125,7 +125,9 @@ impl ChosenVoters {
             chosen.push(best);
             workers.remove(index);
         }
-        let lingering = silent().filter(|record| draft.lingers(record)).map(|record| record.id);
+        let lingering = non_voters()
+            .filter(|record| draft.lingers(record))
+            .map(|record| record.id);
         let chosen = chosen.iter().map(|record| record.id);
         observers.chain(chosen).chain(lingering).collect()
     }
@@ -228,11 +230,11 @@ impl<'a> VoterChoice<'a> {
     /// Returns the nodes that could become voters, ready or not, without those that were chosen already.
     fn candidates(&self) -> Vec<&'a NodeRecord> {
         let draft = self.draft;
-        let silent = draft
+        let non_voters = draft
             .roles
             .members()
             .filter(|record| !record.is_voter() && record.is_fit());
-        let free = silent.filter(|record| draft.is_alive(&record.id) && !self.prepare.contains(&record.id));
+        let free = non_voters.filter(|record| draft.is_alive(&record.id) && !self.prepare.contains(&record.id));
         free.filter(|record| self.fill.iter().all(|filled| filled.id != record.id))
             .collect()
     }
@@ -414,8 +416,8 @@ impl<'a> VoterChoice<'a> {
         let judged = open().filter_map(|record| {
             // The voter that would leave after the first half is committed, from which the next plan is made.
             sites.add(site(record));
-            let goers = self.stay.iter().enumerate();
-            let leaves = goers.min_by_key(|(_, goer)| self.drop_key(goer, &sites, true));
+            let outgoing_voters = self.stay.iter().enumerate();
+            let leaves = outgoing_voters.min_by_key(|(_, outgoing)| self.drop_key(outgoing, &sites, true));
             let total = leaves.map(|(_, victim)| {
                 sites.remove(site(victim));
                 let total = sites.total();
@@ -483,8 +485,8 @@ impl<'a> VoterChoice<'a> {
         }
         let hope = if self.prepare.is_empty() { "" } else { " yet" };
         self.why.extend(kept.iter().map(|record| {
-            let ails = what_ails(draft, record);
-            format!("{} keeps its vote ({ails}): no node can replace it{hope}", record.name)
+            let unfit = unfit_reason(draft, record);
+            format!("{} keeps its vote ({unfit}): no node can replace it{hope}", record.name)
         }));
         let staying = self.stay.iter().chain(&self.fill).chain(&kept);
         let voters = staying.map(|record| record.id).collect();
@@ -534,7 +536,7 @@ impl<'a> VoterChoice<'a> {
         let draft = self.draft;
         let nodes = draft.roles.staying();
         let role = others(draft.intent.topology, nodes);
-        let mut goers: Vec<(&NodeRecord, String)> = self
+        let mut outgoing_voters: Vec<(&NodeRecord, String)> = self
             .leave
             .iter()
             .map(|record| {
@@ -543,12 +545,12 @@ impl<'a> VoterChoice<'a> {
                 } else {
                     ""
                 };
-                let reason = format!("{}{alone}", what_ails(draft, record));
+                let reason = format!("{}{alone}", unfit_reason(draft, record));
                 (*record, with_cause(draft, record, reason))
             })
             .collect();
-        goers.sort_by_key(|(record, _)| (!draft.is_lost(&record.id), name_order(record)));
-        goers.extend(self.dropped.iter().map(|(record, reason)| (*record, reason.clone())));
+        outgoing_voters.sort_by_key(|(record, _)| (!draft.is_lost(&record.id), name_order(record)));
+        outgoing_voters.extend(self.dropped.iter().map(|(record, reason)| (*record, reason.clone())));
         let demotion = |(record, reason): &(&NodeRecord, String)| {
             let to = record.wish.filter(|wish| *wish != Role::ControlPlane).unwrap_or(role);
             RoleChange {
@@ -559,22 +561,22 @@ impl<'a> VoterChoice<'a> {
             }
         };
         // Exchanges with only the first half committed come first.
-        let (owed, goers) = goers.split_at(self.owed(|_| true).min(goers.len()));
+        let (owed, outgoing_voters) = outgoing_voters.split_at(self.owed(|_| true).min(outgoing_voters.len()));
         let mut changes: Vec<RoleChange> = owed.iter().map(demotion).collect();
-        for index in 0..self.fill.len().max(goers.len()) {
-            let goer = goers.get(index);
+        for index in 0..self.fill.len().max(outgoing_voters.len()) {
+            let outgoing = outgoing_voters.get(index);
             if let Some(record) = self.fill.get(index) {
-                let reason = match goer {
-                    Some((goer, _)) if self.spreads => {
-                        format!("replaces {}, whose location has more voters", goer.name)
+                let reason = match outgoing {
+                    Some((outgoing, _)) if self.spreads => {
+                        format!("replaces {}, whose location has more voters", outgoing.name)
                     }
-                    Some((goer, _)) if wants_in(record) => {
-                        record.as_requested(format!("an operator asked for it; replaces {}", goer.name))
+                    Some((outgoing, _)) if wants_in(record) => {
+                        record.as_requested(format!("an operator asked for it; replaces {}", outgoing.name))
                     }
-                    Some((goer, _)) => with_cause(
+                    Some((outgoing, _)) => with_cause(
                         draft,
-                        goer,
-                        format!("replaces {}: {}", goer.name, what_ails(draft, goer)),
+                        outgoing,
+                        format!("replaces {}: {}", outgoing.name, unfit_reason(draft, outgoing)),
                     ),
                     None if wants_in(record) => record.as_requested(wanted_by(draft, self.declared, nodes)),
                     None => wanted_by(draft, self.declared, nodes),
@@ -582,7 +584,7 @@ impl<'a> VoterChoice<'a> {
                 let (node, kind, to) = (record.id, TransitionKind::Promote, Role::ControlPlane);
                 changes.push(RoleChange { node, kind, to, reason });
             }
-            changes.extend(goer.map(demotion));
+            changes.extend(outgoing.map(demotion));
         }
         changes.extend(self.reassignments(role, nodes));
         changes
@@ -594,11 +596,11 @@ impl<'a> VoterChoice<'a> {
         let enters = |record: &NodeRecord| {
             self.prepare.contains(&record.id) || self.fill.iter().any(|filled| filled.id == record.id)
         };
-        let silent = draft
+        let non_voters = draft
             .roles
             .members()
             .filter(move |record| !record.is_voter() && record.is_fit());
-        let open = silent.filter(move |record| !enters(record) && !draft.is_damped(record));
+        let open = non_voters.filter(move |record| !enters(record) && !draft.is_damped(record));
         open.filter_map(move |record| {
             let asked = record.wish.filter(|wish| *wish != Role::ControlPlane);
             let to = asked.unwrap_or(role);
@@ -633,7 +635,7 @@ fn wanted_by(draft: &PlanDraft<'_>, declared: usize, nodes: usize) -> String {
     )
 }
 
-/// Adds the user to the reason, if [`what_ails`] the voter is a request.
+/// Adds the user to the reason, if [`unfit_reason`] the voter is a request.
 fn with_cause(draft: &PlanDraft<'_>, voter: &NodeRecord, reason: String) -> String {
     let is_requested = match &voter.quarantined {
         _ if draft.went_back(&voter.id) || draft.is_lost(&voter.id) => false,
@@ -648,7 +650,7 @@ fn with_cause(draft: &PlanDraft<'_>, voter: &NodeRecord, reason: String) -> Stri
 }
 
 /// Returns the reason why a voter leaves.
-fn what_ails(draft: &PlanDraft<'_>, record: &NodeRecord) -> &'static str {
+fn unfit_reason(draft: &PlanDraft<'_>, record: &NodeRecord) -> &'static str {
     if draft.went_back(&record.id) {
         "down, its log went back"
     } else if draft.is_lost(&record.id) {

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use super::encoding::decode_text;
-use super::format::yaml_alike::YamlDifferences;
 use super::format::yaml_scalar::YamlRules;
+use super::format::yaml_unambiguous::YamlDifferences;
 use super::format::{hcl, json, native, yaml};
 use super::meter::{ContentBudget, DocumentMeter};
 use super::refusal::{ManifestError, ManifestFault, ManifestPlace, ManifestRefusal, TextPosition};

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use super::format::yaml_alike;
+use super::format::yaml_unambiguous;
 use super::{Resource, ResourceFormat, render_content};
 
 impl Resource {
@@ -83,7 +83,7 @@ impl Resource {
 /// Returns a stored document as input with the same content; none if it is that already.
 pub(super) fn as_input(document: &[u8], format: ResourceFormat) -> Option<Bytes> {
     let text = yaml_text(document, format)?;
-    yaml_alike::printed(text.strip_prefix('\u{feff}').unwrap_or(text)).ok()?
+    yaml_unambiguous::printed(text.strip_prefix('\u{feff}').unwrap_or(text)).ok()?
 }
 
 /// Returns the text of a document in YAML; none for other formats, without reading them.

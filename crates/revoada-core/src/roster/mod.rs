@@ -307,15 +307,15 @@ impl Roster {
         if self.is_founded() {
             return Ok(());
         }
-        let mut founded = Self::default();
+        let mut initial = Self::default();
         for member in members {
-            if member.id == 0 || founded.members.contains_key(&member.id) {
+            if member.id == 0 || initial.members.contains_key(&member.id) {
                 return Err(RosterRefused::IdTaken { id: member.id });
             }
-            founded.free(&member.peer_urls, None)?;
-            founded.insert(member.clone())?;
+            initial.free(&member.peer_urls, None)?;
+            initial.insert(member.clone())?;
         }
-        *self = founded;
+        *self = initial;
         Ok(())
     }
 

@@ -10,7 +10,7 @@ fn node(n: u8) -> NodeId {
     NodeKey::from_seed([n; 32]).id()
 }
 
-fn founder(n: u8) -> RosterMember {
+fn initial_member(n: u8) -> RosterMember {
     RosterMember {
         id: u64::from(n),
         name: String::new(),
@@ -23,7 +23,7 @@ fn founder(n: u8) -> RosterMember {
 
 fn founded(count: u8) -> Roster {
     let mut roster = Roster::default();
-    let members = (1..=count).map(founder).collect();
+    let members = (1..=count).map(initial_member).collect();
     roster.apply(&RosterChange::Found { members }).unwrap();
     roster
 }
@@ -41,7 +41,7 @@ fn add(id: u64, learner: bool) -> RosterChange {
 fn the_first_founding_counts() {
     let mut roster = founded(3);
     let before = roster.clone();
-    let members = vec![founder(7)];
+    let members = vec![initial_member(7)];
     roster.apply(&RosterChange::Found { members }).unwrap();
     assert_eq!(roster, before);
     // Not even after all initial members but one were removed.

@@ -24,7 +24,7 @@ impl Cluster for EtcdFace {
             true => self.caller(&request).await?,
             false => self.caller_at_hand(&request)?,
         };
-        caller.is_somebody()?;
+        caller.require_user()?;
         self.view(consistency(!request.into_inner().linearizable)).await?;
         Ok(Response::new(MemberListResponse {
             header: self.header(0),

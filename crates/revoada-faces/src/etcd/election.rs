@@ -64,7 +64,7 @@ impl EtcdFace {
 
     /// Sends the leader to `leads`, and again after each change of the leader or its value.
     async fn observe(self, name: bytes::Bytes, leads: mpsc::Sender<Result<LeaderResponse, Status>>) {
-        let mut told: Option<KeyEntry> = None;
+        let mut sent: Option<KeyEntry> = None;
         loop {
             let (revision, first) = match self.first_of(&name).await {
                 Ok(found) => found,
@@ -73,7 +73,7 @@ impl EtcdFace {
                     return;
                 }
             };
-            if first.is_some() && first != told {
+            if first.is_some() && first != sent {
                 let answer = LeaderResponse {
                     header: self.header(revision),
                     kv: first.clone().map(key_value),
@@ -81,7 +81,7 @@ impl EtcdFace {
                 if leads.send(Ok(answer)).await.is_err() {
                     return;
                 }
-                told = first;
+                sent = first;
             }
             let mut events = watch_keys(self.keyspace.clone(), keys::prefix(&prefix(&name)), revision);
             tokio::select! {

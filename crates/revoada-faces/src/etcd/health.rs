@@ -91,13 +91,13 @@ impl ProbeCheck {
     }
 
     async fn passes(self, face: &EtcdFace) -> Result<(), String> {
-        let said = |status: Status| status.message().to_owned();
+        let message_of = |status: Status| status.message().to_owned();
         match self {
-            Self::DataCorruption if face.alarms().map_err(said)?.any(AlarmKind::Corrupt) => {
+            Self::DataCorruption if face.alarms().map_err(message_of)?.any(AlarmKind::Corrupt) => {
                 Err("alarm activated: CORRUPT".to_owned())
             }
-            Self::SerializableRead => face.can_read(Consistency::Stale).await.map_err(said),
-            Self::LinearizableRead => face.can_read(Consistency::Linearizable).await.map_err(said),
+            Self::SerializableRead => face.can_read(Consistency::Stale).await.map_err(message_of),
+            Self::LinearizableRead => face.can_read(Consistency::Linearizable).await.map_err(message_of),
             Self::NonLearner if face.group.is_asked_learner() => Err("not supported for learner".to_owned()),
             Self::DataCorruption | Self::NonLearner => Ok(()),
         }
@@ -177,10 +177,10 @@ impl Health for EtcdFace {
             "" => ServingStatus::Serving,
             _ => ServingStatus::ServiceUnknown,
         };
-        let told = stream::iter([Ok(serving(status))]).chain(stream::pending());
+        let responses = stream::iter([Ok(serving(status))]).chain(stream::pending());
         let ended = stream::once(async { Err(refusal::STOPPED.into()) });
         Ok(tonic::Response::new(Box::pin(
-            told.take_until(self.stopping()).chain(ended),
+            responses.take_until(self.stopping()).chain(ended),
         )))
     }
 }

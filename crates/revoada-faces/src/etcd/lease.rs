@@ -79,7 +79,7 @@ impl EtcdFace {
     /// Renews a lease. Checks the caller each time, because a stream can outlive a token or a permission.
     async fn keep_alive(&self, credentials: &EtcdCredentials, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         let caller = self.caller_with(credentials).await?;
-        caller.is_somebody()?;
+        caller.require_user()?;
         if caller.is_judged() {
             caller.may(&self.lease_needs(id as u64, true))?;
         }
@@ -129,7 +129,7 @@ fn lease_needs(view: &KeyspaceView, id: LeaseId, writes: bool) -> Vec<NeededPerm
 impl Lease for EtcdFace {
     async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Result<Response<LeaseGrantResponse>, Status> {
         let caller = self.caller(&request).await?;
-        caller.is_somebody()?;
+        caller.require_user()?;
         self.room_for(&caller, alarm::LEASE_BYTES).await?;
         let request = request.into_inner();
         let EtcdLeaseGrant {
@@ -191,7 +191,7 @@ impl Lease for EtcdFace {
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let caller = self.caller(&request).await?;
-        caller.is_somebody()?;
+        caller.require_user()?;
         let request = request.into_inner();
         let id = request.id as u64;
         self.keyspace.settle_renewals(id).await;
@@ -235,7 +235,7 @@ impl Lease for EtcdFace {
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let caller = self.caller(&request).await?;
-        caller.is_somebody()?;
+        caller.require_user()?;
         let view = self.view(Consistency::Linearizable).await?;
         // Without the permission to read a key a caller may not list its lease either (etcd: `checkLeaseLeases`).
         if caller.is_judged() && caller.may_administer().is_err() {

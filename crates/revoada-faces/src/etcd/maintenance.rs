@@ -119,7 +119,7 @@ impl Maintenance for EtcdFace {
         let first = || Ok(Alarms::default());
         let alarms = match request.action() {
             AlarmAction::Get => {
-                caller.is_somebody()?;
+                caller.require_user()?;
                 self.view(Consistency::Linearizable).await?;
                 self.alarms()?.shown(kind)
             }
@@ -154,7 +154,7 @@ impl Maintenance for EtcdFace {
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        self.caller_at_hand(&request)?.is_somebody()?;
+        self.caller_at_hand(&request)?.require_user()?;
         let standing = self.group.standing();
         let (revision, sizes) = self.at_hand(|view| (view.revision(), sizes(view)));
         let downgrade = self.at_hand(|view| self.downgrade_record.of(view))?;

@@ -309,7 +309,7 @@ impl PrometheusText {
     }
 
     /// Writes a gauge that is always 1 and carries its value in a label.
-    fn says(&mut self, name: &str, help: &str, label: &str, value: &str) {
+    fn info_gauge(&mut self, name: &str, help: &str, label: &str, value: &str) {
         self.family(name, "gauge", help);
         self.line(format_args!("{name}{{{label}=\"{value}\"}} 1"));
     }
@@ -339,15 +339,15 @@ impl EtcdFace {
             flag(standing.learner),
         );
         let id = format!("{:x}", standing.member);
-        text.says(
+        text.info_gauge(
             "etcd_server_id",
             "The id of this member, in hexadecimal",
             "server_id",
             &id,
         );
         let version = "The version of etcd whose API is served";
-        text.says("etcd_server_version", version, "server_version", SERVED_AS);
-        text.says(
+        text.info_gauge("etcd_server_version", version, "server_version", SERVED_AS);
+        text.info_gauge(
             "etcd_cluster_version",
             "The version of etcd whose API the cluster serves",
             "cluster_version",
@@ -383,14 +383,14 @@ impl EtcdFace {
             "The quota, in bytes; 0 for none",
             quota,
         );
-        self.keyspace_figures(&mut text);
-        disk_figures(&mut text, &figures);
-        network_figures(&mut text, &figures);
+        self.keyspace_metrics(&mut text);
+        disk_metrics(&mut text, &figures);
+        network_metrics(&mut text, &figures);
         self.calls.figures(&mut text);
         text.0
     }
 
-    fn keyspace_figures(&self, text: &mut PrometheusText) {
+    fn keyspace_metrics(&self, text: &mut PrometheusText) {
         let sizes = self.at_hand(super::maintenance::sizes);
         let name = "etcd_mvcc_db_total_size_in_bytes";
         text.gauge(
@@ -414,7 +414,7 @@ impl EtcdFace {
 }
 
 /// Writes the histograms of the log's sync times.
-fn disk_figures(text: &mut PrometheusText, figures: &GroupMetrics) {
+fn disk_metrics(text: &mut PrometheusText, figures: &GroupMetrics) {
     let name = "etcd_disk_wal_fsync_duration_seconds";
     text.family(
         name,
@@ -433,7 +433,7 @@ fn disk_figures(text: &mut PrometheusText, figures: &GroupMetrics) {
 }
 
 /// Writes the metrics of the connections to other members and to clients.
-fn network_figures(text: &mut PrometheusText, figures: &GroupMetrics) {
+fn network_metrics(text: &mut PrometheusText, figures: &GroupMetrics) {
     let mut counters = |name: &str, help: &str, label: &str, count: fn(&PeerMetrics) -> u64| {
         text.family(name, "counter", help);
         for peer in &figures.peers {

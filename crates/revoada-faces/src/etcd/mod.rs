@@ -17,6 +17,7 @@
 
 mod alarm;
 mod auth;
+mod call_layer;
 mod certificate;
 mod cluster;
 mod compaction;
@@ -33,7 +34,6 @@ mod lock;
 mod maintenance;
 mod metrics;
 mod options;
-mod passage;
 mod queue;
 mod record;
 mod refusal;

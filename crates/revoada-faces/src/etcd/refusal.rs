@@ -211,8 +211,8 @@ pub fn in_gos_words(response: Response<Body>) -> Response<Body> {
 }
 
 /// Parses the size and the limit in tonic's error for a message that is too large.
-fn too_large(said: &str) -> Option<(&str, &str)> {
-    let sizes = said.strip_prefix("Error, decoded message length too large: found ")?;
+fn too_large(message: &str) -> Option<(&str, &str)> {
+    let sizes = message.strip_prefix("Error, decoded message length too large: found ")?;
     let (bytes, max) = sizes.split_once(" bytes, the limit is: ")?;
     Some((bytes, max.strip_suffix(" bytes")?))
 }

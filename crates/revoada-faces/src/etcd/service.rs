@@ -25,7 +25,7 @@ use tonic::body::Body;
 use tonic::service::{LayerExt as _, Routes};
 use tower::Service;
 
-use super::passage::{EtcdCallLayer, EtcdCallService};
+use super::call_layer::{EtcdCallLayer, EtcdCallService};
 use super::watch::WatchService;
 use super::{EtcdFace, gateway, http};
 
@@ -53,23 +53,23 @@ impl EtcdFace {
     /// Builds the HTTP service of this API.
     pub fn service(self) -> EtcdApiService {
         let face = Arc::new(self);
-        let passage = EtcdCallLayer(face.clone());
+        let call_layer = EtcdCallLayer(face.clone());
         let kv = KvServer::from_arc(face.clone())
             .max_decoding_message_size(face.message_bytes_max())
             .max_encoding_message_size(ETCD_ANSWER_BYTES_MAX);
         let lease = LeaseServer::from_arc(face.clone());
-        let routes = Routes::new(passage.named_layer(WatchService(face.clone())))
-            .add_service(passage.named_layer(ClusterServer::from_arc(face.clone())))
-            .add_service(passage.named_layer(MaintenanceServer::from_arc(face.clone())))
-            .add_service(passage.named_layer(AuthServer::from_arc(face.clone())))
-            .add_service(passage.named_layer(LockServer::from_arc(face.clone())))
-            .add_service(passage.named_layer(ElectionServer::from_arc(face.clone())))
-            .add_service(passage.named_layer(HealthServer::from_arc(face.clone())));
+        let routes = Routes::new(call_layer.named_layer(WatchService(face.clone())))
+            .add_service(call_layer.named_layer(ClusterServer::from_arc(face.clone())))
+            .add_service(call_layer.named_layer(MaintenanceServer::from_arc(face.clone())))
+            .add_service(call_layer.named_layer(AuthServer::from_arc(face.clone())))
+            .add_service(call_layer.named_layer(LockServer::from_arc(face.clone())))
+            .add_service(call_layer.named_layer(ElectionServer::from_arc(face.clone())))
+            .add_service(call_layer.named_layer(HealthServer::from_arc(face.clone())));
         let gateway_bytes_max = face.options.json_gateway.then(|| face.message_bytes_max());
         let router = routes.into_axum_router().merge(http::router(face));
         let mut service = EtcdApiService {
-            kv: tower::Layer::layer(&passage, kv),
-            lease: tower::Layer::layer(&passage, lease),
+            kv: tower::Layer::layer(&call_layer, kv),
+            lease: tower::Layer::layer(&call_layer, lease),
             // Replaces tonic's fallback, which answers unknown paths with status 200.
             rest: router.fallback(http::unknown),
         };

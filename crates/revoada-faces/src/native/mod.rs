@@ -28,11 +28,11 @@
 
 mod access;
 mod audit;
+mod cluster_changes;
+mod cluster_reads;
 mod extract;
 pub mod frames;
 mod joining;
-mod looking;
-mod operating;
 mod resources;
 mod snapshots;
 mod upgrade;
@@ -58,7 +58,7 @@ use revoada_store::admin::AdminError;
 use tokio::sync::{Semaphore, watch};
 
 pub use access::NativeCaller;
-pub use looking::boot_failed;
+pub use cluster_reads::boot_failed;
 pub use resources::ResourceOperations;
 pub use revoada_client::{Failure, FailureBody, Members, message};
 
@@ -142,15 +142,18 @@ impl NativeFace {
     pub fn router_with(self, further: Router) -> Router {
         let guard = from_fn_with_state(self.clone(), access::guard);
         Router::new()
-            .route("/v1/status", get(looking::status))
-            .route("/v1/health", get(looking::health))
-            .route("/v1/history", get(looking::history))
-            .route("/v1/events", get(looking::events))
-            .route("/v1/members", get(looking::members))
-            .route("/v1/declaration", get(looking::declaration).post(operating::declare))
-            .route("/v1/chain", get(looking::chain))
-            .route("/v1/chain/heads", get(looking::chain_heads))
-            .route("/v1/chain/trust", get(looking::chain_trust))
+            .route("/v1/status", get(cluster_reads::status))
+            .route("/v1/health", get(cluster_reads::health))
+            .route("/v1/history", get(cluster_reads::history))
+            .route("/v1/events", get(cluster_reads::events))
+            .route("/v1/members", get(cluster_reads::members))
+            .route(
+                "/v1/declaration",
+                get(cluster_reads::declaration).post(cluster_changes::declare),
+            )
+            .route("/v1/chain", get(cluster_reads::chain))
+            .route("/v1/chain/heads", get(cluster_reads::chain_heads))
+            .route("/v1/chain/trust", get(cluster_reads::chain_trust))
             .route(
                 "/v1/resources",
                 get(resources::http::list_everything).post(resources::http::apply),
@@ -162,18 +165,18 @@ impl NativeFace {
                 get(resources::http::get).delete(resources::http::delete),
             )
             .route("/v1/watch/{kind}", get(watching::watch))
-            .route("/v1/nodes/{name}/{request}", post(operating::request_role))
+            .route("/v1/nodes/{name}/{request}", post(cluster_changes::request_role))
             .route("/v1/api-token", post(joining::renew_api_token))
             .route("/v1/contacts", post(joining::contact))
             .route("/v1/join-permits", get(joining::list).post(joining::permit))
             .route("/v1/join-permits/{id}", delete(joining::revoke))
             .route("/v1/join-permits/{id}/nodes", delete(joining::revoke_with_nodes))
-            .route("/v1/shutdown", post(operating::shutdown))
-            .route("/v1/recover", post(operating::recover))
-            .route("/v1/upgrade/finish", post(operating::finish_upgrade))
+            .route("/v1/shutdown", post(cluster_changes::shutdown))
+            .route("/v1/recover", post(cluster_changes::recover))
+            .route("/v1/upgrade/finish", post(cluster_changes::finish_upgrade))
             .route("/v1/snapshot", get(snapshots::save).post(snapshots::restore))
             .route("/v1/frames", get(upgrade::frames))
-            .route("/metrics", get(looking::metrics))
+            .route("/metrics", get(cluster_reads::metrics))
             .merge(users::routes())
             .merge(versions::routes())
             .merge(audit::routes())

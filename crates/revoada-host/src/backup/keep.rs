@@ -59,7 +59,7 @@ pub struct BackupStatus {
     keep: usize,
     /// Start of the schedule: no backup is late before the first one was due.
     since_ms: u64,
-    told: Mutex<BackupOutcomes>,
+    outcomes: Mutex<BackupOutcomes>,
 }
 
 #[derive(Debug, Default)]
@@ -78,45 +78,45 @@ impl BackupStatus {
             every,
             keep,
             since_ms,
-            told: Mutex::default(),
+            outcomes: Mutex::default(),
         }
     }
 
     fn found(&self, newest_ms: Option<u64>) {
-        self.told.lock().newest_ms = newest_ms;
+        self.outcomes.lock().newest_ms = newest_ms;
     }
 
     fn made(&self, backup: &Backup) {
-        let mut told = self.told.lock();
-        told.newest_ms = Some(backup.taken_ms);
-        told.failure = None;
+        let mut outcomes = self.outcomes.lock();
+        outcomes.newest_ms = Some(backup.taken_ms);
+        outcomes.failure = None;
     }
 
     fn failed(&self, failure: String) {
-        let mut told = self.told.lock();
-        told.failures += 1;
-        told.failure = Some(failure);
+        let mut outcomes = self.outcomes.lock();
+        outcomes.failures += 1;
+        outcomes.failure = Some(failure);
     }
 }
 
 impl BackupReports for BackupStatus {
     fn check(&self, now_ms: u64) -> HealthCheck {
-        let told = self.told.lock();
+        let outcomes = self.outcomes.lock();
         let folder = self.folder.path().display();
         let age = |ms: u64| {
             let seconds = Duration::from_secs(now_ms.saturating_sub(ms) / 1_000);
             humantime::format_duration(seconds).to_string()
         };
-        let newest = match told.newest_ms {
+        let newest = match outcomes.newest_ms {
             Some(newest) => format!("the newest backup in {folder} is {} old", age(newest)),
             None => format!("there is no backup in {folder} yet"),
         };
-        let since = told.newest_ms.unwrap_or(self.since_ms);
+        let since = outcomes.newest_ms.unwrap_or(self.since_ms);
         let late = u128::from(now_ms.saturating_sub(since)) > self.every.as_millis().saturating_mul(2);
         HealthCheck {
             name: "backup".to_owned(),
-            ok: told.failure.is_none() && !late,
-            detail: match &told.failure {
+            ok: outcomes.failure.is_none() && !late,
+            detail: match &outcomes.failure {
                 Some(failure) => format!("{failure}; {newest}"),
                 None => newest,
             },
@@ -124,9 +124,9 @@ impl BackupReports for BackupStatus {
     }
 
     fn figures(&self, now_ms: u64) -> (Option<u64>, u64) {
-        let told = self.told.lock();
-        let age = told.newest_ms.map(|newest| now_ms.saturating_sub(newest) / 1_000);
-        (age, told.failures)
+        let outcomes = self.outcomes.lock();
+        let age = outcomes.newest_ms.map(|newest| now_ms.saturating_sub(newest) / 1_000);
+        (age, outcomes.failures)
     }
 }
 
@@ -150,10 +150,10 @@ pub async fn keep(standing: Arc<BackupStatus>, store: Arc<dyn StoreBackend>, clo
     });
     match backups.await {
         Ok(backups) => standing.found(backups.last().map(super::BackupName::taken_ms)),
-        Err(error) => tell(&standing, &error),
+        Err(error) => report_failure(&standing, &error),
     }
     let mut backoff = BackupBackoff::default();
-    let newest = standing.told.lock().newest_ms;
+    let newest = standing.outcomes.lock().newest_ms;
     let mut pause = Duration::from_millis(next_due_ms(newest, standing.every, clock_ms()));
     loop {
         tokio::time::sleep(pause).await;
@@ -173,14 +173,14 @@ pub async fn keep(standing: Arc<BackupStatus>, store: Arc<dyn StoreBackend>, clo
                 Duration::from_millis(next_due_ms(Some(backup.taken_ms), standing.every, clock_ms()))
             }
             Err(error) => {
-                tell(&standing, &error);
+                report_failure(&standing, &error);
                 backoff.next_pause(standing.every)
             }
         };
     }
 }
 
-fn tell(standing: &BackupStatus, error: &BackupError) {
+fn report_failure(standing: &BackupStatus, error: &BackupError) {
     // Updates the health check first: the log may be on the disk that is full.
     standing.failed(ErrorChain(error).to_string());
     tracing::warn!(error = error as &dyn std::error::Error, "the backup failed");

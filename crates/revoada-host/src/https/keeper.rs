@@ -245,7 +245,7 @@ impl HttpsKeeper {
             return not_in_charge();
         };
         let (committed, mut members) = self.consensus.read(|state| {
-            let known = self.genesis.founders().keys().chain(state.roles().nodes.keys());
+            let known = self.genesis.initial_members().keys().chain(state.roles().nodes.keys());
             let members: BTreeSet<_> = known.copied().filter(|node| state.is_member(node)).collect();
             (state.https_authority().cloned(), members)
         });

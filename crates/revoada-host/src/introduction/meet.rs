@@ -21,11 +21,11 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
-use super::port::PeerTls;
-use super::words::{
+use super::messages::{
     FOUND, InitialMemberMessage, IntroductionRefusal, IntroductionRefusalKind, JOIN, JoinRequest, JoinResponse,
     MembershipQuery, MembershipStatus, PROTOCOL, STANDING,
 };
+use super::port::PeerTls;
 use super::{InitialCluster, IntroductionServer, MemberIdentity, MemberIdentityError, genesis};
 
 /// The initial members could not form a cluster.
@@ -108,12 +108,12 @@ pub async fn founders(
         group: group.digest(),
         feature_level: FeatureLevel::NEWEST.number(),
     };
-    introductions.founder(me.clone());
+    introductions.initial_member(me.clone());
     let others: Vec<&Vec<String>> = group.members.values().filter(|urls| **urls != my_urls).collect();
     let mut met: BTreeMap<u64, NodeId> = BTreeMap::from([(me.id, me.node)]);
     // The group starts at the highest level that all of them have.
     let mut feature_level = FeatureLevel::NEWEST;
-    let mut said: BTreeMap<String, String> = BTreeMap::new();
+    let mut logged: BTreeMap<String, String> = BTreeMap::new();
     while met.len() <= others.len() {
         let missing = others.iter().filter(|urls| !met.contains_key(&group.number(urls)));
         let asked = missing.map(|urls| async {
@@ -137,16 +137,16 @@ pub async fn founders(
                 Err(AskError::Unreachable(why)) => why,
             };
             let urls = urls.join(",");
-            if said.get(&urls) != Some(&what) {
+            if logged.get(&urls) != Some(&what) {
                 tracing::info!(peer = urls, why = what, "waiting for an initial member");
-                said.insert(urls, what);
+                logged.insert(urls, what);
             }
         }
         if met.len() <= others.len() {
             tokio::time::sleep(Duration::from_millis(limits::INTRODUCTION_PAUSE_MS)).await;
         }
     }
-    let founders: Vec<RosterMember> = group
+    let initial_members: Vec<RosterMember> = group
         .members
         .values()
         .map(|urls| RosterMember {
@@ -158,11 +158,11 @@ pub async fn founders(
             node: met.get(&group.number(urls)).copied(),
         })
         .collect();
-    let genesis = genesis(group, &founders).map_err(FoundError::Genesis)?;
+    let genesis = genesis(group, &initial_members).map_err(FoundError::Genesis)?;
     let genesis = genesis.at_level(feature_level);
-    let pins = MemberIdentity::new(me.id, group.token.clone(), founders);
+    let pins = MemberIdentity::new(me.id, group.token.clone(), initial_members);
     pins.save(folder, Some(&genesis.render()))?;
-    introductions.founder(InitialMemberMessage {
+    introductions.initial_member(InitialMemberMessage {
         feature_level: genesis.feature_level().number(),
         ..me
     });
@@ -200,8 +200,8 @@ pub async fn join(
         peer_urls: my_urls.to_vec(),
         node: key.id(),
     };
-    let mut said = String::new();
-    let mut heard = Instant::now();
+    let mut logged = String::new();
+    let mut answered_at = Instant::now();
     let welcome = loop {
         match ask_any::<_, JoinResponse>(&introductions.tls, &others, JOIN, &word).await {
             Ok(welcome) => break welcome,
@@ -211,18 +211,20 @@ pub async fn join(
             Err(AskError::Refused(refusal)) if refusal.kind == IntroductionRefusalKind::Bootstrapped => {
                 return Err(JoinError::Bootstrapped { why: refusal.why });
             }
-            Err(AskError::Unreachable(why)) if heard.elapsed() >= silence => return Err(JoinError::Silence { why }),
+            Err(AskError::Unreachable(why)) if answered_at.elapsed() >= silence => {
+                return Err(JoinError::Silence { why });
+            }
             Err(error) => {
                 let why = match error {
                     AskError::Unreachable(why) => why,
                     AskError::Refused(refusal) => {
-                        heard = Instant::now();
+                        answered_at = Instant::now();
                         refusal.why
                     }
                 };
-                if said != why {
+                if logged != why {
                     tracing::warn!(why, "this member cannot join yet");
-                    said = why;
+                    logged = why;
                 }
             }
         }

@@ -17,10 +17,10 @@
 //! all members.
 
 pub mod meet;
+mod messages;
 #[cfg(test)]
 mod pinned;
 pub mod port;
-mod words;
 
 use std::fs;
 use std::io;
@@ -36,9 +36,9 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 pub use meet::{FoundError, JoinError};
+pub use messages::MembershipStatus;
 pub use port::{IntroductionServer, PeerPort, PeerTls};
 pub use revoada_node::member_ids::InitialCluster;
-pub use words::MembershipStatus;
 
 /// Name of the cluster in the cluster file of a group.
 const CLUSTER: &str = "etcd";
@@ -49,7 +49,7 @@ pub fn node_name(id: u64) -> String {
 }
 
 /// Builds the cluster file of a group with these initial members, each with its key.
-fn genesis(group: &InitialCluster, founders: &[RosterMember]) -> Result<Genesis, String> {
+fn genesis(group: &InitialCluster, initial_members: &[RosterMember]) -> Result<Genesis, String> {
     let declaration = ClusterDeclaration::prove(DraftDeclaration {
         name: CLUSTER.to_owned(),
         strategy: FabricStrategy::prescribed_homelab().with_size(1),
@@ -58,10 +58,10 @@ fn genesis(group: &InitialCluster, founders: &[RosterMember]) -> Result<Genesis,
         backend: BackendSpec::openraft(),
     });
     let declaration = declaration.map_err(|error| error.to_string())?;
-    let founders = founders
+    let initial_members = initial_members
         .iter()
         .filter_map(|member| Some((member.node?, InitialMember::named(node_name(member.id)))));
-    Genesis::prove(declaration, founders, Some(group.digest())).map_err(|error| error.to_string())
+    Genesis::prove(declaration, initial_members, Some(group.digest())).map_err(|error| error.to_string())
 }
 
 /// Stored identity of a member, with what it knows of the others. It stays the same member, whatever flags it is

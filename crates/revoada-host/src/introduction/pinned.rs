@@ -6,7 +6,7 @@ use revoada_attest::Digest;
 use revoada_node::member_ids::number;
 use serde::de::DeserializeOwned;
 
-use super::words::{
+use super::messages::{
     FOUND, InitialMemberMessage, IntroductionRefusal, IntroductionRefusalKind, JOIN, JoinRequest, JoinResponse,
     MembershipQuery, PROTOCOL, STANDING,
 };
@@ -36,11 +36,11 @@ fn introductions_are_pinned() {
             file.written(&format!("path of {name}"), path.as_bytes());
         }
         // Read, so that a version with more fields has their defaults here.
-        let founder = serde_json::json!({
+        let initial_member = serde_json::json!({
             "protocol": PROTOCOL, "id": 5, "node": NODE, "group": Digest::from_bytes([0xd1; 32]),
         });
-        let founder: InitialMemberMessage = serde_json::from_value(founder).unwrap();
-        pin(file, "found", &founder);
+        let initial_member: InitialMemberMessage = serde_json::from_value(initial_member).unwrap();
+        pin(file, "found", &initial_member);
         let join = JoinRequest {
             protocol: PROTOCOL,
             peer_urls,
@@ -83,7 +83,7 @@ fn the_numbers_of_members_are_pinned() {
         token: "etcd-cluster".to_owned(),
         members: [("m1".to_owned(), url(1)), ("m2".to_owned(), url(2))].into(),
     };
-    let founders = [1, 2].map(|host| RosterMember {
+    let initial_members = [1, 2].map(|host| RosterMember {
         id: group.number(&url(host)),
         name: String::new(),
         peer_urls: url(host),
@@ -93,10 +93,10 @@ fn the_numbers_of_members_are_pinned() {
     });
     compare_pinned("member-numbers.txt", |file| {
         file.written("group", group.digest().to_string().as_bytes());
-        file.written("founder", node_name(founders[0].id).as_bytes());
+        file.written("founder", node_name(initial_members[0].id).as_bytes());
         let added = number(&group.token, &url(3), Some(1_764_000_000_000));
         file.written("added member", node_name(added).as_bytes());
-        let genesis = genesis(&group, &founders).unwrap();
+        let genesis = genesis(&group, &initial_members).unwrap();
         file.written("cluster", genesis.digest().to_string().as_bytes());
         let own: [Arc<dyn revoada_core::topology::TopologyStrategy>; 1] = [Arc::new(AsAsked)];
         let stored = file.written("genesis.json", genesis.render().as_bytes());

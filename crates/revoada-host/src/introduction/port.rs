@@ -41,7 +41,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tower::ServiceExt as _;
 
-use super::words::{
+use super::messages::{
     FOUND, InitialMemberMessage, IntroductionRefusal, IntroductionRefusalKind, JOIN, JoinRequest, JoinResponse,
     MembershipQuery, MembershipStatus, PROTOCOL, STANDING,
 };
@@ -67,7 +67,7 @@ pub struct IntroductionServer {
 
 #[derive(Default)]
 struct IntroductionState {
-    founder: Option<InitialMemberMessage>,
+    initial_member: Option<InitialMemberMessage>,
     pins: Option<MemberIdentity>,
     host: Option<AdmittingMember>,
 }
@@ -92,8 +92,8 @@ impl IntroductionServer {
         &self.tls
     }
 
-    pub(super) fn founder(&self, word: InitialMemberMessage) {
-        self.known.write().founder = Some(word);
+    pub(super) fn initial_member(&self, word: InitialMemberMessage) {
+        self.known.write().initial_member = Some(word);
     }
 
     pub(super) fn pinned(&self, pins: &MemberIdentity) {
@@ -107,7 +107,7 @@ impl IntroductionServer {
         let Some((genesis, group)) = genesis.and_then(|genesis| Some((genesis, genesis.token_digest()?))) else {
             return;
         };
-        self.founder(InitialMemberMessage {
+        self.initial_member(InitialMemberMessage {
             protocol: PROTOCOL,
             id: pins.id,
             node,
@@ -125,7 +125,7 @@ impl IntroductionServer {
     fn found(&self, word: &InitialMemberMessage) -> Result<InitialMemberMessage, IntroductionRefusal> {
         let known = self.known.read();
         let later = || refuse(IntroductionRefusalKind::Later, "this member is starting");
-        let mine = known.founder.as_ref().ok_or_else(later)?;
+        let mine = known.initial_member.as_ref().ok_or_else(later)?;
         if word.protocol != PROTOCOL {
             let why = format!(
                 "it uses version {} of the introduction, and this member version {PROTOCOL}",

@@ -40,7 +40,7 @@ impl MemberRoster {
         directory: Arc<StoredDirectory>,
         view: watch::Receiver<GossipView>,
     ) -> Self {
-        let initial = genesis.founders().iter();
+        let initial = genesis.initial_members().iter();
         Self {
             me: member.key().id(),
             consensus: member.consensus().clone(),

@@ -77,7 +77,7 @@ pub(crate) fn start(settings: KubernetesSettings, node: KubernetesSurroundings<'
             genesis: node.genesis,
             consensus: node.member.consensus().clone(),
             view: node.view,
-            told: node.programs,
+            reported: node.programs,
             fencing: node.fencing,
             clock_ms: node.clock_ms,
             etcd: EtcdSocket {

@@ -169,12 +169,19 @@ pub(super) fn check_key(
     key: &NodeKey,
     joined_as: Option<String>,
 ) -> Result<(), BootError> {
-    let founders = genesis.founders();
-    let founded_as = || founders.get(&key.id()).map(|founder| founder.name.clone());
-    let hint = match joined_as.or_else(founded_as) {
+    let initial_members = genesis.initial_members();
+    let initial_name = || {
+        initial_members
+            .get(&key.id())
+            .map(|initial_member| initial_member.name.clone())
+    };
+    let hint = match joined_as.or_else(initial_name) {
         Some(name) if name == config.name => return Ok(()),
         Some(name) => format!(": this key is {name}'s"),
-        None => match founders.iter().find(|(_, founder)| founder.name == config.name) {
+        None => match initial_members
+            .iter()
+            .find(|(_, initial_member)| initial_member.name == config.name)
+        {
             Some((id, _)) => format!(
                 ": {0} has the key {id}; restore the file node.key in its folder, or let a new machine replace it by \
                  `revoada join-token create --replace {0}`",

@@ -31,8 +31,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
-use super::doors::{NodeListener, etcd_listeners};
 use super::folder::{check_cluster, check_key, read_genesis};
+use super::listeners::{NodeListener, etcd_listeners};
 use super::retry::ServicesFailure;
 
 use crate::addresses::{self, ConfiguredAddresses};
@@ -113,7 +113,7 @@ pub(super) struct NodeServices {
     tasks: JoinSet<()>,
     listeners: CancellationToken,
     stopping: watch::Sender<bool>,
-    told: watch::Receiver<Option<StopReason>>,
+    stop_request: watch::Receiver<Option<StopReason>>,
     removed: CancellationToken,
     kubernetes: Option<Kubernetes>,
     jobs: Option<NodeJobs>,
@@ -145,7 +145,7 @@ impl NodeServices {
         }
         let declaration = genesis.declaration();
         if options.store.is_none()
-            && let Some(what) = unserved(declaration, genesis.founders().len())
+            && let Some(what) = unserved(declaration, genesis.initial_members().len())
         {
             return Err(BootError::Unsupported { what });
         }
@@ -327,13 +327,13 @@ impl NodeServices {
             api_token,
             mut handlers,
             tasks: doing,
-            told,
-            facts: telling,
+            stop_request,
+            facts: own_facts,
             roster,
         } = member.work(MemberSurroundings {
             view: gossip.view(),
             facts,
-            tells: gossip.clone(),
+            announcer: gossip.clone(),
             measure: measures(&config.folder),
             store: store.clone(),
             recovery: reason.recovery(),
@@ -440,7 +440,7 @@ impl NodeServices {
                 genesis: genesis.clone(),
                 consensus: member.consensus().clone(),
                 view: gossip.view(),
-                facts: telling,
+                facts: own_facts,
                 admin: admin.clone(),
                 by_name: options.as_member.as_ref().map(|member| ByName::of(member, roster)),
                 counters: GroupCounters::default(),
@@ -496,10 +496,10 @@ impl NodeServices {
                 token: as_member.pins.token.clone(),
             });
             let word = as_member.word(config.folder.clone());
-            let (consensus, told) = (member.consensus().clone(), removed.clone());
+            let (consensus, on_removal) = (member.consensus().clone(), removed.clone());
             tasks.spawn_boxed(async move {
                 roster::keep(word, me, consensus).await;
-                told.cancel();
+                on_removal.cancel();
             });
         }
         tasks.spawn_boxed(addresses::watch(addresses, member.clone()));
@@ -533,7 +533,7 @@ impl NodeServices {
             tasks,
             listeners,
             stopping,
-            told,
+            stop_request,
             removed,
             kubernetes: its_kubernetes,
             jobs,
@@ -571,7 +571,7 @@ impl NodeServices {
         let broken = |error| ServicesOutcome::Failed(ServicesFailure::of_task(&error));
         let ended = tokio::select! {
             () = stop.cancelled() => ServicesOutcome::Asked,
-            told = self.told.wait_for(Option::is_some) => match told.as_deref() {
+            stop_request = self.stop_request.wait_for(Option::is_some) => match stop_request.as_deref() {
                 Ok(Some(StopReason::Recover { reason })) => ServicesOutcome::Recover(reason.clone()),
                 Ok(Some(StopReason::Redeclared)) => ServicesOutcome::Redeclared,
                 _ => ServicesOutcome::Asked,

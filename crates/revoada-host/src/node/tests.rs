@@ -91,8 +91,8 @@ fn key(n: u8) -> NodeKey {
 fn genesis(name: &str) -> Genesis {
     let mut draft = prescribed_for("solo", 1).unwrap();
     draft.name = name.to_owned();
-    let founders = [(key(1).id(), InitialMember::named("node-1"))];
-    Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), founders, None).unwrap()
+    let initial_members = [(key(1).id(), InitialMember::named("node-1"))];
+    Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap()
 }
 
 /// A cluster of one, in `folder`.
@@ -223,8 +223,8 @@ async fn a_node_whose_backend_cannot_be_opened_says_so_with_its_reason() {
         ca: None,
     });
     let declaration = ClusterDeclaration::prove(draft).unwrap();
-    let founders = [(key(1).id(), InitialMember::named("node-1"))];
-    let genesis = Genesis::prove(declaration, founders, None).unwrap();
+    let initial_members = [(key(1).id(), InitialMember::named("node-1"))];
+    let genesis = Genesis::prove(declaration, initial_members, None).unwrap();
     fs::write(&options.config.genesis, genesis.render()).unwrap();
     let stop = CancellationToken::new();
     let node = tokio::spawn(
@@ -485,8 +485,8 @@ async fn an_evicted_node_loses_the_connections_that_it_has() {
 /// The nodes of a cluster of three, in folders below `folder`.
 fn three(folder: &Path) -> Vec<NodeOptions> {
     let draft = prescribed_for("quorum-3m", 3).unwrap();
-    let founders = (1..=3).map(|n| (key(n).id(), InitialMember::named(format!("node-{n}"))));
-    let genesis = Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), founders, None).unwrap();
+    let initial_members = (1..=3).map(|n| (key(n).id(), InitialMember::named(format!("node-{n}"))));
+    let genesis = Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap();
     let addresses = [(); 3].map(|()| reserved_address());
     let of_node = |n: u8| {
         let mut options = options(folder);

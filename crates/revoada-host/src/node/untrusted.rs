@@ -30,8 +30,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::NodeOptions;
-use super::doors::NodeListener;
 use super::folder::{check_cluster, read_genesis};
+use super::listeners::NodeListener;
 use super::retry::ServicesFailure;
 use crate::addresses::{self, ConfiguredAddresses};
 use crate::boot::BootError;

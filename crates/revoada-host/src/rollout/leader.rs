@@ -67,7 +67,7 @@ pub(super) struct RolloutLeader {
     pub woken: Notify,
     admin: Arc<dyn ClusterAdmin>,
     clock_ms: WallClock,
-    heard: Mutex<TermReports>,
+    reports: Mutex<TermReports>,
     /// There may be something to decide.
     due: Notify,
 }
@@ -87,7 +87,7 @@ impl RolloutLeader {
             woken: Notify::new(),
             admin,
             clock_ms,
-            heard: Mutex::default(),
+            reports: Mutex::default(),
             due: Notify::new(),
         }
     }
@@ -181,9 +181,9 @@ impl RolloutLeader {
     /// Calls `look` with the reports that count. One from before a rollout was stopped may hide a switch.
     fn with_reports<T>(&self, record: &RolloutRecord, look: impl FnOnce(&mut TermReports) -> T) -> T {
         let (term, rollout, is_backward) = (self.consensus.term(), record.release.id, record.phase.is_backward());
-        let mut heard = self.heard.lock();
-        if (heard.term, heard.rollout, heard.is_backward) != (term, rollout, is_backward) {
-            *heard = TermReports {
+        let mut reports = self.reports.lock();
+        if (reports.term, reports.rollout, reports.is_backward) != (term, rollout, is_backward) {
+            *reports = TermReports {
                 term,
                 rollout,
                 is_backward,
@@ -191,7 +191,7 @@ impl RolloutLeader {
                 nodes: BTreeMap::new(),
             };
         }
-        look(&mut heard)
+        look(&mut reports)
     }
 
     async fn observe(&self, record: &RolloutRecord) -> Result<RolloutClusterView, ContentError> {
@@ -214,9 +214,9 @@ impl RolloutLeader {
             view(node.id, &node.name, RestartRank::Untrusted, is_alive)
         });
         let mut nodes: Vec<RolloutNodeView> = trusted.chain(untrusted).collect();
-        self.with_reports(record, |heard| {
+        self.with_reports(record, |reports| {
             // Nodes that have left the cluster are dropped.
-            let mut before = std::mem::take(&mut heard.nodes);
+            let mut before = std::mem::take(&mut reports.nodes);
             for node in &mut nodes {
                 let mut last = before.remove(&node.id).unwrap_or_else(|| ReportingNode {
                     state: RolloutNodeState::Unknown,
@@ -227,7 +227,7 @@ impl RolloutLeader {
                     last.since = Instant::now();
                 }
                 node.silence = last.since.elapsed();
-                heard.nodes.insert(node.id, last);
+                reports.nodes.insert(node.id, last);
             }
         });
         let redundancy = &status.cluster.redundancy;
@@ -240,12 +240,12 @@ impl RolloutLeader {
 
     /// Asks the trusted nodes without a report for one. Returns false if there are none.
     async fn wake_unknown(&self, cluster: &RolloutClusterView) -> bool {
-        let is_asleep = |node: &&RolloutNodeView| {
+        let is_idle = |node: &&RolloutNodeView| {
             node.is_alive && node.rank != RestartRank::Untrusted && node.state == RolloutNodeState::Unknown
         };
-        let asleep: Vec<NodeId> = cluster.nodes.iter().filter(is_asleep).map(|node| node.id).collect();
-        let is_any = !asleep.is_empty();
-        let wakes = futures::stream::iter(asleep).for_each_concurrent(WAKES_AT_ONCE, |node| self.wake(node));
+        let idle: Vec<NodeId> = cluster.nodes.iter().filter(is_idle).map(|node| node.id).collect();
+        let is_any = !idle.is_empty();
+        let wakes = futures::stream::iter(idle).for_each_concurrent(WAKES_AT_ONCE, |node| self.wake(node));
         // The next look wakes the rest.
         drop(timeout(WAKE_WAIT_MAX, wakes).await);
         is_any
@@ -266,7 +266,7 @@ impl RolloutLeader {
             return record.turns.contains(&node);
         };
         let delay = plan::untrusted_delay(record, position, untrusted.nodes().count());
-        let is_due = |heard: &mut TermReports| heard.ended.get_or_insert_with(Instant::now).elapsed() >= delay;
+        let is_due = |reports: &mut TermReports| reports.ended.get_or_insert_with(Instant::now).elapsed() >= delay;
         record.phase.has_ended() && self.with_reports(record, is_due)
     }
 
@@ -283,8 +283,8 @@ impl RolloutLeader {
             self.due.notify_one();
         }
         let since = Instant::now();
-        self.with_reports(&record, |heard| {
-            heard.nodes.insert(node, ReportingNode { state, since })
+        self.with_reports(&record, |reports| {
+            reports.nodes.insert(node, ReportingNode { state, since })
         });
         Ok(RolloutOrder { step, pause_ms })
     }

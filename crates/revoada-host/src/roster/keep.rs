@@ -83,8 +83,8 @@ fn missing(word: &MemberPublication, roster: &Roster) -> Option<RosterChange> {
         return Some(RosterChange::Remove { id: other.id });
     }
     let member = roster.get(id)?;
-    let said = member.name == word.name && member.client_urls == word.client_urls;
-    (!said).then(|| RosterChange::Publish {
+    let is_published = member.name == word.name && member.client_urls == word.client_urls;
+    (!is_published).then(|| RosterChange::Publish {
         id,
         name: word.name.clone(),
         client_urls: word.client_urls.clone(),

@@ -37,13 +37,13 @@ fn what_nodes_of_kubernetes_begin_with_is_pinned() {
             sealed: sealed(),
         };
         pin(file, "admissions", &admissions);
-        let told = KubernetesNodeUpdate {
+        let update = KubernetesNodeUpdate {
             admission: Some((300, sealed())),
             addresses: BTreeMap::from([(NodeId::from_bytes([0xe1; 32]), IpAddr::from([10, 0, 0, 1]))]),
             numbers: BTreeMap::new(),
             version: Some(text("1.36")),
         };
-        pin(file, "told", &told);
+        pin(file, "told", &update);
         for (name, key) in [
             ("keys", space::KUBERNETES_KEYS),
             ("nodes", space::KUBERNETES_NODES),

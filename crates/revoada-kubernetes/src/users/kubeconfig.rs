@@ -168,7 +168,7 @@ async fn sign(State(host): State<Arc<KubernetesHost>>, Query(wanted): Query<Kube
     }
     let valid = Duration::from_secs(wanted.valid_s).min(limits::KUBERNETES_USER_VALID_MAX);
     let signed = keeper::keys(&host).and_then(|keys| {
-        let signers = host.lasting_signers(&keys);
+        let signers = host.long_lived_signers(&keys);
         let until_ms = (host.clock_ms)() + valid.as_millis() as u64;
         Ok::<_, KeysError>(SignedKubeconfigToken {
             token: KubeconfigTokenKey::of(signers).sign(&wanted.label, until_ms),

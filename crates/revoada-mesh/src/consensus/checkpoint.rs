@@ -20,7 +20,7 @@ use revoada_core::genesis::Genesis;
 use revoada_core::machine::ReplicatedState;
 use serde::{Deserialize, Serialize};
 
-use super::gentle::PacedFileWriter;
+use super::paced_writer::PacedFileWriter;
 use super::types::SnapshotMeta;
 use crate::failpoints::{self, Point};
 use crate::files::{NodeFileSystem, OpenFile, SequentialFile};

@@ -113,11 +113,11 @@ pub async fn serve<R: Runtime>(
             closed.cancelled().await;
             let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::GOODBYE_MS_MAX);
             answered.close();
-            let said = async move {
+            let sent = async move {
                 answered.wait().await;
                 drop(last.send(LinkMessage::GOODBYE).await);
             };
-            drop(R::timeout_at(deadline, said).await);
+            drop(R::timeout_at(deadline, sent).await);
             R::sleep_until(deadline).await;
         };
         tokio::select! {

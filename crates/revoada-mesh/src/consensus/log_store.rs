@@ -222,15 +222,15 @@ impl<R: Runtime> LogStore<R> {
         }
         self.show(PresentedDisk {
             disk: new,
-            vouched: false,
+            confirmed: false,
         })
         .await
     }
 
     /// Records, durably, that the other initial members know this disk as the first of its node.
-    pub async fn vouch(&self) -> io::Result<()> {
+    pub async fn confirm_disk(&self) -> io::Result<()> {
         self.show(PresentedDisk {
-            vouched: true,
+            confirmed: true,
             ..self.seats.own()
         })
         .await

@@ -13,18 +13,17 @@
 //! - Checkpoints are built from a clone, because building them under the state machine's lock stops applying.
 
 mod appending;
+mod bootstrap;
 mod checkpoint;
 mod checkpoint_schedule;
-mod form;
 mod forward;
-mod gentle;
 mod log_store;
 mod machine;
 mod membership;
 mod network;
+mod paced_writer;
 pub mod peers;
 mod propose;
-mod pulse;
 mod queues;
 mod read;
 mod receipts;
@@ -37,6 +36,7 @@ mod suite;
 #[cfg(test)]
 mod tests;
 mod time;
+mod timers;
 mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,16 +73,16 @@ use machine::{ClusterStateMachine, SharedAppliedState};
 use network::RaftPeerNetwork;
 use peers::{LinkLane, PeerLinks};
 use propose::Proposer;
-use pulse::{LeaderContact, SharedLeaderContact};
 use read::LinearizableReads;
 use renewals::UncommittedRenewals;
 use seats::VoterSeats;
 use time::Uptime;
+use timers::{LeaderContact, SharedLeaderContact};
 use types::{Raft, RaftMember};
 
+pub use bootstrap::BootstrapResult;
 pub use checkpoint::CheckpointFileError;
 pub use checkpoint_schedule::CheckpointRule;
-pub use form::BootstrapResult;
 pub use forward::{EXTRA_VERBS, ExtraRequestHandler};
 pub use log_store::LogEntryDigest;
 pub use machine::AppliedProgress;
@@ -393,9 +393,9 @@ impl<R: Runtime> OpenedConsensus<R> {
             names: Arc::new(
                 config
                     .genesis
-                    .founders()
+                    .initial_members()
                     .iter()
-                    .map(|(id, founder)| (*id, founder.name.clone()))
+                    .map(|(id, initial_member)| (*id, initial_member.name.clone()))
                     .collect(),
             ),
         };
@@ -405,14 +405,14 @@ impl<R: Runtime> OpenedConsensus<R> {
             log: consensus.log.clone(),
             checkpoints: consensus.checkpoints.clone(),
         };
-        let pulse = pulse::run(
+        let timers = timers::run(
             consensus.raft.clone(),
             config.id,
             consensus.leader_contact.clone(),
             config.heartbeat,
             config.election_timeout,
         );
-        R::detach(stop.clone().run_until_cancelled_owned(pulse));
+        R::detach(stop.clone().run_until_cancelled_owned(timers));
         let renewals = renewals::commit(
             consensus.renewals.clone(),
             consensus.raft.clone(),
@@ -460,8 +460,8 @@ impl<R: Runtime> Consensus<R> {
 
     /// Records, durably, that a majority of the other initial members knows this disk as the first of its node. From
     /// then on it may vote in the first membership. An error stops consensus on this node.
-    pub async fn vouch(&self) -> io::Result<()> {
-        let noted = self.log.vouch().await;
+    pub async fn confirm_disk(&self) -> io::Result<()> {
+        let noted = self.log.confirm_disk().await;
         if noted.is_err() {
             // The log accepts no more writes. Raft would notice that at its next write, but there is none before the
             // cluster is bootstrapped, which may wait for this very node.

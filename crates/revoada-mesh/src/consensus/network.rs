@@ -33,8 +33,8 @@ use tokio_util::sync::CancellationToken;
 use super::appending::{AppendStream, AppendStreamParts, InFlight, OnTheirWay};
 use super::checkpoint::{CheckpointFile, CheckpointFileError, CheckpointFolder};
 use super::peers::{LinkError, LinkLane, PeerLinks};
-use super::pulse::SharedLeaderContact;
 use super::seats::VoterSeats;
+use super::timers::SharedLeaderContact;
 use super::types::{
     AppendEntriesRequest, Raft, RaftMember, RaftSnapshot, RaftTypes, RpcError, SnapshotMeta, StreamAppendResult, Vote,
 };

@@ -30,9 +30,9 @@ use tokio::sync::{mpsc, oneshot};
 use super::forward;
 use super::machine::SharedAppliedState;
 use super::peers::{AddressBook, LinkLane, PeerLinks};
-use super::pulse::SharedLeaderContact;
 use super::retry::LeaderBackoff;
 use super::time::Uptime;
+use super::timers::SharedLeaderContact;
 use super::types::{CommandBatch, Raft};
 use crate::runtime::{InstantOf, Runtime, elapsed};
 use crate::transport::link::{LinkCallError, NodeLink};
@@ -373,7 +373,7 @@ impl<R: Runtime> BatchSender<R> {
             tokio::select! {
                 biased;
                 answer = &mut answer => match answer {
-                    Err(LinkCallError::Broken) if link.said_goodbye() => return Err(LinkCallError::NotSent),
+                    Err(LinkCallError::Broken) if link.has_sent_goodbye() => return Err(LinkCallError::NotSent),
                     Err(LinkCallError::Broken) => return self.outcome(leader, link, call).await,
                     answer => return answer,
                 },

@@ -103,8 +103,8 @@ impl<R: Runtime> LinearizableReads<R> {
 
     /// Returns the leader's clock in milliseconds, as of the last linearizable read here plus the time since.
     pub fn leaders_time_ms(&self) -> u64 {
-        let (heard, time_ms) = *self.here.leaders_time.lock();
-        time_ms.saturating_add(milliseconds(elapsed::<R>(heard)))
+        let (received_at, time_ms) = *self.here.leaders_time.lock();
+        time_ms.saturating_add(milliseconds(elapsed::<R>(received_at)))
     }
 
     /// Returns this node's own clock.

@@ -43,9 +43,9 @@ impl<R: Runtime> OpenedConsensus<R> {
         let name = self
             .config
             .genesis
-            .founders()
+            .initial_members()
             .get(&self.config.id)
-            .map(|founder| founder.name.clone());
+            .map(|initial_member| initial_member.name.clone());
         let member = RaftMember {
             name: name.unwrap_or_else(|| self.config.id.short()),
             seat: VoterSeat::Disk(self.log.seats().own().disk),

@@ -10,9 +10,9 @@
 //! The log store updates the effective membership when it writes one. openraft's metrics would be too late: an answer
 //! to an entry can arrive as soon as the entry is in the log.
 //!
-//! The first membership follows from the cluster file and names no disks ([`VoterSeat::Founder`]). Until the leader has
-//! named them, only a *vouched* disk counts: a majority of the other initial members has durably recorded it as the
-//! first disk of its node. Two disks of one node cannot both be vouched, because two majorities share a member.
+//! The first membership follows from the cluster file and names no disks ([`VoterSeat::InitialMember`]). Until the leader has
+//! named them, only a *confirmed* disk counts: a majority of the other initial members has durably recorded it as the
+//! first disk of its node. Two disks of one node cannot both be confirmed, because two majorities share a member.
 //!
 //! Rejected: to store the disk with the roles. Raft uses a membership as soon as it is written, before it is committed,
 //! so any other record would be older or newer than the one by which votes are counted.
@@ -33,8 +33,9 @@ pub enum VoterSeat {
     /// The node does not vote: any disk.
     #[default]
     Any,
-    /// An initial member whose disk the membership does not name yet: any vouched disk.
-    Founder,
+    /// An initial member whose disk the membership does not name yet: any confirmed disk.
+    #[serde(rename = "Founder")]
+    InitialMember,
     /// A voter: this disk.
     Disk(DiskId),
 }
@@ -64,7 +65,7 @@ impl VoterSeatsState {
         self.memberships.values().next_back()
     }
 
-    fn tell(&self) {
+    fn notify_listener(&self) {
         if let Some((me, listener)) = &self.listener {
             listener(self.may_stand(me));
         }
@@ -80,7 +81,7 @@ impl VoterSeatsState {
             return true;
         };
         match membership.get_node(me).map(|member| member.seat) {
-            Some(VoterSeat::Founder) => self.own.vouched,
+            Some(VoterSeat::InitialMember) => self.own.confirmed,
             Some(VoterSeat::Disk(disk)) => disk == self.own.disk,
             Some(VoterSeat::Any) | None => false,
         }
@@ -107,7 +108,7 @@ impl VoterSeats {
     pub fn show(&self, own: PresentedDisk) {
         let mut inner = self.inner.lock();
         inner.own = own;
-        inner.tell();
+        inner.notify_listener();
     }
 
     /// Calls `listener` with whether `me` may stand for election, now and after each change. It runs under a lock, so
@@ -115,7 +116,7 @@ impl VoterSeats {
     pub fn listen(&self, me: NodeId, listener: impl Fn(bool) + Send + 'static) {
         let mut inner = self.inner.lock();
         inner.listener = Some((me, Box::new(listener)));
-        inner.tell();
+        inner.notify_listener();
     }
 
     /// Removes the listener.
@@ -131,14 +132,14 @@ impl VoterSeats {
         while inner.memberships.len() > REMEMBERED {
             inner.memberships.pop_first();
         }
-        inner.tell();
+        inner.notify_listener();
     }
 
     /// Drops the memberships from `index` on, because the log was truncated there.
     pub fn truncate_from(&self, index: u64) {
         let mut inner = self.inner.lock();
         if !inner.memberships.split_off(&index).is_empty() {
-            inner.tell();
+            inner.notify_listener();
         }
     }
 
@@ -147,7 +148,7 @@ impl VoterSeats {
         let mut inner = self.inner.lock();
         inner.memberships = inner.memberships.split_off(&(last + 1));
         inner.memberships.insert(index, membership);
-        inner.tell();
+        inner.notify_listener();
     }
 
     /// True if votes and acknowledgements of `node` count from the disk that it presents, by the effective membership.
@@ -158,7 +159,7 @@ impl VoterSeats {
             return true;
         };
         let counts = match membership.get_node(node).map(|member| member.seat) {
-            Some(VoterSeat::Founder) => shown.vouched,
+            Some(VoterSeat::InitialMember) => shown.confirmed,
             Some(VoterSeat::Disk(disk)) => disk == shown.disk,
             Some(VoterSeat::Any) | None => membership.voter_ids().all(|voter| voter != *node),
         };
@@ -177,7 +178,7 @@ impl VoterSeats {
     }
 
     /// Returns the seats that the membership should have instead: the disk of a voter whose disk is not named yet and
-    /// is vouched, and no disk for a node that no longer votes. Empty while the membership is joint. `shown` returns
+    /// is confirmed, and no disk for a node that no longer votes. Empty while the membership is joint. `shown` returns
     /// the disks that nodes other than `me` have presented.
     pub fn unsettled(
         &self,
@@ -195,7 +196,7 @@ impl VoterSeats {
         let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
         let settled = membership.nodes().filter_map(|(node, member)| {
             let seat = match (voters.contains(node), member.seat) {
-                (true, VoterSeat::Founder) => VoterSeat::Disk(shown(node).filter(|shown| shown.vouched)?.disk),
+                (true, VoterSeat::InitialMember) => VoterSeat::Disk(shown(node).filter(|shown| shown.confirmed)?.disk),
                 (false, _) => VoterSeat::Any,
                 (true, seat) => seat,
             };
@@ -218,8 +219,8 @@ mod tests {
         NodeId::from_bytes([n; 32])
     }
 
-    fn shows(disk: DiskId, vouched: bool) -> PresentedDisk {
-        PresentedDisk { disk, vouched }
+    fn shows(disk: DiskId, confirmed: bool) -> PresentedDisk {
+        PresentedDisk { disk, confirmed }
     }
 
     /// A membership in which `voters` vote and these nodes have these seats.
@@ -243,7 +244,11 @@ mod tests {
             1,
             membership(
                 &[2, 3],
-                &[(2, VoterSeat::Disk(MINE)), (3, VoterSeat::Founder), (4, VoterSeat::Any)],
+                &[
+                    (2, VoterSeat::Disk(MINE)),
+                    (3, VoterSeat::InitialMember),
+                    (4, VoterSeat::Any),
+                ],
             ),
         );
         let cases = [
@@ -253,11 +258,11 @@ mod tests {
             (3, OTHER, false, false),
             (4, OTHER, false, true),
         ];
-        for (node, disk, vouched, counts) in cases {
+        for (node, disk, confirmed, counts) in cases {
             assert_eq!(
-                seats.counts(&id(node), shows(disk, vouched)),
+                seats.counts(&id(node), shows(disk, confirmed)),
                 counts,
-                "node {node} on {disk}, {vouched}"
+                "node {node} on {disk}, {confirmed}"
             );
         }
     }
@@ -279,20 +284,20 @@ mod tests {
     /// A node on a new disk gets the log from its beginning, with memberships in which it was a voter.
     #[test]
     fn a_node_stands_only_by_a_membership_that_names_its_disk() {
-        let told = std::sync::Arc::new(Mutex::new(None));
+        let notified = std::sync::Arc::new(Mutex::new(None));
         let seats = VoterSeats::new(shows(MINE, false));
-        let heard = told.clone();
-        seats.listen(id(ME), move |may_stand| *heard.lock() = Some(may_stand));
+        let received = notified.clone();
+        seats.listen(id(ME), move |may_stand| *received.lock() = Some(may_stand));
         let stands = |at: u64, voters: &[u8], seat| {
-            seats.append(at, membership(voters, &[(ME, seat), (2, VoterSeat::Founder)]));
+            seats.append(at, membership(voters, &[(ME, seat), (2, VoterSeat::InitialMember)]));
             assert_eq!(
                 Some(seats.may_stand(&id(ME))),
-                *told.lock(),
-                "what is told is what is so"
+                *notified.lock(),
+                "the listener has the current answer"
             );
             seats.may_stand(&id(ME))
         };
-        assert!(!stands(1, &[ME, 2], VoterSeat::Founder), "not vouched for");
+        assert!(!stands(1, &[ME, 2], VoterSeat::InitialMember), "not confirmed");
         assert!(!stands(2, &[ME, 2], VoterSeat::Disk(OTHER)));
         assert!(
             !stands(3, &[2], VoterSeat::Any),
@@ -303,19 +308,19 @@ mod tests {
             stands(5, &[2], VoterSeat::Disk(MINE)),
             "it may have to lead once more to be let go"
         );
-        seats.append(6, membership(&[ME], &[(ME, VoterSeat::Founder)]));
+        seats.append(6, membership(&[ME], &[(ME, VoterSeat::InitialMember)]));
         assert!(!seats.may_stand(&id(ME)));
         seats.show(shows(MINE, true));
-        assert_eq!(*told.lock(), Some(true));
+        assert_eq!(*notified.lock(), Some(true));
     }
 
     #[test]
     fn disks_are_named_once_they_are_vouched_for_and_no_longer_without_a_vote() {
         let seats = VoterSeats::new(shows(MINE, true));
         let seat = [
-            (ME, VoterSeat::Founder),
-            (2, VoterSeat::Founder),
-            (3, VoterSeat::Founder),
+            (ME, VoterSeat::InitialMember),
+            (2, VoterSeat::InitialMember),
+            (3, VoterSeat::InitialMember),
             (4, VoterSeat::Disk(OTHER)),
             (5, VoterSeat::Any),
         ];

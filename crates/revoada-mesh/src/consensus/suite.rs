@@ -20,13 +20,13 @@ struct SuiteStoreBuilder;
 
 fn genesis() -> Arc<Genesis> {
     let declaration = ClusterDeclaration::prove(prescribed_for("quorum-3m", 3).unwrap()).unwrap();
-    let founders = (1..=3).map(|n| {
+    let initial_members = (1..=3).map(|n| {
         (
             NodeKey::from_seed([n; 32]).id(),
             InitialMember::named(format!("node-{n}")),
         )
     });
-    Arc::new(Genesis::prove(declaration, founders, None).unwrap())
+    Arc::new(Genesis::prove(declaration, initial_members, None).unwrap())
 }
 
 impl StoreBuilder<RaftTypes<Tokio>, LogStore, ClusterStateMachine, TempDir> for SuiteStoreBuilder {

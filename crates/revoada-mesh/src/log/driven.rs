@@ -51,7 +51,7 @@ impl DrivenLog {
                     return true;
                 }
             }
-            match &self.shared.bell.task {
+            match &self.shared.wakeup.task {
                 Some(task) => task.notified().await,
                 None => return false,
             }
@@ -68,11 +68,11 @@ impl DrivenLog {
             }
             state.take_batch()
         };
-        let went_well = writer.as_mut().is_some_and(|writer| writer.complete(batch));
-        if !went_well {
+        let succeeded = writer.as_mut().is_some_and(|writer| writer.complete(batch));
+        if !succeeded {
             writer.take();
         }
-        went_well
+        succeeded
     }
 
     /// Marks the log as idle; see `Writer::mark`.

@@ -105,7 +105,7 @@ impl LogEngine {
         let shared = Arc::new(SharedLogState {
             folder: folder.to_owned(),
             state: Mutex::new(state),
-            bell: WriterWakeup::new(options.driver.is_some()),
+            wakeup: WriterWakeup::new(options.driver.is_some()),
             counters: LogCounters::default(),
             cache_bytes: options.cache_bytes,
             pending_bytes_max: options.pending_bytes_max,
@@ -188,7 +188,7 @@ impl LogEngine {
 
     /// Wakes the writer for the entries of [`Self::gather`].
     pub fn write(&self) {
-        self.shared.bell.ring();
+        self.shared.wakeup.ring();
     }
 
     fn check_append(&self, state: &LogEngineState, entries: &[LogEntry]) -> io::Result<()> {
@@ -234,7 +234,7 @@ impl LogEngine {
         let bytes = record_bytes(value.len());
         state.enqueue(LogChange::Metadata(slot, value), 1, bytes, false, None);
         if state.has_work() {
-            self.shared.bell.ring();
+            self.shared.wakeup.ring();
         }
         Ok(())
     }
@@ -391,7 +391,7 @@ impl LogEngine {
 impl LogEngineOwner {
     fn close(&self) {
         self.shared.state.lock().closing = true;
-        self.shared.bell.ring();
+        self.shared.wakeup.ring();
         if let Some(driven) = &self.driven {
             driven.finish();
             return;

@@ -67,7 +67,7 @@ pub(super) struct LogEngineState {
 pub(super) struct SharedLogState {
     pub folder: PathBuf,
     pub state: Mutex<LogEngineState>,
-    pub bell: WriterWakeup,
+    pub wakeup: WriterWakeup,
     pub counters: LogCounters,
     pub cache_bytes: usize,
     pub pending_bytes_max: usize,

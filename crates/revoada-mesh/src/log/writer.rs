@@ -141,8 +141,8 @@ impl LogWriter {
                 return None;
             }
             if self.marked {
-                shared.bell.wait(&mut state);
-            } else if !shared.bell.wait_for(&mut state, IDLE_BEFORE_MARK) && !state.has_work() {
+                shared.wakeup.wait(&mut state);
+            } else if !shared.wakeup.wait_for(&mut state, IDLE_BEFORE_MARK) && !state.has_work() {
                 drop(state);
                 self.mark();
                 state = shared.state.lock();

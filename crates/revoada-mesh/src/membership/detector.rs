@@ -34,7 +34,7 @@ pub struct DetectorThresholds {
 #[derive(Debug)]
 pub struct FailureDetector<I> {
     judgement: DetectorThresholds,
-    heard: BTreeMap<NodeId, HeartbeatHistory<I>>,
+    histories: BTreeMap<NodeId, HeartbeatHistory<I>>,
 }
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl<I: Instant> FailureDetector<I> {
     pub fn new(judgement: DetectorThresholds) -> Self {
         Self {
             judgement,
-            heard: BTreeMap::new(),
+            histories: BTreeMap::new(),
         }
     }
 
@@ -66,40 +66,40 @@ impl<I: Instant> FailureDetector<I> {
             intervals: VecDeque::new(),
             sum: 0.0,
         };
-        let heard = self.heard.entry(node).or_insert_with(fresh);
-        if heard.generation != generation {
-            *heard = fresh();
+        let history = self.histories.entry(node).or_insert_with(fresh);
+        if history.generation != generation {
+            *history = fresh();
         }
-        if heard.heartbeat == heartbeat {
+        if history.heartbeat == heartbeat {
             return;
         }
-        let interval = now.saturating_duration_since(heard.at);
+        let interval = now.saturating_duration_since(history.at);
         if interval <= self.judgement.interval_max {
-            if heard.intervals.len() == SAMPLES {
-                heard.sum -= heard.intervals.pop_front().unwrap_or_default();
+            if history.intervals.len() == SAMPLES {
+                history.sum -= history.intervals.pop_front().unwrap_or_default();
             }
-            heard.intervals.push_back(interval.as_secs_f64());
-            heard.sum += interval.as_secs_f64();
+            history.intervals.push_back(interval.as_secs_f64());
+            history.sum += interval.as_secs_f64();
         }
-        heard.heartbeat = heartbeat;
-        heard.at = now;
+        history.heartbeat = heartbeat;
+        history.at = now;
     }
 
     /// Judges the present state of `node`. It is dead if both phi and its silence exceed their thresholds; one alone
     /// makes it suspect.
     pub fn judge(&mut self, node: &NodeId, now: I) -> MemberLiveness {
-        let Some(heard) = self.heard.get_mut(node) else {
+        let Some(history) = self.histories.get_mut(node) else {
             return MemberLiveness::Dead;
         };
-        let silence = now.saturating_duration_since(heard.at);
+        let silence = now.saturating_duration_since(history.at);
         let expected = PRIOR_WEIGHT * self.judgement.interval.as_secs_f64();
-        let mean = (heard.sum + expected) / (heard.intervals.len() as f64 + PRIOR_WEIGHT);
+        let mean = (history.sum + expected) / (history.intervals.len() as f64 + PRIOR_WEIGHT);
         // A single heartbeat may be an old one that another node forwarded.
-        let alive = !heard.intervals.is_empty() && silence.as_secs_f64() / mean <= self.judgement.phi_threshold;
+        let alive = !history.intervals.is_empty() && silence.as_secs_f64() / mean <= self.judgement.phi_threshold;
         if !alive {
             // A node that returns starts with new samples.
-            heard.intervals.clear();
-            heard.sum = 0.0;
+            history.intervals.clear();
+            history.sum = 0.0;
         }
         match (alive, silence >= self.judgement.silence_min) {
             (true, false) => MemberLiveness::Alive,

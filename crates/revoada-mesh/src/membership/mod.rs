@@ -6,13 +6,13 @@
 //! nodes at once, so their mean interval is far below the gossip interval, and phi alone would react too early.
 //! Rejected: chitchat's UDP transport, which has neither keys nor encryption.
 
-mod courier;
 mod detector;
 mod exchange;
 mod facts;
 #[cfg(test)]
 mod pinned;
 mod routes;
+mod sender;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,9 +35,9 @@ use crate::transport::{ConnectionHandler, NodeTransport};
 
 use routes::GossipRoutes;
 
-pub use courier::GossipCourier;
 pub use detector::{DetectorThresholds, FailureDetector};
 pub use facts::NodeFacts;
+pub use sender::GossipSender;
 
 /// The configuration of gossip.
 #[derive(Debug, Clone)]
@@ -78,7 +78,7 @@ pub type GossipView<R = Tokio> = BTreeMap<NodeId, GossipPeer<InstantOf<R>>>;
 #[async_trait]
 pub trait AnnounceFacts: Send + Sync {
     /// Announces the present facts of this node.
-    async fn tell(&self, facts: &NodeFacts);
+    async fn announce(&self, facts: &NodeFacts);
 }
 
 /// Running gossip. Dropping it stops it without notice to the others, which detect the silence.
@@ -154,7 +154,7 @@ impl Gossip {
 #[async_trait]
 impl AnnounceFacts for Gossip {
     /// Sends only the facts that have changed.
-    async fn tell(&self, facts: &NodeFacts) {
+    async fn announce(&self, facts: &NodeFacts) {
         let pairs = facts.to_pairs();
         self.chitchat
             .with_chitchat(|chitchat| {

@@ -92,8 +92,13 @@ const KEYS: [&str; 19] = [
 #[test]
 fn what_a_node_tells_of_itself_is_pinned() {
     compare_pinned("facts.txt", |file| {
-        let told: BTreeMap<String, String> = facts().to_pairs().into_iter().collect();
-        let stored = KEYS.map(|key| (key, String::from_utf8(file.written(key, told[key].as_bytes())).unwrap()));
+        let pairs: BTreeMap<String, String> = facts().to_pairs().into_iter().collect();
+        let stored = KEYS.map(|key| {
+            (
+                key,
+                String::from_utf8(file.written(key, pairs[key].as_bytes())).unwrap(),
+            )
+        });
         let read = NodeFacts::from_pairs(stored.iter().map(|(key, value)| (*key, value.as_str())));
         assert_eq!(read, facts());
     });
@@ -198,13 +203,13 @@ async fn gossip_of_a_released_version_is_read() {
     compare_pinned("gossip-syn-ack.txt", |file| stored = file.stored("SYN-ACK", || syn_ack));
     let is_ack = |message: &ChitchatMessage| matches!(message, ChitchatMessage::Ack { .. });
     let (hears, _) = gossip(3, Vec::new(), Some(&stored), is_ack).await;
-    let heard = hears.chitchat();
-    let heard = heard.lock().await;
-    let teller = heard
+    let state_of_receiver = hears.chitchat();
+    let state_of_receiver = state_of_receiver.lock().await;
+    let sender = state_of_receiver
         .node_states()
         .iter()
         .find(|(id, _)| id.gossip_advertise_addr == address(2));
-    let (id, state) = teller.expect("it has heard of node 2");
+    let (id, state) = sender.expect("it has heard of node 2");
     assert_eq!(
         (&*id.node_id, id.generation_id),
         (&*NodeId::from_bytes([2; 32]).to_string(), 5)

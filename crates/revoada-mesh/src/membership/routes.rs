@@ -132,13 +132,13 @@ mod tests {
             "{called:?}"
         );
         // What one of them tells reaches all others, each of which passes it on once.
-        let mut heard = BTreeSet::from([1]);
+        let mut reached = BTreeSet::from([1]);
         let mut rounds = 0;
-        while heard.len() < 200 {
-            let passed_on = heard
+        while reached.len() < 200 {
+            let passed_on = reached
                 .iter()
                 .flat_map(|node: &u16| called[usize::from(*node) - 1].clone());
-            heard = passed_on.chain(heard.iter().copied()).collect();
+            reached = passed_on.chain(reached.iter().copied()).collect();
             rounds += 1;
         }
         assert!(rounds <= 5, "{rounds}");

@@ -1,4 +1,4 @@
-//! chitchat's messages over authenticated links; see [`GossipCourier`].
+//! chitchat's messages over authenticated links; see [`GossipSender`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,9 +11,9 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::courier::{GossipCourier, QUEUE};
 use super::exchange::LargeExchanges;
 use super::routes::GossipRoutes;
+use super::sender::{GossipSender, QUEUE};
 use crate::runtime::Tokio;
 use crate::transport::{ConnectionHandler, NodeTransport};
 
@@ -64,7 +64,7 @@ impl ChitchatTransport for GossipWire {
             .take()
             .ok_or_else(|| anyhow::Error::msg("gossip was opened before"))?;
         Ok(Box::new(GossipSocket {
-            courier: GossipCourier::new(self.transport.clone()),
+            sender: GossipSender::new(self.transport.clone()),
             routes: self.routes.clone(),
             inbox,
             exchanges: LargeExchanges::default(),
@@ -73,7 +73,7 @@ impl ChitchatTransport for GossipWire {
 }
 
 struct GossipSocket {
-    courier: GossipCourier<Tokio>,
+    sender: GossipSender<Tokio>,
     routes: Arc<GossipRoutes>,
     inbox: mpsc::Receiver<ReceivedGossip>,
     exchanges: LargeExchanges,
@@ -86,11 +86,11 @@ impl Socket for GossipSocket {
             ChitchatMessage::Syn { .. } => self.routes.partner(to),
             _ => self.routes.present(to),
         };
-        self.courier.send(to, Bytes::from(message.serialize_to_vec()));
+        self.sender.send(to, Bytes::from(message.serialize_to_vec()));
         if let Some((waiting, digest)) = self.exchanges.sent(message) {
             let digest = Bytes::from(digest.serialize_to_vec());
             for node in waiting {
-                self.courier.send(self.routes.present(node), digest.clone());
+                self.sender.send(self.routes.present(node), digest.clone());
             }
         }
         Ok(())

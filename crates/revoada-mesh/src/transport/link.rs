@@ -102,7 +102,7 @@ pub struct NodeLink<R: Runtime = Tokio> {
     waiting: WaitingCalls,
     next: Arc<AtomicU64>,
     closed: CancellationToken,
-    said_goodbye: Arc<AtomicBool>,
+    has_sent_goodbye: Arc<AtomicBool>,
     shown: PresentedDisk,
     address: SocketAddr,
     binding: Option<ChannelBinding>,
@@ -116,7 +116,7 @@ impl<R: Runtime> Clone for NodeLink<R> {
             waiting: self.waiting.clone(),
             next: self.next.clone(),
             closed: self.closed.clone(),
-            said_goodbye: self.said_goodbye.clone(),
+            has_sent_goodbye: self.has_sent_goodbye.clone(),
             shown: self.shown,
             address: self.address,
             binding: self.binding,
@@ -135,17 +135,17 @@ impl<R: Runtime> NodeLink<R> {
             waiting: waiting.clone(),
             next: Arc::default(),
             closed: CancellationToken::new(),
-            said_goodbye: Arc::default(),
+            has_sent_goodbye: Arc::default(),
             shown: connection.hello.shown,
             address: connection.address,
             binding: connection.frames.binding().ok(),
             runtime: PhantomData,
         };
-        let (closed, said_goodbye) = (link.closed.clone(), link.said_goodbye.clone());
+        let (closed, has_sent_goodbye) = (link.closed.clone(), link.has_sent_goodbye.clone());
         let (frames, held) = (connection.frames, connection.held);
         R::detach(async move {
             let (sink, stream) = frames.split();
-            let mut reading = pin!(read(stream, &waiting, &said_goodbye));
+            let mut reading = pin!(read(stream, &waiting, &has_sent_goodbye));
             tokio::select! {
                 biased;
                 // A write fails if the other side has closed the connection, and its last answers may be here.
@@ -171,8 +171,8 @@ impl<R: Runtime> NodeLink<R> {
     }
 
     /// True if the other side has ended the link with [`LinkMessage::GOODBYE`]: it never read a write that has no answer.
-    pub fn said_goodbye(&self) -> bool {
-        self.said_goodbye.load(Ordering::Acquire)
+    pub fn has_sent_goodbye(&self) -> bool {
+        self.has_sent_goodbye.load(Ordering::Acquire)
     }
 
     /// Returns the number of calls and streams that wait for answers.
@@ -321,13 +321,13 @@ pub async fn write<F: FramedStream>(mut sink: SplitSink<F, Bytes>, mut queue: mp
     }
 }
 
-async fn read<F: FramedStream>(mut stream: SplitStream<F>, waiting: &WaitingCalls, said_goodbye: &AtomicBool) {
+async fn read<F: FramedStream>(mut stream: SplitStream<F>, waiting: &WaitingCalls, has_sent_goodbye: &AtomicBool) {
     while let Some(Ok(frame)) = stream.next().await {
         let Some(message) = LinkMessage::decode(frame) else {
             return;
         };
         if message.call == LinkMessage::GOODBYE.call {
-            said_goodbye.store(true, Ordering::Release);
+            has_sent_goodbye.store(true, Ordering::Release);
             return;
         }
         let stream = {

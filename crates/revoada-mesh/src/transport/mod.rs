@@ -44,7 +44,7 @@ use refusals::NewestRefusals;
 pub use traffic::CountedFrames;
 pub use wire::TlsWire;
 
-pub use newcomer::{ChannelBinding, NewcomerDesk, NewcomerRequest};
+pub use newcomer::{ChannelBinding, JoinHandler, NewcomerRequest};
 
 pub use hello::{ConnectionGate, DurablePosition, Hello, KnownPositions, NodeRefusal, NodeRefusalKind};
 
@@ -231,7 +231,7 @@ pub struct NodeTransport<R: Runtime = Tokio> {
     open: OpenConnections,
     next: AtomicU64,
     traffic: Mutex<BTreeMap<NodeId, Arc<TrafficCounters>>>,
-    desk: Mutex<Option<NewcomerDesk>>,
+    join_handler: Mutex<Option<JoinHandler>>,
     evicted: CancellationToken,
     refusals: NewestRefusals<R>,
 }
@@ -333,7 +333,7 @@ impl<R: Runtime> NodeTransport<R> {
             open: Arc::default(),
             next: AtomicU64::default(),
             traffic: Mutex::default(),
-            desk: Mutex::default(),
+            join_handler: Mutex::default(),
             evicted: CancellationToken::new(),
             refusals: NewestRefusals::default(),
         }
@@ -459,19 +459,19 @@ impl<R: Runtime> NodeTransport<R> {
             .map_err(failed)?;
         let answer = next_frame(&mut frames).await.map_err(failed)?;
         match hello::decode(&answer) {
-            Some(hello::HelloAnswer::Welcome(said)) => {
+            Some(hello::HelloAnswer::Welcome(received)) => {
                 // Before the gate decides, so that a concurrent review cannot miss the connection.
                 let refused = |source| NodeConnectError::RefusedHere { address, source };
-                let held = Arc::new(self.hold(peer, false, &said).await.map_err(refused)?);
-                let frame_bytes_max = self.admit(protocol, &peer, &said, &before).map_err(|refusal| {
-                    self.refusals.log(&self.gate, peer, address, &said, &refusal);
+                let held = Arc::new(self.hold(peer, false, &received).await.map_err(refused)?);
+                let frame_bytes_max = self.admit(protocol, &peer, &received, &before).map_err(|refusal| {
+                    self.refusals.log(&self.gate, peer, address, &received, &refusal);
                     refused(refusal)
                 })?;
                 self.refusals.accepted_by(&peer);
                 frames.allow(frame_bytes_max);
                 Ok(NodeConnection {
                     peer,
-                    hello: *said,
+                    hello: *received,
                     address,
                     frames: self.counted(peer, frames),
                     held,
@@ -544,7 +544,7 @@ impl<R: Runtime> NodeTransport<R> {
                 .await
                 .map(AcceptedConnection::Newcomer);
         }
-        let said: Hello = hello::decode(&next_frame(&mut frames).await?)
+        let received: Hello = hello::decode(&next_frame(&mut frames).await?)
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the hello is invalid"))?;
         let name = self.gate.hello(&peer).name;
         let admitted = if peer == self.id {
@@ -557,14 +557,14 @@ impl<R: Runtime> NodeTransport<R> {
             Err(refusal)
         } else {
             // Before the gate decides: it would blame the node for the hello of somebody with a copy of its key.
-            self.hold_one_more(peer, &said)
+            self.hold_one_more(peer, &received)
                 .await
-                .and_then(|held| Ok((held, self.admit(protocol, &peer, &said, &before)?)))
+                .and_then(|held| Ok((held, self.admit(protocol, &peer, &received, &before)?)))
         };
         let (held, frame_bytes_max) = match admitted {
             Ok(admitted) => admitted,
             Err(refusal) => {
-                self.refusals.log(&self.gate, peer, address, &said, &refusal);
+                self.refusals.log(&self.gate, peer, address, &received, &refusal);
                 let answer = hello::HelloAnswer::Refused {
                     by: name,
                     refusal: refusal.clone(),
@@ -583,7 +583,7 @@ impl<R: Runtime> NodeTransport<R> {
             protocol,
             Box::new(NodeConnection {
                 peer,
-                hello: said,
+                hello: received,
                 address,
                 frames: self.counted(peer, frames),
                 held: Arc::new(held),
@@ -592,8 +592,8 @@ impl<R: Runtime> NodeTransport<R> {
     }
 
     /// Registers an incoming connection; refuses more than one peer may have.
-    async fn hold_one_more(&self, peer: NodeId, said: &Hello) -> Result<ConnectionEntry, NodeRefusal> {
-        let held = self.hold(peer, true, said).await?;
+    async fn hold_one_more(&self, peer: NodeId, received: &Hello) -> Result<ConnectionEntry, NodeRefusal> {
+        let held = self.hold(peer, true, received).await?;
         let count = self.open.lock().get(&peer).map_or(0, |standing| {
             standing.values().filter(|standing| standing.accepted).count()
         });
@@ -607,14 +607,14 @@ impl<R: Runtime> NodeTransport<R> {
         Ok(held)
     }
 
-    /// Registers a connection with a peer that sent the hello `said`.
+    /// Registers a connection with a peer that sent the hello `received`.
     ///
     /// Refuses it while another process with the same key is connected from another address: this side cannot tell
     /// which of the two is the real one, and two that alternate would look like a node that loses its data. A process
     /// that has moved is the same one. A node that was restarted elsewhere has its disk, and its old connections are
     /// silent, so they are closed. Others are accepted once the kernel has closed the old connections.
-    async fn hold(&self, peer: NodeId, accepted: bool, said: &Hello) -> Result<ConnectionEntry, NodeRefusal> {
-        let process = ConnectedProcess::of(said);
+    async fn hold(&self, peer: NodeId, accepted: bool, received: &Hello) -> Result<ConnectionEntry, NodeRefusal> {
+        let process = ConnectedProcess::of(received);
         let other = match self.hold_now(peer, accepted, process) {
             Ok(held) => return Ok(held),
             Err(other) => other,

@@ -39,7 +39,7 @@ pub struct NewcomerRequest {
 }
 
 /// Answers newcomers.
-pub type NewcomerDesk = Arc<dyn Fn(NewcomerRequest) -> BoxFuture<'static, Bytes> + Send + Sync>;
+pub type JoinHandler = Arc<dyn Fn(NewcomerRequest) -> BoxFuture<'static, Bytes> + Send + Sync>;
 
 /// A newcomer whose request has been read.
 pub(super) struct WaitingNewcomer<F> {
@@ -49,8 +49,8 @@ pub(super) struct WaitingNewcomer<F> {
 
 impl<R: Runtime> NodeTransport<R> {
     /// Answers newcomers from now on. Without a desk their connections are closed after the handshake.
-    pub fn open_desk(&self, desk: NewcomerDesk) {
-        *self.desk.lock() = Some(desk);
+    pub fn set_join_handler(&self, join_handler: JoinHandler) {
+        *self.join_handler.lock() = Some(join_handler);
     }
 
     /// Reads the request of a newcomer. A member that only checks that this node listens sends none.
@@ -77,11 +77,13 @@ impl<R: Runtime> NodeTransport<R> {
     /// Answers a newcomer.
     pub(super) async fn answer_newcomer(&self, newcomer: WaitingNewcomer<FramesOf<R>>) {
         let WaitingNewcomer { request, mut frames } = newcomer;
-        let Some(desk) = self.desk.lock().clone() else { return };
+        let Some(join_handler) = self.join_handler.lock().clone() else {
+            return;
+        };
         let address = request.address;
         frames.allow(limits::JOIN_ANSWER_BYTES_MAX);
         let answer = async {
-            let answer = desk(request).await;
+            let answer = join_handler(request).await;
             frames.send(answer).await?;
             // Waits until the newcomer has read it and closes the connection.
             drop(next_frame(&mut frames).await);

@@ -22,7 +22,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The most refusals that are logged within that time.
 const LOGGED_MAX: usize = 64;
 /// Time within which a node hears of a member that has joined.
-const JOIN_NEWS_TIME: Duration = Duration::from_secs(5);
+const JOIN_PROPAGATION_TIME: Duration = Duration::from_secs(5);
 /// Time for which `status` shows that another node has refused this one, which tries again sooner.
 const SHOWN: Duration = Duration::from_secs(10);
 
@@ -74,12 +74,12 @@ impl<R: Runtime> NewestRefusals<R> {
         let name = hello.name.escape_debug().to_string();
         let reason = refusal.reason.replace(char::is_control, " ");
         let warn = move || tracing::warn!(%address, peer = %peer.short(), %name, %reason, "a node was refused");
-        if refusal.kind != NodeRefusalKind::UnknownKey || !is_stranger(&**gate, &peer) {
+        if refusal.kind != NodeRefusalKind::UnknownKey || !is_unknown(&**gate, &peer) {
             return warn();
         }
         let (gate, logged) = (Arc::downgrade(gate), self.logged.clone());
         R::detach(async move {
-            match stays_stranger::<R>(gate, peer).await {
+            match stays_unknown::<R>(gate, peer).await {
                 true => warn(),
                 // Many joins must not keep other refusals out of the log.
                 false => drop(logged.lock().remove(&(peer, NodeRefusalKind::UnknownKey))),
@@ -138,21 +138,21 @@ impl<R: Runtime> NewestRefusals<R> {
         let mut refusals = self.by_others.lock();
         refusals.retain(|_, refusal| elapsed::<R>(refusal.last) < SHOWN);
         let lasting = refusals.values().filter(|refusal| {
-            refusal.kind != NodeRefusalKind::UnknownKey || refusal.first + JOIN_NEWS_TIME <= refusal.last
+            refusal.kind != NodeRefusalKind::UnknownKey || refusal.first + JOIN_PROPAGATION_TIME <= refusal.last
         });
         lasting.map(|refusal| refusal.text.clone()).collect()
     }
 }
 
 /// Returns true if `peer` is neither a member nor an untrusted node.
-fn is_stranger(gate: &dyn ConnectionGate, peer: &NodeId) -> bool {
+fn is_unknown(gate: &dyn ConnectionGate, peer: &NodeId) -> bool {
     gate.keeps(peer).is_err() && !gate.is_untrusted(peer)
 }
 
-/// Returns true if `peer` is a stranger to the gate of a running node after [`JOIN_NEWS_TIME`].
-async fn stays_stranger<R: Runtime>(gate: Weak<dyn ConnectionGate>, peer: NodeId) -> bool {
-    R::sleep(JOIN_NEWS_TIME).await;
-    gate.upgrade().is_some_and(|gate| is_stranger(&*gate, &peer))
+/// Returns true if `peer` is a stranger to the gate of a running node after [`JOIN_PROPAGATION_TIME`].
+async fn stays_unknown<R: Runtime>(gate: Weak<dyn ConnectionGate>, peer: NodeId) -> bool {
+    R::sleep(JOIN_PROPAGATION_TIME).await;
+    gate.upgrade().is_some_and(|gate| is_unknown(&*gate, &peer))
 }
 
 #[cfg(test)]
@@ -197,7 +197,7 @@ mod tests {
         };
         let refuse = || refusals.refused_by(NodeId::from_bytes([1; 32]), "node-1", &refusal);
         refuse();
-        tokio::time::advance(JOIN_NEWS_TIME).await;
+        tokio::time::advance(JOIN_PROPAGATION_TIME).await;
         assert!(refusals.by_others().is_empty());
         refuse();
         assert_eq!(refusals.by_others(), ["node-1 refuses this node: no member"]);

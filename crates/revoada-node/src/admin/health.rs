@@ -98,8 +98,8 @@ fn disks(nodes: &[NodeStatus]) -> Option<String> {
 /// Describes the size of the keyspace, if it nears its quota or accepts no writes.
 fn quota_warning(room: &KeyspaceRoom, api: Option<&dyn ComponentApi>) -> Option<String> {
     if room.is_corrupt {
-        let said = "the alarm CORRUPT is active, and the etcd API refuses all changes";
-        return Some(format!("{said}: clear it by `etcdctl alarm disarm`"));
+        let message = "the alarm CORRUPT is active, and the etcd API refuses all changes";
+        return Some(format!("{message}: clear it by `etcdctl alarm disarm`"));
     }
     let quota = room.quota_bytes?;
     let percent = room.taken_bytes.saturating_mul(100) / quota.max(1);
@@ -187,8 +187,8 @@ fn there(nodes: &[NodeStatus]) -> HealthCheck {
 
 /// Returns a failed check for each problem of a node.
 fn problems(node: &NodeStatus) -> impl Iterator<Item = HealthCheck> {
-    let told = |problem: NodeProblem<'_>| wrong(&node.name, format!("since {}, {}", problem.since, problem.text));
-    node.problems().into_iter().map(told)
+    let describe = |problem: NodeProblem<'_>| wrong(&node.name, format!("since {}, {}", problem.since, problem.text));
+    node.problems().into_iter().map(describe)
 }
 
 /// Returns a failed check for a living node that cannot start with the changed declaration.
@@ -205,14 +205,14 @@ fn declaration(node: &NodeStatus) -> Option<HealthCheck> {
 }
 
 /// Returns the nodes whose clocks differ too much from the median, with the milliseconds by which they are ahead.
-pub(super) fn clocks_apart(now_ms: u64, mut told: BTreeMap<NodeId, u64>) -> BTreeMap<NodeId, i64> {
+pub(super) fn clocks_apart(now_ms: u64, mut clocks: BTreeMap<NodeId, u64>) -> BTreeMap<NodeId, i64> {
     // A node that has not reported its clock yet.
-    told.retain(|_, clock_ms| *clock_ms > 0);
+    clocks.retain(|_, clock_ms| *clock_ms > 0);
     let ahead = |clock_ms: u64| clock_ms.cast_signed() - now_ms.cast_signed();
-    let mut all: Vec<i64> = told.values().map(|clock_ms| ahead(*clock_ms)).collect();
+    let mut all: Vec<i64> = clocks.values().map(|clock_ms| ahead(*clock_ms)).collect();
     all.sort_unstable();
     let middle = all.get(all.len() / 2).copied().unwrap_or_default();
-    let apart = told
+    let apart = clocks
         .into_iter()
         .map(|(node, clock_ms)| (node, ahead(clock_ms) - middle));
     apart

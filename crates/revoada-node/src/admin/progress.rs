@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::problems::silent_voters;
 use super::{NodeAdmin, SHAPE, StatusReadings};
-use crate::driver::PlanOutlook;
+use crate::driver::PlanPreview;
 
 /// Progress towards the desired topology, as the leader reports it.
 #[derive(Serialize, Deserialize, Default)]
@@ -123,7 +123,7 @@ impl<R: Runtime> NodeAdmin<R> {
         }
         // Planned now: for a moment after a voter is quarantined, the stored plan still says that the topology is
         // complete.
-        let PlanOutlook { plan, waits } = self.driver.outlook();
+        let PlanPreview { plan, waits } = self.driver.preview_plan();
         let StatusReadings { nodes, cluster } = self.figures(&silent_voters(&self.driver).await);
         let redundancy = &cluster.redundancy;
         let moves = |node: &NodeStatus| matches!(node.state, NodeState::Promoting | NodeState::Demoting);

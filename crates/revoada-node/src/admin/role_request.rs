@@ -26,7 +26,7 @@ impl<R: Runtime> NodeAdmin<R> {
         };
         let (index, already) = match answer {
             RoleRequestAnswer::Granted(index) => (index, None),
-            RoleRequestAnswer::Already(said) => (None, Some(said)),
+            RoleRequestAnswer::Already(message) => (None, Some(message)),
             RoleRequestAnswer::Refused { kind, why } => {
                 return Err(refused(kind, (node, name), wish.participle(), why));
             }

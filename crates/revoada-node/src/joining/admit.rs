@@ -346,7 +346,7 @@ pub(crate) async fn admit<R: Runtime>(
     if observed
         .founders
         .keys()
-        .any(|founder| observed.roles.get(founder).is_none())
+        .any(|initial_member| observed.roles.get(initial_member).is_none())
     {
         return Err(later(
             &"the cluster is starting: not all of its initial members are admitted yet",

@@ -218,28 +218,30 @@ impl UntrustedNode {
         match serde_json::from_slice(&answer) {
             Err(_) => Err(format!("{name} runs another version of revoada")),
             Ok(StandingAnswer::Later(why)) => Err(format!("{name} answers: {why}")),
-            Ok(StandingAnswer::Untrusted(told)) if told.directory.blocks < blocks => Err(format!("{name} is behind")),
+            Ok(StandingAnswer::Untrusted(received)) if received.directory.blocks < blocks => {
+                Err(format!("{name} is behind"))
+            }
             Ok(answer) => Ok((ContactedNode { name, id, address }, answer)),
         }
     }
 
     /// Uses what a member has told, and stores it if it is new.
-    async fn learn<R: Runtime>(&self, transport: &NodeTransport<R>, mut told: UntrustedMembership) {
+    async fn learn<R: Runtime>(&self, transport: &NodeTransport<R>, mut received: UntrustedMembership) {
         {
             let mut known = self.known.write();
             // A member that has just started does not have all addresses.
             for (id, address) in &known.contacts.addresses {
-                if told.directory.members.contains_key(id) {
-                    told.contacts.addresses.entry(*id).or_insert(*address);
+                if received.directory.members.contains_key(id) {
+                    received.contacts.addresses.entry(*id).or_insert(*address);
                 }
             }
-            if *known == told {
+            if *known == received {
                 return;
             }
-            known.clone_from(&told);
+            known.clone_from(&received);
         }
         transport.review();
-        let bytes = serde_json::to_vec(&told).expect("a membership has string keys only");
+        let bytes = serde_json::to_vec(&received).expect("a membership has string keys only");
         let (files, path) = self.file(UntrustedMembership::FILE);
         let target = path.clone();
         let written = R::blocking(move || replace_durably(&*files, &target, &bytes)).await;

@@ -231,19 +231,19 @@ fn born(declaration: &ClusterDeclaration, nodes: usize, zones: usize) -> Result<
     let named = |number: usize| format!("node-{}", number + 1);
     let stranger = |witness: &&str| (0..nodes).all(|number| named(number) != **witness);
     let witness = declaration.witness().filter(stranger);
-    let founders = (0..nodes).map(|number| {
+    let initial_members = (0..nodes).map(|number| {
         let name = match witness {
             Some(witness) if number + 1 == nodes => witness.to_owned(),
             _ => named(number),
         };
-        let founder = InitialMember::named(name);
-        let founder = match zones {
-            0 => founder,
-            _ => founder.in_zone(format!("zone-{}", number % zones + 1)),
+        let initial_member = InitialMember::named(name);
+        let initial_member = match zones {
+            0 => initial_member,
+            _ => initial_member.in_zone(format!("zone-{}", number % zones + 1)),
         };
-        (key_of(number).id(), founder)
+        (key_of(number).id(), initial_member)
     });
-    Genesis::prove(declaration.clone(), founders, None)
+    Genesis::prove(declaration.clone(), initial_members, None)
 }
 
 /// Returns the key of a machine, which depends on its number alone.

@@ -151,19 +151,19 @@ pub(super) struct RefusedStep {
 
 impl<'a> Fleet<'a> {
     pub(super) fn new(genesis: &'a Genesis, options: &'a Options, end_ms: u64) -> Self {
-        let mut founders: Vec<(NodeId, LocatedInitialMember)> = genesis
-            .founders()
+        let mut initial_members: Vec<(NodeId, LocatedInitialMember)> = genesis
+            .initial_members()
             .iter()
-            .map(|(id, founder)| (*id, founder_of(founder)))
+            .map(|(id, initial_member)| (*id, initial_member_of(initial_member)))
             .collect();
         // In the order of the machines' numbers, which differs from that of the keys.
-        let numbers: BTreeMap<NodeId, usize> = (0..founders.len())
+        let numbers: BTreeMap<NodeId, usize> = (0..initial_members.len())
             .map(|number| (super::key_of(number).id(), number))
             .collect();
-        founders.sort_by_key(|(id, _)| numbers[id]);
-        let machines = founders.iter().map(|(id, founder)| FleetMachine {
+        initial_members.sort_by_key(|(id, _)| numbers[id]);
+        let machines = initial_members.iter().map(|(id, initial_member)| FleetMachine {
             id: *id,
-            name: founder.name.clone(),
+            name: initial_member.name.clone(),
             away: 0,
             cut: 0,
             starts: 0,
@@ -175,23 +175,23 @@ impl<'a> Fleet<'a> {
         });
         let machines: Vec<FleetMachine> = machines.collect();
         // The location that a node publishes, including its address, which the cluster file does not have.
-        let located = |founder: &LocatedInitialMember| NodeLocation {
-            address: format!("{}:7400", founder.name),
-            ..founder.location.clone()
+        let located = |initial_member: &LocatedInitialMember| NodeLocation {
+            address: format!("{}:7400", initial_member.name),
+            ..initial_member.location.clone()
         };
-        let membership = founders.iter().map(|(id, founder)| {
+        let membership = initial_members.iter().map(|(id, initial_member)| {
             let seen = NodeObservation {
                 membership: MemberLiveness::Alive,
                 since_ms: BEGINNING_MS,
                 excused: false,
-                location: Some(located(founder)),
+                location: Some(located(initial_member)),
                 log_went_back: false,
                 lacks_programs: false,
             };
             (*id, seen)
         });
         let observed = PolicyObservations {
-            leader: founders[0].0,
+            leader: initial_members[0].0,
             chain_head: Digest::from_bytes([0; Digest::BYTES]),
             roles: Roles::default(),
             membership: membership.collect(),
@@ -199,7 +199,7 @@ impl<'a> Fleet<'a> {
             voters: BTreeSet::new(),
             learners: BTreeSet::new(),
             membership_change_in_flight: false,
-            founders: founders.into_iter().collect(),
+            founders: initial_members.into_iter().collect(),
         };
         Self::of(genesis, options, end_ms, machines, observed)
     }
@@ -759,13 +759,13 @@ impl<'a> Fleet<'a> {
     }
 }
 
-fn founder_of(founder: &revoada_core::genesis::InitialMember) -> LocatedInitialMember {
+fn initial_member_of(initial_member: &revoada_core::genesis::InitialMember) -> LocatedInitialMember {
     LocatedInitialMember {
-        name: founder.name.clone(),
+        name: initial_member.name.clone(),
         location: NodeLocation {
             address: String::new(),
-            zone: founder.zone.clone(),
-            rack: founder.rack.clone(),
+            zone: initial_member.zone.clone(),
+            rack: initial_member.rack.clone(),
         },
     }
 }

@@ -24,8 +24,8 @@ pub fn block(truth: &mut CommittedHistory, place: MachineIndex, number: u64, dig
 /// that all nodes have.
 pub fn verifies(genesis: &Genesis, place: MachineIndex, state: &ReplicatedState) -> Result<(), Violation> {
     let mut trust = TrustedKeys::of_cluster(genesis.digest());
-    for (id, founder) in genesis.founders() {
-        trust.insert(*id, &founder.name);
+    for (id, initial_member) in genesis.initial_members() {
+        trust.insert(*id, &initial_member.name);
     }
     for (id, record) in &state.roles().nodes {
         trust.insert(*id, &record.name);

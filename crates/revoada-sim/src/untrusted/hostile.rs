@@ -143,7 +143,7 @@ impl HostileNode {
             formed: true,
             term: position,
             last_index: position,
-            shown: PresentedDisk { disk, vouched: true },
+            shown: PresentedDisk { disk, confirmed: true },
             your_first_disk: Some(disk),
             announced: Some(announced.clone()),
             your_address: Some(announced),

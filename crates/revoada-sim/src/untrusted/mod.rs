@@ -75,8 +75,9 @@ fn on_cluster<T>(
     let mut draft = prescribed_for("cluster-3m-nw", 5).map_err(chain)?;
     let region = "global".to_owned();
     draft.face = FabricFace::new(FaceSpec::Nomad { region });
-    let founders = (0..MEMBERS).map(|place| (keys[place].id(), InitialMember::named(name_of(place))));
-    let genesis = Genesis::prove(ClusterDeclaration::prove(draft).map_err(chain)?, founders, None).map_err(chain)?;
+    let initial_members = (0..MEMBERS).map(|place| (keys[place].id(), InitialMember::named(name_of(place))));
+    let genesis =
+        Genesis::prove(ClusterDeclaration::prove(draft).map_err(chain)?, initial_members, None).map_err(chain)?;
     let (genesis, pace) = (
         Arc::new(genesis.at_level(FeatureLevel::NEWEST)),
         ClusterPace::PRESCRIBED,

@@ -329,13 +329,13 @@ impl AuthenticatedCaller {
         let Some((_, access)) = &self.remote else {
             return std::future::pending().await;
         };
-        let mut doubts = access.doubts();
+        let mut recheck_signal = access.recheck_signal();
         loop {
             if let Err(error) = self.check(&decide).await {
                 return error;
             }
             // The sender lives as long as `access`.
-            drop(doubts.changed().await);
+            drop(recheck_signal.changed().await);
         }
     }
 

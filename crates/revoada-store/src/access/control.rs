@@ -66,7 +66,7 @@ struct SharedAccessControl {
     /// Held during a confirmation, which concurrent callers share.
     confirming: tokio::sync::Mutex<()>,
     /// Wakes the open streams when a permission may have ended.
-    doubts: watch::Sender<()>,
+    recheck_signal: watch::Sender<()>,
     recording: AccessRecording,
 }
 
@@ -86,7 +86,7 @@ impl AccessControl {
             state: watch::Sender::new(Arc::new(state)),
             confirmations: Mutex::default(),
             confirming: tokio::sync::Mutex::default(),
-            doubts: watch::Sender::new(()),
+            recheck_signal: watch::Sender::new(()),
             recording: AccessRecording::default(),
         }))
     }
@@ -266,8 +266,8 @@ impl AccessControl {
 
     /// Returns a receiver that is notified whenever a permission may have ended: by a new state, an expired token, or the
     /// loss of the majority. While one exists, [`Self::keep`] looks for those on every node.
-    pub(super) fn doubts(&self) -> watch::Receiver<()> {
-        self.0.doubts.subscribe()
+    pub(super) fn recheck_signal(&self) -> watch::Receiver<()> {
+        self.0.recheck_signal.subscribe()
     }
 
     /// Remembers each state, and wakes the open streams. It confirms the state while the cluster has users, so that an idle
@@ -279,7 +279,7 @@ impl AccessControl {
             let mut state = self.at_hand();
             let last = *self.0.confirmations.lock();
             let is_watched = match last.was_fetched {
-                true => self.0.doubts.receiver_count() > 0,
+                true => self.0.recheck_signal.receiver_count() > 0,
                 false => state.has_users(),
             };
             let is_old = last.succeeded.unwrap_or(started).elapsed() >= ACCESS_IDLE_CONFIRMED_FOR;
@@ -293,7 +293,7 @@ impl AccessControl {
                 state.policy().expired_tokens(self.0.node.now_ms()),
             ));
             if std::mem::replace(&mut seen, now) != now {
-                self.0.doubts.send_replace(());
+                self.0.recheck_signal.send_replace(());
             }
             if state.generation != remembered
                 && let Ok(records) = cbor4ii::serde::to_vec(Vec::new(), &state.records)

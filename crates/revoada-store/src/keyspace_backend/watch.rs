@@ -44,14 +44,14 @@ pub(super) fn open<K: Keyspace + ?Sized + 'static>(
             after: None,
         },
     };
-    let told = request.after.unwrap_or(newest);
+    let sent_until = request.after.unwrap_or(newest);
     let watch = ResourceWatch {
         keyspace,
         part,
         request,
         phase,
         ready: VecDeque::new(),
-        told,
+        sent_until,
         _open: open,
     };
     Ok(Box::pin(futures::stream::unfold(watch, |mut watch| async move {
@@ -89,7 +89,7 @@ struct ResourceWatch<K: ?Sized> {
     /// Events that were read and not yet sent.
     ready: VecDeque<WatchEvent>,
     /// The revision of the newest event that was sent, or the start of the watch.
-    told: Revision,
+    sent_until: Revision,
     _open: WatchOpen,
 }
 
@@ -97,7 +97,7 @@ impl<K: Keyspace + ?Sized + 'static> ResourceWatch<K> {
     async fn next(&mut self) -> Option<Result<WatchEvent, StoreError>> {
         loop {
             if let Some(event) = self.ready.pop_front() {
-                self.told = self.told.max(event.revision());
+                self.sent_until = self.sent_until.max(event.revision());
                 return Some(Ok(event));
             }
             let filled = match &mut self.phase {
@@ -173,7 +173,7 @@ impl<K: Keyspace + ?Sized + 'static> ResourceWatch<K> {
                     }
                 }
             }
-            KeyEvents::Progress(revision) if revision.saturating_sub(self.told) >= WATCH_BOOKMARK_REVISIONS => {
+            KeyEvents::Progress(revision) if revision.saturating_sub(self.sent_until) >= WATCH_BOOKMARK_REVISIONS => {
                 self.ready.push_back(WatchEvent::Bookmark { revision });
             }
             KeyEvents::Progress(_) => {}

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::folder::{GuardFolder, boot_time};
-use crate::lasting::{self, DetachedCommand, DetachedProcess};
+use crate::detached::{self, DetachedCommand, DetachedProcess};
 use crate::retry::RetryBackoff;
 
 /// Name of its files in the node's folder.
@@ -117,7 +117,7 @@ impl GuardLink {
             attempt.retry.failed();
         }
         if !attempt.retry.is_due() {
-            let reason = lasting::last_line(&self.log());
+            let reason = detached::last_line(&self.log());
             return format!("the guard has exited: {reason}");
         }
         let started = match DetachedProcess::adopt(GUARD, &self.home) {
@@ -149,7 +149,7 @@ impl GuardLink {
             name: GUARD,
             file: Path::new(THIS_PROGRAM),
             arguments: &arguments,
-            edition: "1",
+            fingerprint: "1",
             version: env!("CARGO_PKG_VERSION"),
             folder: &self.home,
             log: &self.log(),

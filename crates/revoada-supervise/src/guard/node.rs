@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use revoada_core::limits;
 use rustix::process::{Signal, pidfd_send_signal};
 
-use crate::lasting;
+use crate::detached;
 
 /// The contents of both files.
 #[derive(Debug, Clone, Default)]
@@ -29,7 +29,7 @@ impl WatchedNode {
         let found = node.clone();
         let watch = move || {
             loop {
-                if let Ok(noted) = lasting::noted(&kubelet) {
+                if let Ok(noted) = detached::noted(&kubelet) {
                     *found.kubelet.lock() = noted.map(|noted| noted.process);
                 }
                 found.is_forgotten.store(is_missing(&note), Ordering::Relaxed);

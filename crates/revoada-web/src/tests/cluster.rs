@@ -29,7 +29,7 @@ pub struct StagedCluster {
 
 impl StagedCluster {
     pub fn of(count: usize) -> Self {
-        let (mut roles, mut nodes, mut founders) = (Roles::default(), Vec::new(), Vec::new());
+        let (mut roles, mut nodes, mut initial_members) = (Roles::default(), Vec::new(), Vec::new());
         for number in 1..=count {
             let name = format!("node-{number}");
             let node = NodeKey::from_seed(blake3::hash(name.as_bytes()).into()).id();
@@ -39,7 +39,7 @@ impl StagedCluster {
                 "voter": number <= 3, "learner": number == 4, "applied": 9, "lag": 0, "address": "127.0.0.1:7100",
                 "version": "1.0.0",
             }));
-            founders.push((node, InitialMember::named(&name)));
+            initial_members.push((node, InitialMember::named(&name)));
             let admission = Transition {
                 node,
                 name,
@@ -51,7 +51,7 @@ impl StagedCluster {
             roles.apply(&admission, ADMITTED_MS).unwrap();
         }
         let declaration = ClusterDeclaration::prove(prescribed_for("cluster-3m-nw", count).unwrap()).unwrap();
-        let genesis = Genesis::prove(declaration, founders, None).unwrap();
+        let genesis = Genesis::prove(declaration, initial_members, None).unwrap();
         let status = json!({"nodes": nodes, "cluster": {
             "id": genesis.declaration().id(), "name": "homelab", "digest": genesis.digest(), "state": "formed",
             "revision": 7, "term": 2, "leader": "node-1",

@@ -40,9 +40,9 @@ pub async fn open(
 
 /// Returns the container runtime. The API and the backend may both declare it, and then agree; in clusters from before
 /// that rule, the value that is not the default was meant.
-pub fn runtime_of(said: Option<ContainerRuntime>, face: &FaceSpec) -> ContainerRuntime {
+pub fn runtime_of(declared: Option<ContainerRuntime>, face: &FaceSpec) -> ContainerRuntime {
     let usual = ContainerRuntime::default();
-    match (said, face) {
+    match (declared, face) {
         (Some(runtime), _) if runtime != usual => runtime,
         (_, FaceSpec::BareMetalSupervisor { runtime }) => *runtime,
         _ => usual,
@@ -64,8 +64,8 @@ mod tests {
             (Some(Docker), FaceSpec::PureRaft, Docker),
             (None, FaceSpec::PureRaft, Podman),
         ];
-        for (said, face, expected) in cases {
-            assert_eq!(runtime_of(said, &face), expected, "{said:?} {face:?}");
+        for (declared, face, expected) in cases {
+            assert_eq!(runtime_of(declared, &face), expected, "{declared:?} {face:?}");
         }
     }
 }

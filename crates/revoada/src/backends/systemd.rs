@@ -34,8 +34,8 @@ pub async fn open(
 
 /// Returns true if the units belong to a user's service manager. The API and the backend may both declare it, and then
 /// agree; in clusters from before that rule, the value that is not the default was meant.
-pub const fn of_user(said: Option<bool>, face: &FaceSpec) -> bool {
-    matches!(said, Some(true)) || matches!(face, FaceSpec::Systemd { user_units: true })
+pub const fn of_user(declared: Option<bool>, face: &FaceSpec) -> bool {
+    matches!(declared, Some(true)) || matches!(face, FaceSpec::Systemd { user_units: true })
 }
 
 /// Returns the bus of a systemd, and a suffix that distinguishes it from the others of this machine.

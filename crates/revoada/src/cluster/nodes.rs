@@ -96,7 +96,7 @@ impl EmbeddedNodes {
             }
             Err(_) => found(declaration, &folder, nodes)?,
         };
-        let reserved: std::io::Result<Vec<_>> = genesis.founders().values().map(|_| reserve_port()).collect();
+        let reserved: std::io::Result<Vec<_>> = genesis.initial_members().values().map(|_| reserve_port()).collect();
         let reserved = reserved.map_err(unusable(&folder))?;
         let addresses: std::io::Result<Vec<_>> = reserved.iter().map(TcpSocket::local_addr).collect();
         let addresses = addresses.map_err(unusable(&folder))?;
@@ -110,16 +110,16 @@ impl EmbeddedNodes {
             _reserved_ports: reserved,
         };
         let bridges = Arc::new(Bridges::default());
-        for (founder, listen) in genesis.founders().values().zip(addresses) {
+        for (initial_member, listen) in genesis.initial_members().values().zip(addresses) {
             let config = NodeConfig {
-                name: founder.name.clone(),
-                folder: folder.join("nodes").join(&founder.name),
+                name: initial_member.name.clone(),
+                folder: folder.join("nodes").join(&initial_member.name),
                 genesis: genesis_path.clone(),
                 listen,
                 advertise: None,
                 seeds: seeds.clone(),
-                zone: founder.zone.clone(),
-                rack: founder.rack.clone(),
+                zone: initial_member.zone.clone(),
+                rack: initial_member.rack.clone(),
                 control: None,
                 http: None,
                 etcd: None,
@@ -299,12 +299,12 @@ fn spawn(options: NodeOptions, stop: CancellationToken) -> Result<EmbeddedNodeTh
         source,
     })?;
     drop(guard);
-    let (tell, running) = watch::channel(None);
+    let (sender, running) = watch::channel(None);
     let join = std::thread::Builder::new()
         .name(name.clone())
         .spawn(move || {
             runtime.block_on(node.run(stop, move |running| {
-                tell.send_replace(Some(running));
+                sender.send_replace(Some(running));
             }))
         })
         .map_err(|source| ClusterRuntimeError::Folder {
@@ -331,7 +331,7 @@ fn found(declaration: &ClusterDeclaration, folder: &Path, nodes: usize) -> Resul
     if let Some(what) = ignored.or_else(|| revoada_host::unserved_content(declaration)) {
         return Err(ClusterRuntimeError::NotServed { what });
     }
-    let mut founders = Vec::new();
+    let mut initial_members = Vec::new();
     for number in 1..=nodes {
         let name = format!("node-{number}");
         let node_folder = folder.join("nodes").join(&name);
@@ -341,9 +341,9 @@ fn found(declaration: &ClusterDeclaration, folder: &Path, nodes: usize) -> Resul
             system::entropy(&mut seed).map(|()| seed)
         })
         .map_err(|error| unusable(std::io::Error::other(error)))?;
-        founders.push((key.id(), InitialMember::named(name)));
+        initial_members.push((key.id(), InitialMember::named(name)));
     }
-    let genesis = Genesis::prove(declaration.clone(), founders, None).map_err(ClusterRuntimeError::Genesis)?;
+    let genesis = Genesis::prove(declaration.clone(), initial_members, None).map_err(ClusterRuntimeError::Genesis)?;
     let genesis = genesis.at_level(FeatureLevel::NEWEST);
     let path = folder.join("genesis.json");
     durable_file::write(&path, genesis.render().as_bytes(), FileReaders::Everyone).map_err(unusable)?;

@@ -237,14 +237,14 @@ async fn attend(
     ended: impl Future<Output = Result<i32, String>>,
     connection: impl AsyncRead + AsyncWrite,
 ) {
-    let (mut sink, mut told) = messages(connection).split();
+    let (mut sink, mut received) = messages(connection).split();
     let CommandStreams {
         mut stdin,
         mut stdout,
         mut stderr,
     } = streams;
     let input = async {
-        while let Some(Ok(message)) = told.next().await {
+        while let Some(Ok(message)) = received.next().await {
             match Message::decode(message.freeze()) {
                 Ok(Message::Input(bytes)) => {
                     // A command that reads no more has closed it; its output still comes.

@@ -23,7 +23,7 @@ const WHOLE: i64 = 1_000_000;
 
 /// The reason why a node does not take an allocation. Numbers are positions in the ranking's lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Misfit {
+enum NodeRejection {
     /// It takes no allocations, or is not in the job's pool and datacenters.
     Outside,
     Condition(usize),
@@ -41,7 +41,7 @@ struct RankedNode {
     node: Arc<WorkNode>,
     is_open: bool,
     /// The result of the filters, with the weight of the affinities that hold; none until it is needed.
-    filtered: Option<Result<i64, Misfit>>,
+    filtered: Option<Result<i64, NodeRejection>>,
     load: Option<NodeLoad>,
     of_group: u32,
     of_job: u32,
@@ -268,7 +268,11 @@ impl NodeRanking {
         self.count(node, -1);
         let is_distinct = self.check_distinct(at).is_ok();
         self.count(node, 1);
-        is_distinct && matches!(self.filter(at), Ok(_) | Err(Misfit::Drivers | Misfit::Volumes))
+        is_distinct
+            && matches!(
+                self.filter(at),
+                Ok(_) | Err(NodeRejection::Drivers | NodeRejection::Volumes)
+            )
     }
 
     /// Returns the nodes that take allocations and pass the filters, with or without room.
@@ -278,7 +282,7 @@ impl NodeRanking {
         positions.filter_map(feasible).collect()
     }
 
-    fn filter(&mut self, at: usize) -> Result<i64, Misfit> {
+    fn filter(&mut self, at: usize) -> Result<i64, NodeRejection> {
         if let Some(known) = self.nodes[at].filtered {
             return known;
         }
@@ -295,43 +299,43 @@ impl NodeRanking {
         }
     }
 
-    fn evaluate_filters(&self, node: &WorkNode) -> Result<i64, Misfit> {
+    fn evaluate_filters(&self, node: &WorkNode) -> Result<i64, NodeRejection> {
         let (datacenters, group, machine) = (&self.version.job.datacenters, self.group(), &node.fingerprint);
         let is_its_datacenter = |pattern: &String| matches_pieces(pattern.split('*'), &machine.datacenter);
         if !self.is_in_pool(node) || !(datacenters.is_empty() || datacenters.iter().any(is_its_datacenter)) {
-            return Err(Misfit::Outside);
+            return Err(NodeRejection::Outside);
         }
         if let Some(failed) = self.conditions.iter().position(|condition| !condition.holds_on(node)) {
-            return Err(Misfit::Condition(failed));
+            return Err(NodeRejection::Condition(failed));
         }
         let has_driver = |task: &TaskSpec| machine.drivers.get(&task.driver).is_some_and(|driver| driver.healthy);
         if !group.tasks.iter().all(has_driver) {
-            return Err(Misfit::Drivers);
+            return Err(NodeRejection::Drivers);
         }
         if !group
             .volumes
             .values()
             .all(|volume| volume.per_alloc || has_volume(node, volume, 0))
         {
-            return Err(Misfit::Volumes);
+            return Err(NodeRejection::Volumes);
         }
         let holding = self.affinities.iter().filter(|(condition, _)| condition.holds_on(node));
         Ok(holding.map(|(_, weight)| weight * WHOLE).sum())
     }
 
-    fn check_distinct(&self, at: usize) -> Result<(), Misfit> {
+    fn check_distinct(&self, at: usize) -> Result<(), NodeRejection> {
         let ranked = &self.nodes[at];
         // Each group of a system job runs on each node by definition.
         let is_per_node = matches!(self.version.job.kind, JobType::System | JobType::Sysbatch);
         let is_beside = (self.distinct_in_group && ranked.of_group > 0) || (self.distinct_in_job && ranked.of_job > 0);
         if is_beside && !is_per_node {
-            return Err(Misfit::DistinctHosts);
+            return Err(NodeRejection::DistinctHosts);
         }
         let is_used_up = |(tally, most): &(PropertyTally, u32)| {
             tally.value_of_node[at].is_none_or(|value| tally.counts[value] >= *most)
         };
         let failed = self.distinct_properties.iter().position(is_used_up);
-        failed.map_or(Ok(()), |failed| Err(Misfit::DistinctProperty(failed)))
+        failed.map_or(Ok(()), |failed| Err(NodeRejection::DistinctProperty(failed)))
     }
 
     /// Returns the resources of each task on a node. A whole core is that node's share of its processor time.
@@ -366,23 +370,23 @@ impl NodeRanking {
         at: usize,
         query: &NodeQuery<'_>,
         promised: Option<&PromisedRoom>,
-    ) -> Result<ResourceAmount, Misfit> {
+    ) -> Result<ResourceAmount, NodeRejection> {
         if !self.nodes[at].is_open {
-            return Err(Misfit::Outside);
+            return Err(NodeRejection::Outside);
         }
         self.filter(at)?;
         let id = self.nodes[at].node.id;
         let load = *self.nodes[at].load.get_or_insert_with(|| state.memory.load_of(id));
         let node = &self.nodes[at].node;
         if query.pin.is_some_and(|pin| !pin.allows(node)) {
-            return Err(Misfit::Data);
+            return Err(NodeRejection::Data);
         }
         if !self
             .volumes_by_index
             .iter()
             .all(|volume| has_volume(node, volume, query.index))
         {
-            return Err(Misfit::Volumes);
+            return Err(NodeRejection::Volumes);
         }
         self.check_distinct(at)?;
         let mut used = load.used;
@@ -396,9 +400,9 @@ impl NodeRanking {
         }
         used = used.plus(self.amount_on(node));
         match used.exceeds(ResourceAmount::of_node(node)) {
-            _ if self.cores > node.fingerprint.cores => Err(Misfit::Resource("cores")),
-            Some("cpu") if self.cores > 0 => Err(Misfit::Resource("cores")),
-            Some(resource) => Err(Misfit::Resource(resource)),
+            _ if self.cores > node.fingerprint.cores => Err(NodeRejection::Resource("cores")),
+            Some("cpu") if self.cores > 0 => Err(NodeRejection::Resource("cores")),
+            Some(resource) => Err(NodeRejection::Resource(resource)),
             None => Ok(used),
         }
     }
@@ -409,7 +413,7 @@ impl NodeRanking {
         at: usize,
         query: &NodeQuery<'_>,
         promised: Option<&PromisedRoom>,
-    ) -> Result<(), Misfit> {
+    ) -> Result<(), NodeRejection> {
         let (table, address) = (&state.memory.sums.ports, &self.nodes[at].node.fingerprint.address);
         let replaced = query.replaced.map(|old| old.id);
         let counts = |holder, is_leaving: bool| promised.is_none() || !(is_leaving || replaced == Some(holder));
@@ -417,9 +421,9 @@ impl NodeRanking {
         let is_taken =
             |port: &PortRequest| port.value != 0 && (table.is_taken(address, port, &counts) || is_promised(port.value));
         match self.ports.iter().position(is_taken) {
-            Some(taken) => Err(Misfit::StaticPort(taken)),
+            Some(taken) => Err(NodeRejection::StaticPort(taken)),
             None if table.has_dynamic_room(address, &self.ports) => Ok(()),
-            None => Err(Misfit::DynamicPorts),
+            None => Err(NodeRejection::DynamicPorts),
         }
     }
 
@@ -574,33 +578,39 @@ impl NodeRanking {
         let only = query.only.and_then(|node| self.position_of(node));
         for at in only.map_or(0..self.nodes.len(), |at| at..at + 1) {
             let checked = self.check(state, at, query, Some(promised));
-            let misfit = checked
+            let rejection = checked
                 .and_then(|_| self.check_ports(state, at, query, Some(promised)))
                 .err();
             let ranked = &self.nodes[at];
             metrics.nodes_in_pool += u32::from(ranked.is_open && self.is_in_pool(&ranked.node));
-            if misfit != Some(Misfit::Outside) {
+            if rejection != Some(NodeRejection::Outside) {
                 metrics.nodes_evaluated += 1;
                 *metrics
                     .nodes_available
                     .entry(ranked.node.fingerprint.datacenter.clone())
                     .or_default() += 1;
-                if let Some(misfit) = misfit {
-                    self.record_misfit(misfit, at, query, metrics);
+                if let Some(rejection) = rejection {
+                    self.record_rejection(rejection, at, query, metrics);
                 }
             }
         }
         self.count_replaced(query, 1);
     }
 
-    fn record_misfit(&self, misfit: Misfit, at: usize, query: &NodeQuery<'_>, metrics: &mut PlacementMetrics) {
-        let reason = match misfit {
-            Misfit::Outside => return,
-            Misfit::Condition(failed) => self.conditions[failed].to_string(),
-            Misfit::Drivers => "missing drivers".to_owned(),
-            Misfit::Volumes => "missing compatible host volumes".to_owned(),
-            Misfit::DistinctHosts => "distinct_hosts".to_owned(),
-            Misfit::DistinctProperty(failed) => {
+    fn record_rejection(
+        &self,
+        rejection: NodeRejection,
+        at: usize,
+        query: &NodeQuery<'_>,
+        metrics: &mut PlacementMetrics,
+    ) {
+        let reason = match rejection {
+            NodeRejection::Outside => return,
+            NodeRejection::Condition(failed) => self.conditions[failed].to_string(),
+            NodeRejection::Drivers => "missing drivers".to_owned(),
+            NodeRejection::Volumes => "missing compatible host volumes".to_owned(),
+            NodeRejection::DistinctHosts => "distinct_hosts".to_owned(),
+            NodeRejection::DistinctProperty(failed) => {
                 let PropertyTally {
                     attribute,
                     value_of_node,
@@ -618,16 +628,16 @@ impl NodeRanking {
                     },
                 )
             }
-            Misfit::Data => query.pin.map(DataPin::sentence).unwrap_or_default(),
-            Misfit::Resource(resource) => resource.to_owned(),
-            Misfit::StaticPort(taken) => {
+            NodeRejection::Data => query.pin.map(DataPin::sentence).unwrap_or_default(),
+            NodeRejection::Resource(resource) => resource.to_owned(),
+            NodeRejection::StaticPort(taken) => {
                 let port = &self.ports[taken];
                 format!("network: reserved port collision {}={}", port.label, port.value)
             }
-            Misfit::DynamicPorts => "network: dynamic port selection failed".to_owned(),
+            NodeRejection::DynamicPorts => "network: dynamic port selection failed".to_owned(),
         };
-        let (nodes, reasons) = match misfit {
-            Misfit::Resource(_) | Misfit::StaticPort(_) | Misfit::DynamicPorts => {
+        let (nodes, reasons) = match rejection {
+            NodeRejection::Resource(_) | NodeRejection::StaticPort(_) | NodeRejection::DynamicPorts => {
                 (&mut metrics.nodes_exhausted, &mut metrics.dimension_exhausted)
             }
             _ => (&mut metrics.nodes_filtered, &mut metrics.constraint_filtered),

@@ -120,7 +120,7 @@ pub(super) struct TestCluster {
     /// Time of the newest [`Self::declare`].
     pub(super) declared_at_ms: u64,
     pub(super) nodes: BTreeMap<NodeId, TestNode>,
-    pub(super) founders: BTreeMap<NodeId, LocatedInitialMember>,
+    pub(super) initial_members: BTreeMap<NodeId, LocatedInitialMember>,
     pub(super) roles: Roles,
     pub(super) voters: BTreeSet<NodeId>,
     pub(super) learners: BTreeSet<NodeId>,
@@ -151,7 +151,7 @@ impl TestCluster {
     pub(super) fn born(count: u8, shape: TestShape, standbys: usize, zones: &[&str]) -> Self {
         let first = voters_declared(&shape, usize::from(count));
         let now_ms = 1_000_000;
-        let founder = |number: u8| {
+        let initial_member = |number: u8| {
             let zone = zones.get(usize::from(number) - 1).map(|zone| (*zone).to_owned());
             LocatedInitialMember {
                 name: name(&id(number)),
@@ -162,8 +162,8 @@ impl TestCluster {
                 },
             }
         };
-        let founders: BTreeMap<NodeId, LocatedInitialMember> =
-            (1..=count).map(|number| (id(number), founder(number))).collect();
+        let initial_members: BTreeMap<NodeId, LocatedInitialMember> =
+            (1..=count).map(|number| (id(number), initial_member(number))).collect();
         let mut cluster = Self {
             now_ms,
             shape,
@@ -176,8 +176,8 @@ impl TestCluster {
             lingers_ms: 0,
             declared_at_ms: 0,
             nodes: BTreeMap::new(),
-            voters: founders.keys().take(first).copied().collect(),
-            founders,
+            voters: initial_members.keys().take(first).copied().collect(),
+            initial_members,
             roles: Roles::default(),
             learners: BTreeSet::new(),
             leader: id(1),
@@ -254,8 +254,8 @@ impl TestCluster {
     /// Elects the first living voter, which leads if there is a quorum; without a living voter any other node observes.
     pub(super) fn elect(&mut self) {
         let up = |node: &&NodeId| self.is_up(node);
-        let heir = self.voters.iter().find(up).or_else(|| self.nodes.keys().find(up));
-        self.leader = heir.copied().unwrap_or(self.leader);
+        let successor = self.voters.iter().find(up).or_else(|| self.nodes.keys().find(up));
+        self.leader = successor.copied().unwrap_or(self.leader);
     }
 
     /// An operator declares another topology.
@@ -297,7 +297,11 @@ impl TestCluster {
     }
 
     pub(super) fn observe(&self) -> PolicyObservations {
-        let zone_of = |node: &NodeId| self.founders.get(node).map(|founder| founder.location.clone());
+        let zone_of = |node: &NodeId| {
+            self.initial_members
+                .get(node)
+                .map(|initial_member| initial_member.location.clone())
+        };
         let membership = self.nodes.iter().map(|(node, seen)| {
             let location = zone_of(node).filter(|location| location.zone.is_some());
             let log_went_back = self.is_refused(node);
@@ -344,7 +348,7 @@ impl TestCluster {
             voters: self.voters.clone(),
             learners: self.learners.clone(),
             membership_change_in_flight: self.in_flight,
-            founders: self.founders.clone(),
+            founders: self.initial_members.clone(),
         }
     }
 

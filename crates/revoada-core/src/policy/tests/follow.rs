@@ -29,23 +29,23 @@ struct Group {
     voters: BTreeSet<NodeId>,
     learners: BTreeSet<NodeId>,
     ready: BTreeSet<NodeId>,
-    founders: u8,
+    initial_members: u8,
     in_flight: bool,
 }
 
 impl Group {
-    fn of(founders: u8) -> Self {
+    fn of(initial_members: u8) -> Self {
         let mut group = Self {
             leader: id(1),
             roles: Roles::default(),
-            voters: (1..=founders).map(id).collect(),
+            voters: (1..=initial_members).map(id).collect(),
             learners: BTreeSet::new(),
-            ready: (1..=founders).map(id).collect(),
-            founders,
+            ready: (1..=initial_members).map(id).collect(),
+            initial_members,
             in_flight: false,
         };
         assert!(group.plan().is_empty(), "nothing is known of the members yet");
-        let members = (1..=founders).map(|n| RosterMember {
+        let members = (1..=initial_members).map(|n| RosterMember {
             id: u64::from(n),
             name: String::new(),
             peer_urls: vec![url(n)],
@@ -91,7 +91,7 @@ impl Group {
                 },
             )
         });
-        let founders = (1..=self.founders).map(|n| {
+        let initial_members = (1..=self.initial_members).map(|n| {
             let (name, location) = (name(&id(n)), NodeLocation::default());
             (id(n), LocatedInitialMember { name, location })
         });
@@ -104,7 +104,7 @@ impl Group {
             voters: self.voters.clone(),
             learners: self.learners.clone(),
             membership_change_in_flight: self.in_flight,
-            founders: founders.collect(),
+            founders: initial_members.collect(),
         }
     }
 
@@ -151,12 +151,12 @@ fn url(n: u8) -> String {
 
 #[test]
 fn even_numbers_stay_and_nothing_moves_by_itself() {
-    for founders in 1..=5 {
-        let mut group = Group::of(founders);
-        assert_eq!(group.voters.len(), usize::from(founders));
-        assert!((1..=founders).all(|n| group.role(n) == Some(Role::ControlPlane)));
+    for initial_members in 1..=5 {
+        let mut group = Group::of(initial_members);
+        assert_eq!(group.voters.len(), usize::from(initial_members));
+        assert!((1..=initial_members).all(|n| group.role(n) == Some(Role::ControlPlane)));
         // An unreachable voter with an empty log is still a voter.
-        group.ready.remove(&id(founders));
+        group.ready.remove(&id(initial_members));
         assert!(group.plan().is_empty(), "{:?}", group.plan());
     }
 }

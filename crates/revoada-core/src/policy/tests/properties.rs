@@ -83,12 +83,12 @@ struct Watched {
 }
 
 impl Watched {
-    fn formed(shape: TestShape, founders: u8, standbys: usize) -> Self {
-        Self::formed_in(&[], shape, founders, standbys)
+    fn formed(shape: TestShape, initial_members: u8, standbys: usize) -> Self {
+        Self::formed_in(&[], shape, initial_members, standbys)
     }
 
-    fn formed_in(zones: &[&str], shape: TestShape, founders: u8, standbys: usize) -> Self {
-        let cluster = TestCluster::born(founders, shape, standbys, zones);
+    fn formed_in(zones: &[&str], shape: TestShape, initial_members: u8, standbys: usize) -> Self {
+        let cluster = TestCluster::born(initial_members, shape, standbys, zones);
         let mut watched = Self {
             cluster,
             causes: 0,
@@ -382,8 +382,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn invariant_any_history_ends_in_the_declared_shape((shape, founders, standbys, events) in history()) {
-        let mut watched = Watched::formed(shape, founders, standbys);
+    fn invariant_any_history_ends_in_the_declared_shape((shape, initial_members, standbys, events) in history()) {
+        let mut watched = Watched::formed(shape, initial_members, standbys);
         for (event, steps) in &events {
             watched.happen(event);
             watched.run(*steps);
@@ -402,10 +402,10 @@ proptest! {
 
     #[test]
     fn invariant_nothing_lost_means_nothing_done(
-        (shape, founders, standbys) in (shape(), 1..9u8, 0..4usize),
+        (shape, initial_members, standbys) in (shape(), 1..9u8, 0..4usize),
         passed_ms in 0..10_000_000u64,
     ) {
-        let mut watched = Watched::formed(shape, founders, standbys);
+        let mut watched = Watched::formed(shape, initial_members, standbys);
         watched.check_shape();
         watched.cluster.now_ms += passed_ms;
         let plan = watched.cluster.plan();
@@ -415,10 +415,10 @@ proptest! {
     /// Another declaration waits for no minute, and the cluster never tolerates fewer failures than before or after it.
     #[test]
     fn invariant_a_declared_topology_takes_shape_at_once(
-        (first, founders, standbys) in (shape(), 1..9u8, 0..4usize),
+        (first, initial_members, standbys) in (shape(), 1..9u8, 0..4usize),
         shapes in prop::collection::vec(shape(), 1..5),
     ) {
-        let mut watched = Watched::formed(first, founders, standbys);
+        let mut watched = Watched::formed(first, initial_members, standbys);
         let begun_ms = watched.cluster.now_ms;
         for shape in shapes {
             watched.cluster.declare(shape);
@@ -436,10 +436,10 @@ proptest! {
     /// The cluster recovers without spare nodes and without an operator, as long as there is a quorum.
     #[test]
     fn invariant_voters_that_forgot_vote_again(
-        (shape, founders, standbys) in (shape(), 1..9u8, 0..3usize),
+        (shape, initial_members, standbys) in (shape(), 1..9u8, 0..3usize),
         (emptied, more) in (1..9u8, 1..9u8),
     ) {
-        let mut watched = Watched::formed(shape, founders, standbys);
+        let mut watched = Watched::formed(shape, initial_members, standbys);
         let voters = watched.cluster.voters.len();
         watched.empty(id(emptied));
         watched.empty(id(more));
@@ -458,9 +458,9 @@ proptest! {
     }
 
     #[test]
-    fn invariant_a_plan_executed_whole_comes_to_the_same((shape, founders, _, events) in history(), zones in zones()) {
+    fn invariant_a_plan_executed_whole_comes_to_the_same((shape, initial_members, _, events) in history(), zones in zones()) {
         let events: Vec<Event> = events.into_iter().map(|(event, _)| event).collect();
-        executed_whole_comes_to_the_same(&zones, shape, founders, &events);
+        executed_whole_comes_to_the_same(&zones, shape, initial_members, &events);
     }
 }
 
@@ -472,9 +472,9 @@ fn zones() -> impl Strategy<Value = Vec<&'static str>> {
     ]
 }
 
-fn executed_whole_comes_to_the_same(zones: &[&str], shape: TestShape, founders: u8, events: &[Event]) {
+fn executed_whole_comes_to_the_same(zones: &[&str], shape: TestShape, initial_members: u8, events: &[Event]) {
     // All non-voters are standbys that have caught up: this test is not about the order in which they are ready.
-    let mut watched = Watched::formed_in(zones, shape, founders, 9);
+    let mut watched = Watched::formed_in(zones, shape, initial_members, 9);
     for event in events.iter().filter(|event| !matches!(event, Event::Join)) {
         watched.happen(event);
         watched.cluster.now_ms += 1_000;

@@ -6,6 +6,6 @@ pub(crate) mod hcl_write;
 pub(crate) mod json;
 pub(crate) mod native;
 pub(crate) mod yaml;
-pub(crate) mod yaml_alike;
 pub(crate) mod yaml_scalar;
+pub(crate) mod yaml_unambiguous;
 pub(crate) mod yaml_write;

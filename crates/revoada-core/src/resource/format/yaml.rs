@@ -23,8 +23,8 @@ use serde_saphyr::granit_parser::{Event, Options, Parser, ScalarStyle, ScanError
 use super::super::meter::DocumentMeter;
 use super::super::refusal::{ManifestFault, ManifestRefusal};
 use super::super::{ResourceFormat, content};
-use super::yaml_alike::YamlDifferences;
 use super::yaml_scalar::{self, YamlRules};
+use super::yaml_unambiguous::YamlDifferences;
 use crate::limits;
 
 /// Parses a single document; returns none if the text has only comments and white space.

@@ -103,7 +103,7 @@ impl EtcdCaller {
     }
 
     /// Checks that the caller has logged in, if authentication is enabled.
-    pub fn is_somebody(&self) -> Result<(), Status> {
+    pub fn require_user(&self) -> Result<(), Status> {
         if self.users.is_some() && self.name.is_empty() {
             return Err(refusal::USER_EMPTY.into());
         }
@@ -112,7 +112,7 @@ impl EtcdCaller {
 
     /// Checks that the caller has the role root, if authentication is enabled.
     pub fn may_administer(&self) -> Result<(), Status> {
-        self.is_somebody()?;
+        self.require_user()?;
         match &self.users {
             Some((_, users)) if !users.is_root(&self.name) => Err(refusal::PERMISSION_DENIED.into()),
             _ => Ok(()),

@@ -41,7 +41,7 @@ pub struct WatchQueue {
 struct QueuedEvents {
     batches: VecDeque<(WatchTickets, Arc<EventBatch>)>,
     bytes: usize,
-    fallen: Vec<(WatchTicket, Revision)>,
+    lagging: Vec<(WatchTicket, Revision)>,
     ended: bool,
 }
 
@@ -64,7 +64,7 @@ pub enum WatchQueueItem {
     /// Events, and the watches that get them.
     Events(WatchTickets, Arc<EventBatch>),
     /// A watch has fallen behind: it has all events up to this revision.
-    Fallen(WatchTicket, Revision),
+    Lagging(WatchTicket, Revision),
     /// There will be no more events, because this node no longer receives log entries, or is stopping.
     Ended,
 }
@@ -87,8 +87,8 @@ impl WatchQueue {
             drop(waiting);
             return Some(WatchQueueItem::Events(tickets, EventBatch::joined(batches)));
         }
-        if let Some((ticket, told)) = waiting.fallen.pop() {
-            return Some(WatchQueueItem::Fallen(ticket, told));
+        if let Some((ticket, sent_until)) = waiting.lagging.pop() {
+            return Some(WatchQueueItem::Lagging(ticket, sent_until));
         }
         waiting.ended.then_some(WatchQueueItem::Ended)
     }
@@ -100,7 +100,7 @@ impl WatchQueue {
 
     fn is_empty(&self) -> bool {
         let waiting = self.waiting.lock();
-        waiting.batches.is_empty() && waiting.fallen.is_empty()
+        waiting.batches.is_empty() && waiting.lagging.is_empty()
     }
 
     /// Queues a batch and returns true. If the queue is full it marks all of these watches as fallen behind and returns
@@ -109,8 +109,10 @@ impl WatchQueue {
         let mut waiting = self.waiting.lock();
         let full = waiting.batches.len() >= ETCD_WATCH_QUEUE_BATCHES_MAX || waiting.bytes >= ETCD_WATCH_QUEUE_BYTES_MAX;
         if full {
-            let told = batch.first() - 1;
-            waiting.fallen.extend(tickets.iter().map(|ticket| (*ticket, told)));
+            let sent_until = batch.first() - 1;
+            waiting
+                .lagging
+                .extend(tickets.iter().map(|ticket| (*ticket, sent_until)));
         } else {
             waiting.bytes += batch.bytes();
             waiting.batches.push_back((tickets, batch));
@@ -120,8 +122,8 @@ impl WatchQueue {
         !full
     }
 
-    fn fall(&self, ticket: WatchTicket, told: Revision) {
-        self.waiting.lock().fallen.push((ticket, told));
+    fn mark_lagging(&self, ticket: WatchTicket, sent_until: Revision) {
+        self.waiting.lock().lagging.push((ticket, sent_until));
         self.filled.notify_one();
     }
 
@@ -251,7 +253,7 @@ impl WatchHub {
         let done = match view.events_in(&keys::every(), state.position, ETCD_WATCH_ROUND_EVENTS_MAX) {
             Ok(events) => {
                 drop(view);
-                state.tell(events.events);
+                state.dispatch(events.events);
                 state.position = events.position;
                 events.position >= newest
             }
@@ -259,10 +261,10 @@ impl WatchHub {
                 // The events were compacted before they were distributed: each watch falls behind and reports that
                 // itself.
                 drop(view);
-                let told = state.position;
+                let sent_until = state.position;
                 state.position = newest;
                 for (_, watch) in mem::take(&mut state.index).into_watchers() {
-                    watch.queue.fall(watch.ticket, told.max(watch.after));
+                    watch.queue.mark_lagging(watch.ticket, sent_until.max(watch.after));
                 }
                 true
             }
@@ -281,18 +283,18 @@ impl WatchHub {
 }
 
 impl WatchHubState {
-    fn tell(&mut self, events: Vec<KeyspaceEvent>) {
-        let mut fallen = Vec::new();
-        let mut told: BTreeMap<u64, (&WatcherGroup<JoiningWatch>, Vec<Arc<KeyspaceEvent>>)> = BTreeMap::new();
+    fn dispatch(&mut self, events: Vec<KeyspaceEvent>) {
+        let mut lagging = Vec::new();
+        let mut by_group: BTreeMap<u64, (&WatcherGroup<JoiningWatch>, Vec<Arc<KeyspaceEvent>>)> = BTreeMap::new();
         for event in events {
             let key = event.key.clone();
             let event = Arc::new(event);
             self.index.matching(&key, &mut |group| {
-                let (_, events) = told.entry(group.number).or_insert_with(|| (group, Vec::new()));
+                let (_, events) = by_group.entry(group.number).or_insert_with(|| (group, Vec::new()));
                 events.push(event.clone());
             });
         }
-        for (group, events) in told.into_values() {
+        for (group, events) in by_group.into_values() {
             let batches = EventBatch::of(events);
             let members: Vec<_> = group.members.iter().collect();
             for of_stream in members.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
@@ -306,12 +308,12 @@ impl WatchHubState {
                     let (_, watch) = together[0];
                     let mut behind = batches.iter().filter_map(|batch| batch.behind(watch.after));
                     if !behind.all(|batch| watch.queue.push(tickets.clone(), batch)) {
-                        fallen.extend(together.iter().map(|(who, watch)| (watch.range.clone(), **who)));
+                        lagging.extend(together.iter().map(|(who, watch)| (watch.range.clone(), **who)));
                     }
                 }
             }
         }
-        for (range, who) in fallen {
+        for (range, who) in lagging {
             self.index.remove(&range, who);
         }
     }

@@ -50,7 +50,7 @@ struct StreamedWatch {
 struct OutgoingEvents {
     tickets: WatchTickets,
     /// Number of watches that have their response already.
-    told: usize,
+    sent: usize,
     batch: Arc<EventBatch>,
     header: Option<ResponseHeader>,
 }
@@ -71,7 +71,7 @@ struct EtcdWatchStream {
     /// Responses that are ready to send.
     answers: VecDeque<EncodedWatchResponse>,
     /// Events that become responses after these.
-    telling: Option<OutgoingEvents>,
+    outgoing: Option<OutgoingEvents>,
     next_id: i64,
     next_number: u64,
     /// The revision of the users by which watches were allowed, if this node's state was not up to date then.
@@ -111,7 +111,7 @@ pub(super) fn answers(face: &EtcdFace, request: Request<Streaming<WatchRequest>>
         behind: BTreeSet::new(),
         behind_by_key: WatcherIndex::default(),
         answers: VecDeque::new(),
-        telling: None,
+        outgoing: None,
         next_id: 0,
         next_number: 0,
         allowed_by: None,
@@ -165,21 +165,21 @@ impl EtcdWatchStream {
                 self.answers_since_asked += 1;
                 return Some(Ok(answer));
             }
-            if self.tell_next() {
+            if self.send_next() {
                 continue;
             }
             match self.queue.pop() {
                 Some(WatchQueueItem::Events(tickets, batch)) => {
-                    self.telling = Some(OutgoingEvents {
+                    self.outgoing = Some(OutgoingEvents {
                         tickets,
-                        told: 0,
+                        sent: 0,
                         header: self.face.header(batch.last()),
                         batch,
                     });
                     continue;
                 }
-                Some(WatchQueueItem::Fallen(ticket, told)) => {
-                    self.fall(ticket, told);
+                Some(WatchQueueItem::Lagging(ticket, sent_until)) => {
+                    self.mark_lagging(ticket, sent_until);
                     continue;
                 }
                 // Another member may still receive events.
@@ -190,7 +190,7 @@ impl EtcdWatchStream {
                 self.catch_up();
                 continue;
             }
-            if self.tell_progress() {
+            if self.send_progress() {
                 continue;
             }
             tokio::select! {
@@ -198,7 +198,7 @@ impl EtcdWatchStream {
                 () = self.queue.filled() => {}
                 _ = self.reached.changed(), if self.asked_at.is_some() => {}
                 _ = self.ticks.tick() => {
-                    self.tell_silent();
+                    self.notify_idle_watches();
                     if self.is_leaderless() {
                         return Some(Err(self.end(refusal::NO_LEADER)));
                     }
@@ -353,31 +353,31 @@ impl EtcdWatchStream {
         true
     }
 
-    fn fall(&mut self, ticket: WatchTicket, told: Revision) {
+    fn mark_lagging(&mut self, ticket: WatchTicket, sent_until: Revision) {
         if let Some(one) = self.watches.get_mut(&ticket.id)
             && one.ticket == ticket
         {
-            one.position = told;
+            one.position = sent_until;
             self.behind.insert(ticket.id);
             self.behind_by_key.insert(&one.range, (self.number, ticket.id), ());
         }
     }
 
     /// Sends the current events to the next watch. Returns false if there is none.
-    fn tell_next(&mut self) -> bool {
-        let Some(mut telling) = self.telling.take() else {
+    fn send_next(&mut self) -> bool {
+        let Some(mut outgoing) = self.outgoing.take() else {
             return false;
         };
-        let Some(ticket) = telling.tickets.get(telling.told).copied() else {
+        let Some(ticket) = outgoing.tickets.get(outgoing.sent).copied() else {
             return false;
         };
-        telling.told += 1;
-        self.tell(ticket, &telling.batch, telling.header);
-        self.telling = Some(telling);
+        outgoing.sent += 1;
+        self.send_events(ticket, &outgoing.batch, outgoing.header);
+        self.outgoing = Some(outgoing);
         true
     }
 
-    fn tell(&mut self, ticket: WatchTicket, batch: &EventBatch, header: Option<ResponseHeader>) {
+    fn send_events(&mut self, ticket: WatchTicket, batch: &EventBatch, header: Option<ResponseHeader>) {
         // Drop the events of a cancelled watch; another watch may have its id by now.
         let Some(one) = self.watches.get_mut(&ticket.id).filter(|one| one.ticket == ticket) else {
             return;
@@ -430,22 +430,22 @@ impl EtcdWatchStream {
         };
         drop(view);
         // Watches of the same range share their events, which are encoded once.
-        let mut told: BTreeMap<u64, (Vec<i64>, Vec<Arc<KeyspaceEvent>>)> = BTreeMap::new();
+        let mut by_group: BTreeMap<u64, (Vec<i64>, Vec<Arc<KeyspaceEvent>>)> = BTreeMap::new();
         for event in events.events {
             let event = Arc::new(event);
             self.behind_by_key.matching(&event.key, &mut |group| {
                 let ids = || group.members.keys().map(|(_, id)| *id).collect();
-                let (_, events) = told.entry(group.number).or_insert_with(|| (ids(), Vec::new()));
+                let (_, events) = by_group.entry(group.number).or_insert_with(|| (ids(), Vec::new()));
                 events.push(event.clone());
             });
         }
-        for (ids, events) in told.into_values() {
+        for (ids, events) in by_group.into_values() {
             for batch in EventBatch::of(events) {
                 let header = self.face.header(batch.last());
                 for id in &ids {
                     let StreamedWatch { ticket, position, .. } = self.watches[id];
                     if let Some(batch) = batch.behind(position) {
-                        self.tell(ticket, &batch, header);
+                        self.send_events(ticket, &batch, header);
                     }
                 }
             }
@@ -474,7 +474,7 @@ impl EtcdWatchStream {
 
     /// Answers a progress request once every watch has begun and has reached the revision of the request. Returns true
     /// if it did.
-    fn tell_progress(&mut self) -> bool {
+    fn send_progress(&mut self) -> bool {
         let Some(asked_at) = self.asked_at else { return false };
         if self.watches.is_empty() {
             self.asked_at = None;
@@ -494,12 +494,12 @@ impl EtcdWatchStream {
 
     /// Returns the revision up to which every watch has all events; none while some are pending.
     fn settled(&self) -> Option<Revision> {
-        let told = self.answers.is_empty() && self.telling.is_none() && self.behind.is_empty();
-        told.then(|| self.hub.settled(&self.queue)).flatten()
+        let is_idle = self.answers.is_empty() && self.outgoing.is_none() && self.behind.is_empty();
+        is_idle.then(|| self.hub.settled(&self.queue)).flatten()
     }
 
     /// Sends progress to watches that want it and had no response for the progress interval.
-    fn tell_silent(&mut self) {
+    fn notify_idle_watches(&mut self) {
         let Some(position) = self.settled() else { return };
         let now = Instant::now();
         let long = self.face.options.progress_interval;

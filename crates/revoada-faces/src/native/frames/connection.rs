@@ -74,8 +74,8 @@ where
         connection.poll(cx, stream.as_mut(), timer.as_mut())
     });
     let closed = last_words.await;
-    let farewell = async {
-        if let Some(failure) = farewell(&closed) {
+    let closing_failure = async {
+        if let Some(failure) = closing_failure(&closed) {
             connection.writer.push(&FrameResponse {
                 id: CONNECTION_ID,
                 answer: Answer::Failed(failure),
@@ -88,7 +88,7 @@ where
         }
         stream.shutdown().await.map_err(FrameError::Io)
     };
-    match tokio::time::timeout(FRAME_DURATION_MAX, farewell).await {
+    match tokio::time::timeout(FRAME_DURATION_MAX, closing_failure).await {
         Ok(Ok(())) => {}
         // The peer has disconnected or does not read, so it only sees the connection close.
         Ok(Err(error)) => tracing::debug!(%error, "a framed connection ended before its last answer was taken"),
@@ -98,7 +98,7 @@ where
 }
 
 /// Returns the last message to the other side, which says why the connection ends, if that can still receive one.
-fn farewell(closed: &FramedConnectionEnd) -> Option<Failure> {
+fn closing_failure(closed: &FramedConnectionEnd) -> Option<Failure> {
     match closed {
         FramedConnectionEnd::Done
         | FramedConnectionEnd::Broken(FrameError::Io(_) | FrameError::NotTaken | FrameError::Unanswered) => None,

@@ -47,8 +47,8 @@ fn ids(nodes: impl IntoIterator<Item = u8>) -> BTreeSet<NodeId> {
 fn genesis_named(name: &str, nodes: u8) -> Arc<Genesis> {
     let mut draft = prescribed_for("quorum-3m", usize::from(nodes.max(3))).unwrap();
     draft.name = name.to_owned();
-    let founders = (1..=nodes.max(3)).map(|n| (id(n), InitialMember::named(format!("node-{n}"))));
-    Arc::new(Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), founders, None).unwrap())
+    let initial_members = (1..=nodes.max(3)).map(|n| (id(n), InitialMember::named(format!("node-{n}"))));
+    Arc::new(Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap())
 }
 
 fn genesis() -> Arc<Genesis> {
@@ -251,7 +251,7 @@ impl Nodes {
         let transport = Arc::new(NodeTransport::new(&key(n), gate.clone()).unwrap());
         let peers = PeerLinks::new(transport.clone(), self.book.clone());
         let consensus = opened.start(peers.clone()).await.unwrap();
-        consensus.vouch().await.unwrap();
+        consensus.confirm_disk().await.unwrap();
         *gate.0.lock() = Some(consensus.clone());
         self.book.learn(id(n), address);
         let extra: ExtraRequestHandler = Arc::new(|_, body| Box::pin(async move { body }));

@@ -28,7 +28,7 @@ fn disk() -> DiskId {
 
 /// Voters with each kind of seat; joint where there are two groups of them.
 fn membership(groups: &[&[usize]]) -> RaftMembership {
-    let seats = [VoterSeat::Founder, VoterSeat::Disk(disk()), VoterSeat::Any];
+    let seats = [VoterSeat::InitialMember, VoterSeat::Disk(disk()), VoterSeat::Any];
     let members = NODES.into_iter().zip(seats).zip(1..);
     let members = members.map(|((node, seat), number)| {
         let name = format!("node-{number}");
@@ -68,7 +68,7 @@ async fn the_entries_and_the_metadata_of_the_log_are_pinned() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(folder.path());
     store.name_disk(disk()).await.unwrap();
-    store.vouch().await.unwrap();
+    store.confirm_disk().await.unwrap();
     store.save_vote(&vote).await.unwrap();
     let (done, flushed) = RaftTypes::<Tokio>::oneshot();
     let written = entries().into_iter().map(|(_, entry)| entry);
@@ -101,7 +101,7 @@ async fn the_entries_and_the_metadata_of_the_log_are_pinned() {
     assert_eq!(read.get_log_state().await.unwrap().last_purged_log_id, Some(at(1)));
     let shown = PresentedDisk {
         disk: disk(),
-        vouched: true,
+        confirmed: true,
     };
     assert_eq!(read.seats().own(), shown);
     let expected: Vec<_> = entries().into_iter().map(|(_, entry)| entry).collect();

@@ -35,7 +35,7 @@ fn the_beginning_of_a_connection_is_pinned() {
         last_index: 300,
         shown: PresentedDisk {
             disk: DiskId::of([5; 8]),
-            vouched: true,
+            confirmed: true,
         },
         your_first_disk: Some(DiskId::of([6; 8])),
         announced: None,

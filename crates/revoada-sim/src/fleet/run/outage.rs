@@ -14,7 +14,7 @@ use revoada_core::policy::{NodeObservation, PolicyObservations, plan, survives, 
 use revoada_core::roles::{MemberLiveness, Roles};
 use revoada_store::admin::NodeStatus;
 
-use super::{BEGINNING_MS, Fleet, FleetEvent, FleetMachine, founder_of, head};
+use super::{BEGINNING_MS, Fleet, FleetEvent, FleetMachine, head, initial_member_of};
 use crate::fleet::{Faults, Options};
 
 /// Length of a forecast: several times the damping of role changes.
@@ -202,7 +202,7 @@ fn observations_of(cluster: RunningCluster<'_>) -> PolicyObservations {
         };
         (node.id, seen)
     });
-    let founders = cluster.genesis.founders().iter();
+    let initial_members = cluster.genesis.initial_members().iter();
     PolicyObservations {
         // Without a leader nothing is planned until one is elected.
         leader: those(|node| node.leader).next().unwrap_or(NodeId::from_bytes([0; 32])),
@@ -213,6 +213,8 @@ fn observations_of(cluster: RunningCluster<'_>) -> PolicyObservations {
         voters: those(|node| node.voter).collect(),
         learners: those(|node| node.learner).collect(),
         membership_change_in_flight: false,
-        founders: founders.map(|(id, founder)| (*id, founder_of(founder))).collect(),
+        founders: initial_members
+            .map(|(id, initial_member)| (*id, initial_member_of(initial_member)))
+            .collect(),
     }
 }

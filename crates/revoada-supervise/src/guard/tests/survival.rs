@@ -9,8 +9,8 @@ use revoada_core::error::ErrorChain;
 use revoada_core::fencing::{BootTime, FenceLease, FenceTiming, GuardReport, GuardState};
 
 use super::place::{TestCgroup, TestHierarchy, until};
+use crate::detached::DetachedCommand;
 use crate::guard::{GuardFolder, GuardSetup, boot_time, run};
-use crate::lasting::DetachedCommand;
 
 /// Its presence makes [`a_process_of_this_test`] a guard with this folder.
 const FOLDER: &str = "REVOADA_TEST_GUARD";
@@ -68,7 +68,7 @@ fn start_kubelet(folder: &Path) {
             name: "kubelet",
             file: Path::new("/bin/sh"),
             arguments: &["-c".to_owned(), script],
-            edition: "1",
+            fingerprint: "1",
             version: "1",
             folder,
             log: Path::new("/dev/null"),
@@ -125,7 +125,7 @@ fn check(test: &str, hierarchy: TestHierarchy) {
     let ran_for = last_beat.since(last.sent);
     println!("{hierarchy:?}: it ran for {ran_for:?} after the last renewal");
     assert!(ran_for < HOLD, "it ran for {ran_for:?}");
-    let kubelet = crate::lasting::noted(&place.path().join("kubelet.pid")).unwrap();
+    let kubelet = crate::detached::noted(&place.path().join("kubelet.pid")).unwrap();
     assert!(kubelet.is_none(), "the kubelet is running");
 
     // An answer that comes too late does not open it again, and another session does.

@@ -289,7 +289,7 @@ impl TestCluster {
         let folder = tempfile::Builder::new().prefix("rv").tempdir().unwrap();
         let declaration = ClusterDeclaration::prove(draft).unwrap();
         let token = folder.path().file_name().unwrap().to_string_lossy().into_owned();
-        let mut founders = Vec::new();
+        let mut initial_members = Vec::new();
         let mut nodes = Vec::new();
         let genesis_file = folder.path().join("genesis.json");
         let addresses = free_addresses(hosts);
@@ -303,7 +303,7 @@ impl TestCluster {
                 revoada::system::entropy(&mut seed).map(|()| seed)
             })
             .unwrap();
-            founders.push((key.id(), InitialMember::named(&name)));
+            initial_members.push((key.id(), InitialMember::named(&name)));
             nodes.push(NodeProcess {
                 config: NodeConfig {
                     name: name.clone(),
@@ -336,7 +336,7 @@ impl TestCluster {
             });
         }
         let token_digest = Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes());
-        let genesis = Genesis::prove(declaration, founders, Some(token_digest)).unwrap();
+        let genesis = Genesis::prove(declaration, initial_members, Some(token_digest)).unwrap();
         let genesis = genesis.at_level(FeatureLevel::NEWEST);
         fs::write(&genesis_file, genesis.render()).unwrap();
         Self {
@@ -576,8 +576,8 @@ impl TestCluster {
     /// with the initial members' keys alone.
     pub async fn assert_chain_verifies(&self, node: usize) {
         let mut trust = TrustedKeys::of_cluster(self.genesis.digest());
-        for (id, founder) in self.genesis.founders() {
-            trust.insert(*id, &founder.name);
+        for (id, initial_member) in self.genesis.initial_members() {
+            trust.insert(*id, &initial_member.name);
         }
         // Blocks may be added between the two questions, so the heads are asked for first.
         let mut heads = Vec::new();

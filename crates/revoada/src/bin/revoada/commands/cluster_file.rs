@@ -152,18 +152,18 @@ pub fn token_digest(file: &std::path::Path) -> Result<Digest, CliError> {
 
 fn show(context: &CommandContext, genesis: &genesis::Genesis) -> CommandOutcome {
     let first = genesis.first_voters();
-    let founders: Vec<_> = genesis
-        .founders()
+    let initial_members: Vec<_> = genesis
+        .initial_members()
         .iter()
-        .map(|(id, founder)| {
-            json!({"name": founder.name, "id": id, "zone": founder.zone, "rack": founder.rack,
+        .map(|(id, initial_member)| {
+            json!({"name": initial_member.name, "id": id, "zone": initial_member.zone, "rack": initial_member.rack,
                    "first_voter": first.contains(id)})
         })
         .collect();
     let declaration = genesis.declaration();
     let value = json!({
         "digest": genesis.digest(), "id": declaration.id(), "name": declaration.name(),
-        "declaration": declaration.digest(), "token": genesis.token_digest().is_some(), "founders": founders,
+        "declaration": declaration.digest(), "token": genesis.token_digest().is_some(), "founders": initial_members,
     });
     let colour = context.out.colour();
     context.out.value(&value, || render(genesis, colour))?;
@@ -174,7 +174,7 @@ fn render(genesis: &genesis::Genesis, colour: bool) -> String {
     let first = genesis.first_voters();
     let declaration = genesis.declaration();
     let mut table = TextTable::new(&["NAME", "VOTER", "ZONE", "RACK", "ID"]);
-    for (id, member) in genesis.founders() {
+    for (id, member) in genesis.initial_members() {
         table.row([
             member.name.as_str().into(),
             if first.contains(id) { "yes" } else { "no" }.into(),

@@ -67,8 +67,8 @@ pub fn run(context: &CommandContext, arguments: &ContextArguments) -> CommandOut
                 forget_engine_logins(&|login| login.cluster == saved.digest && login.user == saved.user)?;
             }
             folder.delete(name)?;
-            let told = || format!("the context {name} is deleted\n");
-            context.out.value(&json!({"deleted": name}), told)?;
+            let text = || format!("the context {name} is deleted\n");
+            context.out.value(&json!({"deleted": name}), text)?;
         }
     }
     Ok(CommandExit::Done)

@@ -35,7 +35,7 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
         // The remains of an interrupted `up`: no node has ever run from them.
         let _lock = UpLock::take(&folder)?;
         purge(&folder)?;
-        return tell(context, &[], true);
+        return print_result(context, &[], true);
     }
     let (folder, record) = context.local()?;
     let names: Vec<&str> = record.nodes.iter().map(|node| node.name.as_str()).collect();
@@ -61,10 +61,10 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
             ));
         }
     }
-    tell(context, &running, arguments.purge)
+    print_result(context, &running, arguments.purge)
 }
 
-fn tell(context: &CommandContext, stopped: &[&str], purged: bool) -> CommandOutcome {
+fn print_result(context: &CommandContext, stopped: &[&str], purged: bool) -> CommandOutcome {
     context.out.value(&json!({"stopped": stopped, "purged": purged}), || {
         let what = match stopped.len() {
             0 => "no node was running".to_owned(),

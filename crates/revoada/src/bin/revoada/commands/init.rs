@@ -179,7 +179,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
         note("the node does not lead its cluster yet: `revoada status` shows when it does");
     }
     let cluster = genesis.declaration().name();
-    tell_about_reboots(&folders, boots);
+    note_reboots(&folders, boots);
     let value = json!({"cluster": cluster, "digest": genesis.digest(), "node": FIRST_NODE, "listen": config.listen});
     let mut nomad = None;
     if genesis.declaration().face().kind() == FaceKind::Nomad {
@@ -208,7 +208,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
 }
 
 /// Says how to start a node that systemd does not run.
-pub fn tell_about_reboots(folders: &MachineFolders, boots: bool) {
+pub fn note_reboots(folders: &MachineFolders, boots: bool) {
     if !boots {
         let config = folders.config();
         note(format!(

@@ -17,7 +17,7 @@ use revoada_net::durable_file::FileReaders;
 use revoada_net::task;
 use serde_json::json;
 
-use super::init::{MachineArguments, NODE_PORT, tell_about_reboots};
+use super::init::{MachineArguments, NODE_PORT, note_reboots};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::{MachineFolders, NodeRemains, remove};
@@ -117,7 +117,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     }
     let cluster = store(&folders, config, &joined, member)?;
     let boots = folders.start().await?;
-    tell_about_reboots(&folders, boots);
+    note_reboots(&folders, boots);
     if !folders.is_seen(&joined.name).await? {
         if folders.was_removed() {
             return Err(folders.silence(&[]));
@@ -131,7 +131,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
              sets the address at which the others reach this one",
         ));
     }
-    tell(context, &folders, &cluster, &joined.name)
+    print_result(context, &folders, &cluster, &joined.name)
 }
 
 /// Asks the cluster to let this machine in. Returns the address of the member that answered, too.
@@ -158,17 +158,17 @@ async fn ask(
         contacts,
     };
     let mut reached = None;
-    let mut said = None;
+    let mut reported = None;
     let progress = |event: JoinProgress| {
-        if said.as_ref() == Some(&event) {
+        if reported.as_ref() == Some(&event) {
             return;
         }
         match &event {
             JoinProgress::Waiting { why } => note(format!("waiting: {why}")),
-            JoinProgress::NotAdmitted => tell_key(&id),
+            JoinProgress::NotAdmitted => print_key(&id),
             JoinProgress::Joined { member } => reached = Some(*member),
         }
-        said = Some(event);
+        reported = Some(event);
     };
     let joined = join_cluster(&machine, progress)
         .await
@@ -225,7 +225,7 @@ async fn adjust(
     Ok(adjusted)
 }
 
-fn tell(context: &CommandContext, folders: &MachineFolders, cluster: &str, name: &str) -> CommandOutcome {
+fn print_result(context: &CommandContext, folders: &MachineFolders, cluster: &str, name: &str) -> CommandOutcome {
     let is_trusted = !folders.untrusted().exists();
     let value = json!({"cluster": cluster, "node": name, "trusted": is_trusted});
     context.out.value(&value, || format!("joined as {name}\n"))?;
@@ -280,7 +280,7 @@ async fn resume(
         ));
     }
     let cluster = read_cluster(config)?;
-    tell(context, folders, cluster.declaration().name(), &config.name).map(Some)
+    print_result(context, folders, cluster.declaration().name(), &config.name).map(Some)
 }
 
 /// Writes what a member needs; the configuration last. `member` is the address of a node that this machine has reached.
@@ -354,7 +354,7 @@ pub async fn contacts(given: &[String]) -> Result<Vec<SocketAddr>, CliError> {
     Ok(contacts)
 }
 
-fn tell_key(id: &NodeId) {
+fn print_key(id: &NodeId) {
     note(format!(
         "the key of this machine is {id}\nto admit it, run on a node of the cluster: revoada admit {id}"
     ));

@@ -82,7 +82,7 @@ pub async fn kill(context: &CommandContext, one: &LocalNodeArguments) -> Command
             report_dead(context, node).await;
         }
     }
-    tell(context, "killed", &one.node, process.pid())
+    print_result(context, "killed", &one.node, process.pid())
 }
 
 /// Tells the scheduler that the tasks of a node are dead, so that it does not wait for them. It outlasts an election.
@@ -118,7 +118,7 @@ pub async fn pause(context: &CommandContext, one: &LocalNodeArguments) -> Comman
     // One that runs no Kubernetes, or does not answer, is paused all the same.
     drop(tokio::time::timeout(ASIDE_LIMIT, client.step_aside()).await);
     process.signal(Signal::STOP)?;
-    tell(context, "paused", &one.node, process.pid())
+    print_result(context, "paused", &one.node, process.pid())
 }
 
 pub async fn resume(context: &CommandContext, one: &LocalNodeArguments) -> CommandOutcome {
@@ -126,7 +126,7 @@ pub async fn resume(context: &CommandContext, one: &LocalNodeArguments) -> Comma
     let process = running(&folder, &record, &one.node)?;
     process.signal(Signal::CONT)?;
     excuse(context, &one.node).await;
-    tell(context, "resumed", &one.node, process.pid())
+    print_result(context, "resumed", &one.node, process.pid())
 }
 
 pub async fn start(context: &CommandContext, one: &LocalNodeArguments) -> CommandOutcome {
@@ -143,7 +143,7 @@ pub async fn start(context: &CommandContext, one: &LocalNodeArguments) -> Comman
     }
     let pid = start_and_wait(&folder, &record, &one.node).await?;
     excuse(context, &one.node).await;
-    tell(context, "started", &one.node, pid)
+    print_result(context, "started", &one.node, pid)
 }
 
 /// Starts a node and waits until it has booted. Its pid.
@@ -214,7 +214,7 @@ pub async fn excuse(context: &CommandContext, name: &str) {
     }
 }
 
-fn tell(context: &CommandContext, what: &str, name: &str, pid: u32) -> CommandOutcome {
+fn print_result(context: &CommandContext, what: &str, name: &str, pid: u32) -> CommandOutcome {
     let value = json!({"node": name, "action": what, "pid": pid});
     context
         .out

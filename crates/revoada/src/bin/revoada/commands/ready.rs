@@ -40,7 +40,7 @@ pub async fn wait(
         let why = match probe(&candidates).await {
             Ok(RespondingNode { client, status }) => match is_ready(&client, &status).await {
                 // With a Kubernetes, one of its API servers has to be ready too.
-                Ok(true) if serves_kubernetes && !has_api(&status) => told(&status),
+                Ok(true) if serves_kubernetes && !has_api(&status) => unready_components(&status),
                 Ok(true) => {
                     let since = *formed.get_or_insert_with(Instant::now);
                     let is_reached = status.backend.as_ref().is_none_or(|backend| backend.ok);
@@ -116,11 +116,12 @@ fn has_api(status: &ClusterStatus) -> bool {
 }
 
 /// Lists the components that are not ready, as the nodes report them.
-fn told(status: &ClusterStatus) -> Vec<String> {
+fn unready_components(status: &ClusterStatus) -> Vec<String> {
     let of_node = |node: &NodeStatus| {
         let unready = node.programs.iter().filter(|seen| seen.state != ProgramState::Ready);
-        let told = unready.map(|seen| format!("{}: {} is {}: {}", node.name, seen.name, seen.state, seen.detail));
-        told.collect::<Vec<_>>()
+        let unready_components =
+            unready.map(|seen| format!("{}: {} is {}: {}", node.name, seen.name, seen.state, seen.detail));
+        unready_components.collect::<Vec<_>>()
     };
     status.nodes.iter().flat_map(of_node).collect()
 }
@@ -128,8 +129,8 @@ fn told(status: &ClusterStatus) -> Vec<String> {
 fn describe(folder: &LocalClusterFolder, name: &str, error: &ClientError) -> String {
     if LocalNodeProcess::find(folder, name).is_none() {
         let tail = log_tail(&folder.log(name));
-        let said = tail.last().map_or_else(String::new, |line| format!(": {line}"));
-        return format!("{name} has exited{said}");
+        let last_line = tail.last().map_or_else(String::new, |line| format!(": {line}"));
+        return format!("{name} has exited{last_line}");
     }
     format!("{name}: {}", on_one_line(error))
 }

@@ -91,21 +91,21 @@ pub async fn drain(context: &CommandContext, DrainArguments { of, keep_pods }: &
 /// Evicts the Pods of a node, and returns when only those are left that belong to it, however long disruption budgets
 /// delay that; at once if the cluster runs no Kubernetes.
 async fn empty(context: &CommandContext, node: &str) -> Result<(), CliError> {
-    let mut said = PodsLeft::default();
+    let mut reported = PodsLeft::default();
     loop {
         let left = patiently(context, async |client| client.empty_of_pods(node).await).await;
         let left = left.map_err(|error| error.hint(KEEP_PODS))?;
         let Some(left) = left.filter(|left| !left.pods.is_empty()) else {
             return Ok(());
         };
-        if left != said {
-            if said == PodsLeft::default() {
+        if left != reported {
+            if reported == PodsLeft::default() {
                 note(format!(
                     "{KEEP_PODS}; to cancel, press Ctrl-C and run `revoada restore {node}`"
                 ));
             }
             left.pods.iter().for_each(|pod| note(format!("waiting for {pod}")));
-            said = left;
+            reported = left;
         }
         tokio::time::sleep(ASK_AGAIN).await;
     }
@@ -170,7 +170,9 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     if !granted.done {
         note("no other node has replaced it yet: `revoada status` shows when one has");
     }
-    context.out.value(&granted, || told(RoleRequest::Remove, &granted))?;
+    context
+        .out
+        .value(&granted, || outcome_text(RoleRequest::Remove, &granted))?;
     if granted.done && !context.out.is_json() {
         warn_of_consequences(context, voters_before).await;
     }
@@ -206,13 +208,13 @@ pub async fn run(context: &CommandContext, wish: RoleRequest, of: &OfNode) -> Co
     for why in &granted.why {
         note(format!("the cluster does not have its declared topology: {why}"));
     }
-    context.out.value(&granted, || told(wish, &granted))?;
+    context.out.value(&granted, || outcome_text(wish, &granted))?;
     Ok(CommandExit::Done)
 }
 
 /// Describes the result of a request. The block is the first one of the change, and may concern the node that takes
 /// over. A request without a block so far is recorded in the log.
-fn told(wish: RoleRequest, granted: &GrantedRoleRequest) -> String {
+fn outcome_text(wish: RoleRequest, granted: &GrantedRoleRequest) -> String {
     if let Some(already) = &granted.already {
         return format!("{already}\n");
     }
@@ -236,15 +238,15 @@ mod tests {
             already: None,
             why: Vec::new(),
         };
-        let told = |index, done| told(RoleRequest::Promote, &granted(index, done));
-        assert_eq!(told(None, false), "node-1 will be promoted\n");
-        assert_eq!(told(None, true), "node-1 is promoted\n");
+        let outcome_text = |index, done| outcome_text(RoleRequest::Promote, &granted(index, done));
+        assert_eq!(outcome_text(None, false), "node-1 will be promoted\n");
+        assert_eq!(outcome_text(None, true), "node-1 is promoted\n");
         assert_eq!(
-            told(Some(7), false),
+            outcome_text(Some(7), false),
             "node-1 will be promoted (from block 7 of the chain on)\n"
         );
         assert_eq!(
-            told(Some(7), true),
+            outcome_text(Some(7), true),
             "node-1 is promoted (from block 7 of the chain on)\n"
         );
     }

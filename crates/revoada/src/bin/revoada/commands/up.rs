@@ -567,15 +567,15 @@ async fn foreground(
 
 /// Reports the child processes that have exited since the last call. They are not restarted.
 fn ended(children: &mut Vec<(String, Child)>) -> Vec<String> {
-    let mut told = Vec::new();
+    let mut lines = Vec::new();
     children.retain_mut(|(name, child)| match child.try_wait() {
         Ok(Some(status)) => {
-            told.push(format!(
+            lines.push(format!(
                 "{name} has exited ({status}); `revoada start {name}` starts it again"
             ));
             false
         }
         Ok(None) | Err(_) => true,
     });
-    told
+    lines
 }

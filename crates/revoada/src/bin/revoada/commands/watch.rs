@@ -138,7 +138,7 @@ struct WatchProgress {
     /// The newest revision with a printed event.
     revision: u64,
     /// The events of that revision that were printed.
-    told: BTreeSet<(u8, ResourceRef)>,
+    printed: BTreeSet<(u8, ResourceRef)>,
     /// Everything up to that revision was printed, so that a watch can resume there.
     is_place: bool,
 }
@@ -147,7 +147,7 @@ impl WatchProgress {
     fn after(from: Option<u64>) -> Self {
         Self {
             revision: from.unwrap_or(0),
-            told: BTreeSet::new(),
+            printed: BTreeSet::new(),
             is_place: from.is_some(),
         }
     }
@@ -156,7 +156,7 @@ impl WatchProgress {
     /// be missing.
     fn resume_after(&self) -> Option<u64> {
         self.is_place
-            .then(|| self.revision.saturating_sub(u64::from(!self.told.is_empty())))
+            .then(|| self.revision.saturating_sub(u64::from(!self.printed.is_empty())))
     }
 
     /// Records a line, and returns true if it was not printed before.
@@ -165,7 +165,7 @@ impl WatchProgress {
             LineType::Bookmark => {
                 if line.revision > self.revision || !self.is_place {
                     self.revision = line.revision.max(self.revision);
-                    self.told.clear();
+                    self.printed.clear();
                 }
                 self.is_place = true;
                 true
@@ -180,14 +180,14 @@ impl WatchProgress {
                 }
                 if line.revision > self.revision {
                     self.revision = line.revision;
-                    self.told.clear();
+                    self.printed.clear();
                 }
                 let kind = line.line_type as u8;
                 let address = line
                     .object
                     .as_ref()
                     .map_or_else(|| target::address(&serde_json::Value::Null), target::address);
-                self.told.insert((kind, address))
+                self.printed.insert((kind, address))
             }
         }
     }

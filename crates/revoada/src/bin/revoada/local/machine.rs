@@ -181,16 +181,17 @@ impl MachineFolders {
         if untrusted.is_some_and(|membership| Some(membership.node) == id) {
             return Ok(NodeRemains::All);
         }
-        let is_founder = |id| {
+        let is_initial_member = |id| {
             let genesis = genesis.as_ref();
             genesis.is_some_and(|genesis| {
                 genesis
-                    .founders()
+                    .initial_members()
                     .get(&id)
-                    .is_some_and(|founder| founder.name == config.name)
+                    .is_some_and(|initial_member| initial_member.name == config.name)
             })
         };
-        if id.is_some_and(|id| known.members.contains_key(&id) || known.removed.contains(&id) || is_founder(id)) {
+        if id.is_some_and(|id| known.members.contains_key(&id) || known.removed.contains(&id) || is_initial_member(id))
+        {
             return Ok(NodeRemains::All);
         }
         match (self.data.join("log").exists(), is_listed) {

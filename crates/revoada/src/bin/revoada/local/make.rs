@@ -92,15 +92,15 @@ pub fn make(folder: &LocalClusterFolder, plan: &LocalClusterPlan) -> Result<Loca
     durable_file::write(&forming.join("token"), token.as_bytes(), FileReaders::Owner)
         .map_err(|error| failed(&error))?;
     let names = node_names(&plan.declaration, plan.nodes);
-    let mut founders: Vec<(NodeId, InitialMember)> = Vec::new();
+    let mut initial_members: Vec<(NodeId, InitialMember)> = Vec::new();
     for name in &names {
-        founders.push((
+        initial_members.push((
             make_key(&forming.join("nodes").join(name))?,
             InitialMember::named(name.as_str()),
         ));
     }
     let digest = Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes());
-    let genesis = Genesis::prove(plan.declaration.clone(), founders.clone(), Some(digest))
+    let genesis = Genesis::prove(plan.declaration.clone(), initial_members.clone(), Some(digest))
         .map_err(|error| CliError::because(error.kind(), "these nodes do not fit the declaration", &error))?
         .at_level(FeatureLevel::NEWEST);
     durable_file::write(
@@ -139,12 +139,12 @@ pub fn make(folder: &LocalClusterFolder, plan: &LocalClusterPlan) -> Result<Loca
         genesis: genesis.digest(),
         node_args: plan.node_args.clone(),
         registry_port: Some(RegistryConfig::USUAL_PORT),
-        nodes: founders
+        nodes: initial_members
             .into_iter()
             .enumerate()
-            .map(|(node, (id, founder))| {
+            .map(|(node, (id, initial_member))| {
                 Ok(NodeEntry {
-                    name: founder.name,
+                    name: initial_member.name,
                     id,
                     mesh: of(0, node)?,
                     http: of(1, node)?,

@@ -123,8 +123,8 @@ async fn systemctl(arguments: &[&str]) -> Result<(), CliError> {
         return Ok(());
     }
     let mut error = CliError::new(ErrorKind::Unavailable, format!("`{what}` failed"));
-    let said = String::from_utf8_lossy(&output.stderr);
-    error.failure.causes = said.lines().map(str::to_owned).collect();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    error.failure.causes = stderr.lines().map(str::to_owned).collect();
     Err(error)
 }
 

@@ -52,7 +52,7 @@ struct DrillWritersState {
     /// Prefix of the names of this drill's writes, and the value of their label `run`.
     run: String,
     nodes: Vec<DrillNode>,
-    told: Mutex<AcknowledgedWrites>,
+    acknowledged: Mutex<AcknowledgedWrites>,
     /// Notified of the first acknowledgement of a write that was sent in the current round.
     first: Notify,
     /// Number of probe writes so far, which makes their names unique.
@@ -91,7 +91,7 @@ impl DrillWriters {
         let shared = Arc::new(DrillWritersState {
             run: random[..8].to_owned(),
             nodes: nodes.collect(),
-            told: Mutex::default(),
+            acknowledged: Mutex::default(),
             first: Notify::new(),
             probes: AtomicU64::new(0),
             stop: AtomicBool::new(false),
@@ -108,10 +108,10 @@ impl DrillWriters {
 
     /// Begins a round, and returns the time at which it began.
     pub fn begin_gap(&self) -> Instant {
-        let mut told = lock(&self.shared.told);
+        let mut acknowledged = lock(&self.shared.acknowledged);
         let now = Instant::now();
-        told.began = Some(now);
-        told.first = None;
+        acknowledged.began = Some(now);
+        acknowledged.first = None;
         task::spawn(probe(Arc::clone(&self.shared), now));
         now
     }
@@ -124,7 +124,7 @@ impl DrillWriters {
                 let mut waiting = std::pin::pin!(self.shared.first.notified());
                 // Registered before the check, so that no notification is missed in between.
                 waiting.as_mut().enable();
-                if let Some(first) = lock(&self.shared.told).first {
+                if let Some(first) = lock(&self.shared.acknowledged).first {
                     return first.duration_since(began);
                 }
                 waiting.await;
@@ -142,7 +142,7 @@ impl DrillWriters {
                 tracing::warn!(%error, "a writer of the drill has failed");
             }
         }
-        std::mem::take(&mut lock(&self.shared.told).acknowledged)
+        std::mem::take(&mut lock(&self.shared.acknowledged).acknowledged)
     }
 
     /// Deletes the written resources; failed deletes are not repeated.
@@ -201,10 +201,10 @@ impl DrillWritersState {
     }
 
     fn note(&self, name: String, sent: Instant) {
-        let mut told = lock(&self.told);
-        told.acknowledged.push(name);
-        if told.first.is_none() && told.began.is_some_and(|began| sent > began) {
-            told.first = Some(Instant::now());
+        let mut acknowledged = lock(&self.acknowledged);
+        acknowledged.acknowledged.push(name);
+        if acknowledged.first.is_none() && acknowledged.began.is_some_and(|began| sent > began) {
+            acknowledged.first = Some(Instant::now());
             self.first.notify_waiters();
         }
     }
@@ -216,8 +216,8 @@ async fn probe(shared: Arc<DrillWritersState>, began: Instant) {
     for number in 0_usize.. {
         tokio::time::sleep(PROBE_EVERY).await;
         let over = {
-            let told = lock(&shared.told);
-            told.first.is_some() || told.began != Some(began)
+            let acknowledged = lock(&shared.acknowledged);
+            acknowledged.first.is_some() || acknowledged.began != Some(began)
         };
         if over || shared.stop.load(Ordering::Relaxed) {
             return;

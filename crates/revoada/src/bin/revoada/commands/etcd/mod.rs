@@ -101,7 +101,7 @@ async fn serve(
     let mut interrupt = signal(SignalKind::interrupt()).map_err(signals)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(signals)?;
     let asked = stop.clone();
-    let heard = task::spawn(async move {
+    let signal_task = task::spawn(async move {
         let signal = tokio::select! {
             _ = interrupt.recv() => rustix::process::Signal::INT,
             _ = terminate.recv() => rustix::process::Signal::TERM,
@@ -118,7 +118,11 @@ async fn serve(
     });
     let end = start::run(settings, &stop).await?;
     tracing::info!(name = settings.name, "data-dir" = %settings.data_dir.display(), "closed etcd server");
-    let signal = if heard.is_finished() { heard.await.ok() } else { None };
+    let signal = if signal_task.is_finished() {
+        signal_task.await.ok()
+    } else {
+        None
+    };
     Ok((end, signal))
 }
 
@@ -161,12 +165,12 @@ fn version() -> String {
 fn help() -> String {
     let mut text = format!("{USAGE}\nFlags, each with its default:\n");
     for flag in flags::FLAGS {
-        let said = match flag.fate {
+        let treatment = match flag.treatment {
             flags::FlagTreatment::Honoured => String::new(),
             flags::FlagTreatment::Ignored(why) => format!("    ignored: {why}\n"),
             flags::FlagTreatment::Refused(why) => format!("    refused: {why}\n"),
         };
-        text = format!("{text}  --{} '{}'\n{said}", flag.name, flag.default);
+        text = format!("{text}  --{} '{}'\n{treatment}", flag.name, flag.default);
     }
     text
 }

@@ -180,8 +180,8 @@ async fn introduced(
         // The node reports errors in the cluster file when it reads it.
         let genesis = fs::read(MemberIdentity::genesis_path(folder)).ok();
         let genesis = genesis.and_then(|bytes| Genesis::parse_with(&bytes, &own).ok());
-        let founder = genesis.filter(|genesis| genesis.founders().contains_key(&key.id()));
-        us.returned(&pins, key.id(), founder.as_ref());
+        let initial_member = genesis.filter(|genesis| genesis.initial_members().contains_key(&key.id()));
+        us.returned(&pins, key.id(), initial_member.as_ref());
         return Ok(pins);
     }
     let group = settings.group.as_ref().map_err(Clone::clone)?;
@@ -191,7 +191,7 @@ async fn introduced(
         return Ok(meet::join(folder, group, &urls, key, us).await?);
     }
     tracing::info!(
-        founders = group.members.len(),
+        initial_members = group.members.len(),
         "waiting until all initial members have exchanged their keys"
     );
     Ok(meet::founders(folder, group, &urls, key, us).await?)
@@ -285,14 +285,14 @@ async fn options(
 
 /// Returns the address at which others reach this member; waits until its own name resolves.
 async fn address(url: &EtcdUrl) -> SocketAddr {
-    let mut said = false;
+    let mut is_logged = false;
     loop {
         match url.resolve().await {
             Ok(address) => return address,
-            Err(why) if !said => tracing::warn!(why, "waiting until this member's own name resolves"),
+            Err(why) if !is_logged => tracing::warn!(why, "waiting until this member's own name resolves"),
             Err(_) => {}
         }
-        said = true;
+        is_logged = true;
         tokio::time::sleep(LOOKUP_PAUSE).await;
     }
 }

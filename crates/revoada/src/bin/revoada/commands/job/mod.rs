@@ -186,7 +186,7 @@ async fn list(context: &CommandContext, namespaces: &NamespaceFilterArguments) -
 }
 
 /// Prints the result of a change: `fields` beside the job's name, or a sentence.
-fn tell(context: &CommandContext, job: &NamedJob, mut fields: Value, sentence: &str) -> CommandOutcome {
+fn print_result(context: &CommandContext, job: &NamedJob, mut fields: Value, sentence: &str) -> CommandOutcome {
     (fields["name"], fields["namespace"]) = (job.name.as_str().into(), job.namespace.as_str().into());
     context
         .out
@@ -206,7 +206,7 @@ async fn stop(context: &CommandContext, job: &NamedJob, purge: bool, yes: bool) 
             .ok_or_else(|| job.missing())?,
         false => number(&job.call(context, NomadRequest::delete(&["job", &job.name])).await?["JobModifyIndex"]),
     };
-    tell(context, job, json!({"action": action, "revision": revision}), action)
+    print_result(context, job, json!({"action": action, "revision": revision}), action)
 }
 
 /// Returns the name of a group of a job: the given one, or its only one.
@@ -259,7 +259,7 @@ async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> Co
         "action": "scaled", "group": group, "count": count, "revision": answer["JobModifyIndex"],
         "unplaced": placement::reasons_by_group(&failed),
     });
-    tell(context, job, fields, &format!("the group {group} is scaled to {count}"))
+    print_result(context, job, fields, &format!("the group {group} is scaled to {count}"))
 }
 
 async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, alloc: Option<&str>) -> CommandOutcome {
@@ -305,7 +305,7 @@ async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, 
         "restarted {}",
         counted(restarted.len() as u64, "allocation", "allocations")
     );
-    tell(
+    print_result(
         context,
         job,
         json!({"action": "restarted", "allocations": restarted}),
@@ -372,7 +372,7 @@ async fn release_data(context: &CommandContext, arguments: &ReleaseArguments) ->
         true => "there is no such data to give up".to_owned(),
         false => format!("gave up the data of {}; its files stay there", places.join(", ")),
     };
-    tell(
+    print_result(
         context,
         job,
         json!({"action": "released", "released": released}),

@@ -28,7 +28,7 @@ const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(16);
 
 pub async fn run(context: &CommandContext, arguments: &MigrateArguments, endpoints: &str) -> CommandOutcome {
     let shown = arguments.cert.clone().zip(arguments.key.clone());
-    let tls = arguments.speaks_tls().then(|| ClientTls {
+    let tls = arguments.uses_tls().then(|| ClientTls {
         shown: shown.map(|(cert, key)| CertificateFiles { cert, key }),
         trust: arguments.cacert.clone().map_or(ServerTrust::System, ServerTrust::Roots),
         rules: TlsRules::default(),
@@ -104,7 +104,7 @@ async fn migrate(context: &CommandContext, arguments: &MigrateArguments, address
                 backoff.wait().await;
                 reconnects += 1;
                 match connect(context, arguments, addresses).await {
-                    Ok(anew) => sides = anew,
+                    Ok(again) => sides = again,
                     Err(error) if reconnects < RECONNECTS_MAX && error.kind() == ErrorKind::Unavailable => {}
                     Err(error) => return Err(error.hint(GO_ON)),
                 }
@@ -121,17 +121,17 @@ async fn connect(
     addresses: &[EtcdAddress],
 ) -> Result<KeyMigrationSides, CliError> {
     let mut source = source(arguments, addresses).await?;
-    let told = source
+    let response = source
         .count()
         .await
         .map_err(|error| unanswered(arguments, failed(&CopyError::Source(error))))?;
     let destination = etcd_of(context).await?;
-    let copy = EtcdCopy::find(source, destination, told.cluster_id, arguments.overwrite).await;
+    let copy = EtcdCopy::find(source, destination, response.cluster_id, arguments.overwrite).await;
     let mut sides = KeyMigrationSides {
         copy: copy.map_err(|error| failed(&error))?,
         leases: Vec::new(),
-        revision: told.revision,
-        keys: told.count,
+        revision: response.revision,
+        keys: response.count,
     };
     refresh(&mut sides).await?;
     Ok(sides)
@@ -142,13 +142,13 @@ async fn connect(
 async fn refresh(sides: &mut KeyMigrationSides) -> Result<(), CliError> {
     let source = &mut sides.copy.source;
     let refreshed = async {
-        let told = source.count().await?;
-        Ok::<_, EtcdCallError>((source.leases().await?, told))
+        let response = source.count().await?;
+        Ok::<_, EtcdCallError>((source.leases().await?, response))
     };
-    let (leases, told) = refreshed.await.map_err(|error| failed(&CopyError::Source(error)))?;
+    let (leases, response) = refreshed.await.map_err(|error| failed(&CopyError::Source(error)))?;
     sides.copy.set_leases(&leases);
     sides.leases = leases;
-    (sides.revision, sides.keys) = (told.revision, told.count);
+    (sides.revision, sides.keys) = (response.revision, response.count);
     Ok(())
 }
 
@@ -179,7 +179,7 @@ fn unanswered(arguments: &MigrateArguments, error: CliError) -> CliError {
     if error.kind() == ErrorKind::Denied && arguments.login().is_none() {
         return error.hint("it requires a login: --user NAME");
     }
-    if arguments.speaks_tls() || error.kind() != ErrorKind::Unavailable {
+    if arguments.uses_tls() || error.kind() != ErrorKind::Unavailable {
         return error;
     }
     error.hint("if it uses TLS: --cacert FILE, or --tls if this machine trusts its CA")

@@ -174,7 +174,7 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> Comm
 
 impl MigrateArguments {
     /// Returns true if the etcd is reached over TLS, which any flag with a TLS file implies.
-    fn speaks_tls(&self) -> bool {
+    fn uses_tls(&self) -> bool {
         self.tls || self.cacert.is_some() || self.cert.is_some()
     }
 

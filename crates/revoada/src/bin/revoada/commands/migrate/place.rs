@@ -198,7 +198,7 @@ impl<'a> MigrationSide<'a> {
             MigrationPlace::Etcd { members, prefix } => {
                 let (user, password) = password(arguments)?;
                 let text = |path: &PathBuf| path.display().to_string();
-                let scheme = if arguments.speaks_tls() { "https" } else { "http" };
+                let scheme = if arguments.uses_tls() { "https" } else { "http" };
                 let config = BackendConfig::Etcd {
                     endpoints: members
                         .split(',')

@@ -226,18 +226,18 @@ async fn compare(
     })
 }
 
-/// Classifies a difference by the target's answers to a dry run, `said`.
+/// Classifies a difference by the target's answers to a dry run, `dry_run_answers`.
 fn judged(
     found: ResourceDifference,
     there: &ResourcesByAddress,
-    said: &BTreeMap<ResourceRef, ApplyOutcome>,
+    dry_run_answers: &BTreeMap<ResourceRef, ApplyOutcome>,
 ) -> TargetComparison {
     let mut compared = TargetComparison::default();
     let mut met = BTreeSet::new();
     let missing = found.missing.into_iter().map(|reference| (reference, false));
     let different = found.different.into_iter().map(|reference| (reference, true));
     for (reference, is_there) in missing.chain(different) {
-        let list = match said.get(&reference) {
+        let list = match dry_run_answers.get(&reference) {
             Some((placed, ApplyAction::Unchanged)) => {
                 met.insert(placed);
                 continue;
@@ -336,7 +336,7 @@ async fn put(
     } = target.pace();
     let bar = MigrationProgress::new(doing, resources.len() as u64);
     let mut done = 0;
-    let mut told = TargetAnswers::default();
+    let mut answers = TargetAnswers::default();
     for step in 0..=3 {
         let group: Vec<&Resource> = resources
             .iter()
@@ -344,18 +344,18 @@ async fn put(
             .filter(|resource| rank(&resource.reference) == step)
             .collect();
         let batches = stream::iter(group.chunks(size).map(|batch| async move {
-            let told = put_batch(target, batch, dry_run).await?;
-            Ok::<_, CliError>((batch.len(), told))
+            let answers = put_batch(target, batch, dry_run).await?;
+            Ok::<_, CliError>((batch.len(), answers))
         }));
         let mut under_way = batches.buffer_unordered(at_once);
         while let Some((count, some)) = under_way.try_next().await.map_err(|error| error.hint(super::GO_ON))? {
             done += count as u64;
             bar.at(done);
-            told.extend(some);
+            answers.extend(some);
         }
     }
-    told.refused.sort_unstable_by(|a, b| a.reference.cmp(&b.reference));
-    Ok(told)
+    answers.refused.sort_unstable_by(|a, b| a.reference.cmp(&b.reference));
+    Ok(answers)
 }
 
 /// Writes a batch. One that is refused is halved until it is known which of its resources are refused.
@@ -387,9 +387,9 @@ fn put_batch<'a>(
             });
         }
         let (first, second) = batch.split_at(batch.len() / 2);
-        let mut told = put_batch(target, first, dry_run).await?;
-        told.extend(put_batch(target, second, dry_run).await?);
-        Ok(told)
+        let mut answers = put_batch(target, first, dry_run).await?;
+        answers.extend(put_batch(target, second, dry_run).await?);
+        Ok(answers)
     })
 }
 
@@ -539,16 +539,16 @@ mod tests {
         };
         let (_, alike) = resources(&[("A", "alike", "x: 1")]).pop_first().unwrap();
         let there = ResourcesByAddress::from([(placed("alike"), alike)]);
-        let said = [
+        let dry_run_answers = [
             ("alike", ApplyAction::Unchanged),
             ("new", ApplyAction::Created),
             ("theirs", ApplyAction::Updated),
         ];
-        let said = said.map(|(name, action)| {
+        let dry_run_answers = dry_run_answers.map(|(name, action)| {
             let (reference, _) = resources(&[("A", name, "")]).pop_first().unwrap();
             (reference, (placed(name), action))
         });
-        let compared = judged(difference(&wanted, &there), &there, &said.into());
+        let compared = judged(difference(&wanted, &there), &there, &dry_run_answers.into());
         assert_eq!(named("", &compared.new), "  2 : A new, A waits\n");
         assert_eq!(named("", &compared.overwritten), "  1 : A theirs\n");
         assert_eq!((compared.changed, compared.only_there), (Vec::new(), Vec::new()));

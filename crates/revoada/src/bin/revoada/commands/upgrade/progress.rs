@@ -107,7 +107,7 @@ pub fn summary(status: &RolloutStatus) -> String {
 
 /// Remembers what a command has told of a rollout.
 #[derive(Default)]
-pub struct RolloutNarrator {
+pub struct RolloutReporter {
     phase: Option<RolloutPhase>,
     held_up: Option<String>,
     nodes: BTreeMap<String, &'static str>,
@@ -115,7 +115,7 @@ pub struct RolloutNarrator {
     were_up: BTreeSet<String>,
 }
 
-impl RolloutNarrator {
+impl RolloutReporter {
     /// Returns true while untrusted nodes that were up at one of the calls have yet to follow.
     pub fn awaits_untrusted(&mut self, status: &RolloutStatus) -> bool {
         let up = status.nodes.iter().filter(|node| node.alive && node.untrusted);
@@ -125,7 +125,7 @@ impl RolloutNarrator {
     }
 
     /// Returns a line for each change since the last call. The end is left to the summary.
-    pub fn news(&mut self, status: &RolloutStatus) -> Vec<String> {
+    pub fn new_lines(&mut self, status: &RolloutStatus) -> Vec<String> {
         let mut lines = Vec::new();
         for node in &status.nodes {
             let text = state_text(status, node);
@@ -184,26 +184,26 @@ mod tests {
             let states = [RolloutNodeState::Trying { served_ms }, RolloutNodeState::Unknown];
             example(RolloutPhase::Trial, states)
         };
-        let mut narrator = RolloutNarrator::default();
+        let mut reporter = RolloutReporter::default();
         assert_eq!(
-            narrator.news(&trying(0)),
+            reporter.new_lines(&trying(0)),
             ["a tries 0.8.0 first, for 1m", "  a: on trial"]
         );
-        assert!(narrator.news(&trying(500)).is_empty());
+        assert!(reporter.new_lines(&trying(500)).is_empty());
     }
 
     #[test]
     fn an_untrusted_node_is_awaited_after_the_end_if_it_was_up() {
         let done = |state| example(RolloutPhase::Done, [RolloutNodeState::Upgraded, state]);
-        let mut narrator = RolloutNarrator::default();
-        assert!(!narrator.awaits_untrusted(&done(RolloutNodeState::Unknown)));
+        let mut reporter = RolloutReporter::default();
+        assert!(!reporter.awaits_untrusted(&done(RolloutNodeState::Unknown)));
         let mut on_trial = done(RolloutNodeState::Trying { served_ms: 0 });
-        assert!(narrator.awaits_untrusted(&on_trial));
+        assert!(reporter.awaits_untrusted(&on_trial));
         assert!(summary(&on_trial).contains("the untrusted node b has yet to follow"));
         on_trial.nodes[0].has_turn = false;
         assert!(!on_trial.is_unsettled(), "it does not hold up `upgrade finish`");
-        assert!(narrator.awaits_untrusted(&done(RolloutNodeState::Unknown)));
-        assert!(!narrator.awaits_untrusted(&done(RolloutNodeState::Upgraded)));
+        assert!(reporter.awaits_untrusted(&done(RolloutNodeState::Unknown)));
+        assert!(!reporter.awaits_untrusted(&done(RolloutNodeState::Upgraded)));
     }
 
     #[test]

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::VERSION;
-use super::progress::{self, RolloutNarrator};
+use super::progress::{self, RolloutReporter};
 use crate::commands::content::add_file;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -191,18 +191,18 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
         context.out.value(&status, || text.to_owned())?;
         return Ok(CommandExit::Done);
     }
-    let tell = |line: String| {
+    let print_line = |line: String| {
         if !context.out.is_json() {
             note(printable(&line));
         }
     };
-    tell("the rollout continues if you interrupt this command".to_owned());
-    let (mut narrator, mut answered) = (RolloutNarrator::default(), Instant::now());
+    print_line("the rollout continues if you interrupt this command".to_owned());
+    let (mut reporter, mut answered) = (RolloutReporter::default(), Instant::now());
     let outage_max = silence_max(Duration::from_millis(status.trial_ms)) + OUTAGE_MAX;
     let mut ended = None;
     loop {
-        narrator.news(&status).into_iter().for_each(tell);
-        let is_awaiting = narrator.awaits_untrusted(&status);
+        reporter.new_lines(&status).into_iter().for_each(print_line);
+        let is_awaiting = reporter.awaits_untrusted(&status);
         if status.phase.has_ended() {
             // An untrusted node gets as much time as a cluster that does not answer.
             let since: Instant = *ended.get_or_insert_with(Instant::now);
@@ -224,10 +224,10 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
     }
     context.out.value(&status, || progress::summary(&status))?;
     if status.phase == RolloutPhase::Done {
-        tell(format!(
+        print_line(format!(
             "the installed command stays at {VERSION}: only the nodes run the new program"
         ));
-        tell("`revoada upgrade rollback` goes back until you run `revoada upgrade finish`".to_owned());
+        print_line("`revoada upgrade rollback` goes back until you run `revoada upgrade finish`".to_owned());
     }
     let mut trusted = status.nodes.iter().filter(|node| !node.untrusted);
     let has_failure = trusted.any(|node| matches!(node.state, RolloutNodeState::Failed { .. }));

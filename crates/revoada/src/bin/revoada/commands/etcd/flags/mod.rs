@@ -16,7 +16,7 @@ use serde_json::Value;
 
 pub use table::{EtcdFlag, FLAGS, FlagTreatment};
 pub use values::go_duration;
-use values::{integer, truth};
+use values::{integer, parse_bool};
 
 /// The arguments, the environment or the config file cannot be used, or ask for help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -99,7 +99,7 @@ impl EtcdFlagValues {
 
     /// The value of a switch.
     pub fn switch(&self, name: &'static str) -> Result<bool, FlagError> {
-        truth(self.text(name)).ok_or_else(|| self.wrong(name, "parse error"))
+        parse_bool(self.text(name)).ok_or_else(|| self.wrong(name, "parse error"))
     }
 
     /// The value of a flag as a number.
@@ -299,7 +299,7 @@ impl EtcdFlagValues {
             let Some(flag) = find(name).filter(|flag| !same(flag, value)) else {
                 continue;
             };
-            match flag.fate {
+            match flag.treatment {
                 FlagTreatment::Honoured => {}
                 FlagTreatment::Ignored(why) => self.warnings.push(format!("--{name} is ignored: {why}")),
                 FlagTreatment::Refused(why) => {
@@ -325,7 +325,9 @@ fn is_empty(value: &Value) -> bool {
 /// Returns true if a value means the same as the flag's default.
 fn same(flag: &EtcdFlag, value: &str) -> bool {
     let default = flag.default;
-    value == default || (flag.is_switch && truth(value) == truth(default)) || (default.is_empty() && value == "0")
+    value == default
+        || (flag.is_switch && parse_bool(value) == parse_bool(default))
+        || (default.is_empty() && value == "0")
 }
 
 #[cfg(test)]

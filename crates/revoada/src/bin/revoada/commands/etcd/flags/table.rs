@@ -21,7 +21,7 @@ pub struct EtcdFlag {
     /// Its value if it is not set.
     pub default: &'static str,
     /// Its treatment by this program.
-    pub fate: FlagTreatment,
+    pub treatment: FlagTreatment,
 }
 
 impl EtcdFlag {
@@ -33,23 +33,23 @@ impl EtcdFlag {
 
 use FlagTreatment::{Honoured, Ignored, Refused};
 
-const fn text(name: &'static str, default: &'static str, fate: FlagTreatment) -> EtcdFlag {
+const fn text(name: &'static str, default: &'static str, treatment: FlagTreatment) -> EtcdFlag {
     let is_switch = false;
     EtcdFlag {
         name,
         is_switch,
         default,
-        fate,
+        treatment,
     }
 }
 
-const fn switch(name: &'static str, default: &'static str, fate: FlagTreatment) -> EtcdFlag {
+const fn switch(name: &'static str, default: &'static str, treatment: FlagTreatment) -> EtcdFlag {
     let is_switch = true;
     EtcdFlag {
         name,
         is_switch,
         default,
-        fate,
+        treatment,
     }
 }
 
@@ -292,7 +292,7 @@ pub const FLAGS: &[EtcdFlag] = &[
 
 #[cfg(test)]
 mod tests {
-    use super::super::values::truth;
+    use super::super::values::parse_bool;
     use super::*;
 
     #[test]
@@ -301,7 +301,7 @@ mod tests {
         for flag in FLAGS {
             assert_eq!(
                 flag.is_switch,
-                truth(flag.default).is_some() && !flag.default.chars().all(|c| c.is_ascii_digit()),
+                parse_bool(flag.default).is_some() && !flag.default.chars().all(|c| c.is_ascii_digit()),
                 "{}",
                 flag.name
             );

@@ -37,8 +37,8 @@ pub fn check(flag: &EtcdFlag, value: &str) -> Result<(), String> {
                 false => urls.try_for_each(|url| EtcdClientUrl::parse(url).map(drop)),
             }
         }
-        _ if flag.fate == OBSOLETE => Ok(()),
-        _ if flag.is_switch => parsed(truth(value).is_some()),
+        _ if flag.treatment == OBSOLETE => Ok(()),
+        _ if flag.is_switch => parsed(parse_bool(value).is_some()),
         _ if flag.is_duration() => {
             let positive = value.strip_prefix(['-', '+']).unwrap_or(value);
             parsed(go_duration(positive).is_some())
@@ -60,7 +60,7 @@ fn gate(text: &str) -> Result<(), String> {
         .split_once('=')
         .ok_or_else(|| format!("missing bool value for {text}"))?;
     let (feature, value) = (feature.trim(), value.trim());
-    if truth(value).is_none() {
+    if parse_bool(value).is_none() {
         return Err(format!("invalid value of {feature}={value}"));
     }
     match FEATURES.contains(&feature) {
@@ -70,7 +70,7 @@ fn gate(text: &str) -> Result<(), String> {
 }
 
 /// Go's booleans (strconv.ParseBool).
-pub fn truth(text: &str) -> Option<bool> {
+pub fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),

@@ -15,11 +15,11 @@ use revoada_mesh::keyspace::WallClock;
 /// The conditions of one node.
 pub(super) struct ComponentConditions {
     clock_ms: WallClock,
-    told: Mutex<BTreeMap<&'static str, ProgramSeen>>,
+    reported: Mutex<BTreeMap<&'static str, ProgramSeen>>,
     /// Time at which some of them are removed, by the same clock.
     until_ms: Mutex<BTreeMap<&'static str, u64>>,
     /// Time of the first failure of parts that may fail for a moment.
-    away_ms: Mutex<BTreeMap<&'static str, u64>>,
+    failing_since_ms: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 impl ComponentConditions {
@@ -27,9 +27,9 @@ impl ComponentConditions {
     pub fn new(clock_ms: WallClock) -> Self {
         Self {
             clock_ms,
-            told: Mutex::default(),
+            reported: Mutex::default(),
             until_ms: Mutex::default(),
-            away_ms: Mutex::default(),
+            failing_since_ms: Mutex::default(),
         }
     }
 
@@ -42,9 +42,9 @@ impl ComponentConditions {
 
     /// Reports that a part does not work, once that lasts. This is for parts that fail for a moment whenever the leader
     /// or the API servers change.
-    pub fn is_away(&self, part: &'static str, why: &str) {
+    pub fn fails_if_lasting(&self, part: &'static str, why: &str) {
         let now_ms = (self.clock_ms)();
-        let since_ms = *self.away_ms.lock().entry(part).or_insert(now_ms);
+        let since_ms = *self.failing_since_ms.lock().entry(part).or_insert(now_ms);
         if Duration::from_millis(now_ms.saturating_sub(since_ms)) >= limits::PROGRAM_AWAY_MAX {
             self.fails(part, why);
         }
@@ -60,8 +60,8 @@ impl ComponentConditions {
     /// Sets the state of a part and the reason for it. Returns true if that is a change.
     pub fn say(&self, part: &'static str, state: ProgramState, why: &str) -> bool {
         let detail = &why[..why.floor_char_boundary(limits::PROGRAM_DETAIL_BYTES_MAX)];
-        let mut told = self.told.lock();
-        let before = told.get(part);
+        let mut reported = self.reported.lock();
+        let before = reported.get(part);
         if before.is_some_and(|before| before.state == state && before.detail == detail) {
             return false;
         }
@@ -76,14 +76,14 @@ impl ComponentConditions {
             next: String::new(),
             detail: detail.to_owned(),
         };
-        told.insert(part, seen);
+        reported.insert(part, seen);
         true
     }
 
     /// Removes the condition of a part, because the part works.
     pub fn works(&self, part: &str) {
-        self.away_ms.lock().remove(part);
-        self.told.lock().remove(part);
+        self.failing_since_ms.lock().remove(part);
+        self.reported.lock().remove(part);
     }
 
     /// Returns the conditions to list beside these components. A running component reports its own state, so its
@@ -98,7 +98,7 @@ impl ComponentConditions {
             lasts
         });
         let runs = |remark: &&ProgramSeen| programs.iter().any(|seen| seen.name == remark.name);
-        self.told
+        self.reported
             .lock()
             .values()
             .filter(|remark| !runs(remark))
@@ -114,7 +114,7 @@ mod tests {
 
     use super::*;
 
-    fn remarks() -> (ComponentConditions, Arc<AtomicU64>) {
+    fn conditions() -> (ComponentConditions, Arc<AtomicU64>) {
         let clock = Arc::new(AtomicU64::new(7));
         let now = clock.clone();
         (
@@ -125,42 +125,45 @@ mod tests {
 
     #[test]
     fn what_was_mended_is_told_for_a_while() {
-        let (remarks, clock) = remarks();
-        remarks.happened("a", "it was changed");
-        assert_eq!(remarks.beside(&[]).len(), 1);
+        let (conditions, clock) = conditions();
+        conditions.happened("a", "it was changed");
+        assert_eq!(conditions.beside(&[]).len(), 1);
         clock.fetch_add(limits::PROGRAM_STEADY.as_millis() as u64, Ordering::Relaxed);
-        assert_eq!(remarks.beside(&[]), []);
+        assert_eq!(conditions.beside(&[]), []);
     }
 
     #[test]
     fn what_is_away_for_a_moment_is_not_told() {
-        let (remarks, clock) = remarks();
+        let (conditions, clock) = conditions();
         let wait = || clock.fetch_add(limits::PROGRAM_AWAY_MAX.as_millis() as u64 - 1, Ordering::Relaxed);
-        remarks.is_away("a", "there is no leader");
+        conditions.fails_if_lasting("a", "there is no leader");
         wait();
-        remarks.is_away("a", "there is no leader");
-        assert_eq!(remarks.beside(&[]), []);
+        conditions.fails_if_lasting("a", "there is no leader");
+        assert_eq!(conditions.beside(&[]), []);
         wait();
-        remarks.is_away("a", "there is no leader");
-        assert_eq!(remarks.beside(&[]).len(), 1);
-        remarks.works("a");
-        remarks.is_away("a", "there is no leader");
-        assert_eq!(remarks.beside(&[]), []);
+        conditions.fails_if_lasting("a", "there is no leader");
+        assert_eq!(conditions.beside(&[]).len(), 1);
+        conditions.works("a");
+        conditions.fails_if_lasting("a", "there is no leader");
+        assert_eq!(conditions.beside(&[]), []);
     }
 
     #[test]
     fn a_part_is_told_until_it_works_or_runs() {
-        let (remarks, clock) = remarks();
-        remarks.fails("a", "it is taken");
+        let (conditions, clock) = conditions();
+        conditions.fails("a", "it is taken");
         clock.store(8, Ordering::Relaxed);
-        assert!(!remarks.say("a", ProgramState::Failing, "it is taken"));
-        assert!(remarks.say("a", ProgramState::Failing, "it is taken by b"));
-        remarks.say("c", ProgramState::Unused, &"ä".repeat(limits::PROGRAM_DETAIL_BYTES_MAX));
-        let told = remarks.beside(&[]);
-        assert_eq!((told[0].since_ms, told[0].detail.as_str()), (7, "it is taken by b"));
-        assert!(told[1].since_ms == 8 && told[1].detail.len() <= limits::PROGRAM_DETAIL_BYTES_MAX);
-        assert_eq!(remarks.beside(&told[..1]), told[1..]);
-        remarks.works("c");
-        assert_eq!(remarks.beside(&[]), told[..1]);
+        assert!(!conditions.say("a", ProgramState::Failing, "it is taken"));
+        assert!(conditions.say("a", ProgramState::Failing, "it is taken by b"));
+        conditions.say("c", ProgramState::Unused, &"ä".repeat(limits::PROGRAM_DETAIL_BYTES_MAX));
+        let reported = conditions.beside(&[]);
+        assert_eq!(
+            (reported[0].since_ms, reported[0].detail.as_str()),
+            (7, "it is taken by b")
+        );
+        assert!(reported[1].since_ms == 8 && reported[1].detail.len() <= limits::PROGRAM_DETAIL_BYTES_MAX);
+        assert_eq!(conditions.beside(&reported[..1]), reported[1..]);
+        conditions.works("c");
+        assert_eq!(conditions.beside(&[]), reported[..1]);
     }
 }

@@ -11,7 +11,7 @@ const LISTENS: &str = "0A";
 
 /// Returns the process that listens on the port of `address`, as `NAME (pid N)`; none if there is none, or if this user
 /// may not see it. Looks at all processes of the machine, which takes some milliseconds.
-pub fn holder(address: SocketAddr) -> Option<String> {
+pub fn port_owner(address: SocketAddr) -> Option<String> {
     let tables = SOCKETS.map(|table| fs::read_to_string(table).unwrap_or_default());
     let inodes: Vec<u64> = tables
         .iter()
@@ -58,9 +58,9 @@ mod tests {
     fn whoever_listens_is_found_by_the_port() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let holder = super::holder(address).unwrap();
+        let holder = super::port_owner(address).unwrap();
         assert!(holder.ends_with(&format!("(pid {})", std::process::id())), "{holder}");
         drop(listener);
-        assert_eq!(super::holder(address), None);
+        assert_eq!(super::port_owner(address), None);
     }
 }

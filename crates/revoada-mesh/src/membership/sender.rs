@@ -26,12 +26,12 @@ const PAUSE: Duration = Duration::from_millis(200);
 const UNUSED: Duration = Duration::from_secs(60);
 
 /// Sends messages to other nodes; see the module.
-pub struct GossipCourier<R: Runtime> {
+pub struct GossipSender<R: Runtime> {
     transport: Arc<NodeTransport<R>>,
     peers: BTreeMap<SocketAddr, mpsc::Sender<Bytes>>,
 }
 
-impl<R: Runtime> GossipCourier<R> {
+impl<R: Runtime> GossipSender<R> {
     /// Makes a courier without connections.
     pub fn new(transport: Arc<NodeTransport<R>>) -> Self {
         Self {

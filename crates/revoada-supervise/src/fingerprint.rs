@@ -31,7 +31,7 @@ impl FileStamp {
 
 /// Computes the fingerprint of a component from its binary, its arguments, and the contents of the files that it reads
 /// only when it starts. Of a folder, the files directly in it count.
-pub(super) fn edition(found: &FoundBinary, arguments: &[String], reads: &[PathBuf]) -> io::Result<String> {
+pub(super) fn fingerprint(found: &FoundBinary, arguments: &[String], reads: &[PathBuf]) -> io::Result<String> {
     let mut digest = blake3::Hasher::new();
     let stamp = FileStamp::of(&found.file)?;
     digest.update(described(found, stamp, arguments).as_bytes());

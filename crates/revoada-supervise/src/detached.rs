@@ -38,7 +38,7 @@ pub(super) struct DetachedCommand<'a> {
     /// Its arguments.
     pub arguments: &'a [String],
     /// Fingerprint of everything that it is started with, without spaces.
-    pub edition: &'a str,
+    pub fingerprint: &'a str,
     /// Its version, without spaces.
     pub version: &'a str,
     /// Its working directory, in which its process id is stored.
@@ -54,7 +54,7 @@ pub(super) struct DetachedCommand<'a> {
 pub(super) struct DetachedProcess {
     process: AsyncFd<OwnedFd>,
     /// Fingerprint of what it was started with.
-    pub edition: String,
+    pub fingerprint: String,
     /// Its version.
     pub version: String,
 }
@@ -89,13 +89,13 @@ impl DetachedCommand<'_> {
         let pid = pid.ok_or(io::ErrorKind::NotFound)?;
         let started = DetachedProcess {
             process: process::readable(pidfd_open(pid, PidfdFlags::NONBLOCK)?)?,
-            edition: self.edition.to_owned(),
+            fingerprint: self.fingerprint.to_owned(),
             version: self.version.to_owned(),
         };
-        let written = birth(pid).and_then(|birth| {
+        let written = start_time(pid).and_then(|start_time| {
             // It needs no sync: the process does not outlive a power loss either.
             let mut file = DurableFile::create(&note(self.name, self.folder), FileReaders::Everyone)?;
-            writeln!(file, "{pid} {birth} {} {}", self.edition, self.version)?;
+            writeln!(file, "{pid} {start_time} {} {}", self.fingerprint, self.version)?;
             file.commit_without_sync()
         });
         if let Err(error) = written {
@@ -116,7 +116,7 @@ fn note(name: &str, folder: &Path) -> PathBuf {
 pub(super) struct NotedProcess {
     /// Its pidfd.
     pub process: OwnedFd,
-    edition: String,
+    fingerprint: String,
     version: String,
 }
 
@@ -126,15 +126,15 @@ pub(super) fn noted(note: &Path) -> io::Result<Option<NotedProcess>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         noted => noted?,
     };
-    let [pid, birth, edition, version] = noted.split_whitespace().collect::<Vec<_>>()[..] else {
+    let [pid, start_time, fingerprint, version] = noted.split_whitespace().collect::<Vec<_>>()[..] else {
         return Ok(None);
     };
     let of_process = |process| NotedProcess {
         process,
-        edition: edition.to_owned(),
+        fingerprint: fingerprint.to_owned(),
         version: version.to_owned(),
     };
-    Ok(find(pid, birth)?.map(of_process))
+    Ok(find(pid, start_time)?.map(of_process))
 }
 
 /// Finds the process with this id, if it was started at the time `then`.
@@ -150,13 +150,13 @@ fn find(pid: &str, then: &str) -> io::Result<Option<OwnedFd>> {
     };
     // If the process is gone by now, so are its files in /proc. One that has exited keeps them until its parent has
     // waited for it.
-    let lives = birth(pid).is_ok_and(|birth| birth == then) && !has_ended(&found);
+    let lives = start_time(pid).is_ok_and(|start_time| start_time == then) && !has_ended(&found);
     Ok(lives.then_some(found))
 }
 
 /// Returns the start time of a process: the machine's boot, and the clock ticks since (proc(5), `starttime`). Unlike
 /// its name and its arguments, this exists from the fork on, and never changes.
-fn birth(pid: Pid) -> io::Result<String> {
+fn start_time(pid: Pid) -> io::Result<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The name is the second field, in brackets, and may contain anything. `starttime` is the 22nd.
@@ -181,7 +181,7 @@ impl DetachedProcess {
         };
         Ok(Some(Self {
             process: process::readable(noted.process)?,
-            edition: noted.edition,
+            fingerprint: noted.fingerprint,
             version: noted.version,
         }))
     }
@@ -252,7 +252,7 @@ mod tests {
     struct Home {
         folder: tempfile::TempDir,
         arguments: Vec<String>,
-        edition: &'static str,
+        fingerprint: &'static str,
     }
 
     impl Home {
@@ -261,7 +261,7 @@ mod tests {
                 name: "sh",
                 file: Path::new("/bin/sh"),
                 arguments: &self.arguments,
-                edition: self.edition,
+                fingerprint: self.fingerprint,
                 version: "1.2",
                 folder: self.folder.path(),
                 log: Path::new("/dev/null"),
@@ -288,21 +288,21 @@ mod tests {
         let mut home = Home {
             folder,
             arguments: vec!["-c".to_owned(), script],
-            edition: "first",
+            fingerprint: "first",
         };
         drop(home.start().await);
         let first = home.pid();
-        home.edition = "second";
+        home.fingerprint = "second";
         let again = home.start().await;
         assert_eq!(
-            (home.pid(), &*again.edition, &*again.version),
+            (home.pid(), &*again.fingerprint, &*again.version),
             (first.clone(), "first", "1.2")
         );
         again.end().await;
         timeout(SOON, again.ended()).await.expect("the first lives on");
         let other = home.start().await;
         assert_ne!(home.pid(), first);
-        assert_eq!(other.edition, "second");
+        assert_eq!(other.fingerprint, "second");
         other.end().await;
         timeout(SOON, other.ended()).await.expect("the second lives on");
     }
@@ -312,7 +312,7 @@ mod tests {
         let home = Home {
             folder: tempfile::tempdir().unwrap(),
             arguments: vec!["-c".to_owned(), "exit".to_owned()],
-            edition: "0",
+            fingerprint: "0",
         };
         // It has the same name and another start time.
         let mut stranger = Command::new("/bin/sh")
@@ -346,12 +346,12 @@ mod tests {
     fn a_process_has_ended_before_and_after_its_parent_waits_for_it() {
         let mut child = std::process::Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
         let pid = Pid::from_child(&child);
-        let look = |birth: &str| find(&pid.to_string(), birth).unwrap();
-        let birth = birth(pid).unwrap();
-        let process = look(&birth).unwrap();
+        let look = |start_time: &str| find(&pid.to_string(), start_time).unwrap();
+        let start_time = start_time(pid).unwrap();
+        let process = look(&start_time).unwrap();
         child.kill().unwrap();
         rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&process, PollFlags::IN)], None)).unwrap();
-        assert!(look(&birth).is_none());
+        assert!(look(&start_time).is_none());
         child.wait().unwrap();
         assert!(has_ended(&process));
     }
@@ -380,13 +380,13 @@ mod tests {
         let home = Home {
             folder: tempfile::tempdir().unwrap(),
             arguments: vec!["-c".to_owned(), "while :; do sleep 0.01; done".to_owned()],
-            edition: "first",
+            fingerprint: "first",
         };
         let started = home.start().await;
         let noted = home.pid();
         let (pid, _) = noted.split_once(' ').unwrap();
-        let birth = birth(Pid::from_raw(pid.parse().unwrap()).unwrap()).unwrap();
-        assert_eq!(noted, format!("{pid} {birth} first 1.2\n"));
+        let start_time = start_time(Pid::from_raw(pid.parse().unwrap()).unwrap()).unwrap();
+        assert_eq!(noted, format!("{pid} {start_time} first 1.2\n"));
         started.end().await;
     }
 }

@@ -63,26 +63,26 @@ enum NextTimerEvent<R: Runtime> {
 pub(super) async fn run<R: Runtime>(
     raft: Raft<R>,
     me: NodeId,
-    heard: SharedLeaderContact<R>,
+    contact: SharedLeaderContact<R>,
     heartbeat: Duration,
     patience: Duration,
 ) {
-    let mut standing = raft.server_metrics();
+    let mut metrics = raft.server_metrics();
     let mut beats = InstantOf::<R>::now();
     loop {
         let now = InstantOf::<R>::now();
         let due = {
-            let standing = standing.borrow_and_update();
-            let heard = heard.lock();
-            let votes = [&standing.membership_config, &standing.committed_membership_config]
+            let metrics = metrics.borrow_and_update();
+            let contact = contact.lock();
+            let votes = [&metrics.membership_config, &metrics.committed_membership_config]
                 .into_iter()
                 .any(|membership| membership.membership().voter_ids().any(|voter| voter == me));
-            if standing.state == ServerState::Leader {
+            if metrics.state == ServerState::Leader {
                 NextTimerEvent::Heartbeat
             } else if !votes {
                 NextTimerEvent::Never
-            } else if heard.term == Some(standing.vote.leader_id().term) && now < heard.at + patience {
-                NextTimerEvent::Nothing(heard.at + patience)
+            } else if contact.term == Some(metrics.vote.leader_id().term) && now < contact.at + patience {
+                NextTimerEvent::Nothing(contact.at + patience)
             } else {
                 NextTimerEvent::<R>::Election
             }
@@ -103,8 +103,8 @@ pub(super) async fn run<R: Runtime>(
             NextTimerEvent::Never => None,
         };
         let changed = match next {
-            Some(next) => R::timeout_at(next, standing.changed()).await.unwrap_or(Ok(())),
-            None => standing.changed().await,
+            Some(next) => R::timeout_at(next, metrics.changed()).await.unwrap_or(Ok(())),
+            None => metrics.changed().await,
         };
         if changed.is_err() {
             return;

@@ -29,7 +29,7 @@ use tower::ServiceExt as _;
 
 use super::keys::KeysError;
 use super::routes::{self, refused};
-use super::{KubernetesHost, doors, keeper, logs, users};
+use super::{KubernetesHost, keeper, listeners, logs, users};
 use revoada_node::FEATURE_VERBS;
 
 /// Number of the request that forwards a call.
@@ -57,7 +57,7 @@ struct ForwardedResponseHead {
 pub(super) fn for_operators(host: &Arc<KubernetesHost>) -> Router {
     let with_keys = middleware::from_fn_with_state(host.clone(), by_whoever_has_keys);
     let own = logs::routes()
-        .merge(doors::routes())
+        .merge(listeners::routes())
         .merge(users::kubeconfig::routes())
         .with_state(host.clone());
     routes::routes(host.clone()).route_layer(with_keys).merge(own)

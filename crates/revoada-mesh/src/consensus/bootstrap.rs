@@ -27,7 +27,7 @@ impl<R: Runtime> Consensus<R> {
     /// Writes the first membership if this node's log is empty. All initial members pass the same voters, so any number
     /// of them may call this (Raft §4.1 asks for one agreed first configuration).
     pub async fn form(&self, voters: &BTreeSet<NodeId>) -> Result<BootstrapResult, ProposeError> {
-        match self.raft.initialize(self.founders(voters)).await {
+        match self.raft.initialize(self.initial_members(voters)).await {
             Ok(()) => Ok(BootstrapResult::Written),
             Err(RaftError::APIError(InitializeError::NotAllowed(refused))) if refused.last_log_id.is_none() => {
                 Ok(BootstrapResult::Voted)
@@ -45,7 +45,7 @@ impl<R: Runtime> Consensus<R> {
     /// it has voted again meanwhile it writes nothing and waits for that candidate.
     pub async fn form_without_candidate(&self, voters: &BTreeSet<NodeId>) -> Result<BootstrapResult, ProposeError> {
         let vote = self.raft.metrics().borrow_watched().vote;
-        let membership = RaftMembership::new(vec![voters.clone()], self.founders(voters));
+        let membership = RaftMembership::new(vec![voters.clone()], self.initial_members(voters));
         let membership = membership.map_err(|error| ProposeError::Unavailable(ErrorChain(&error).to_string()))?;
         let request = AppendEntriesRequest::<R> {
             vote: Vote {
@@ -63,10 +63,10 @@ impl<R: Runtime> Consensus<R> {
         }
     }
 
-    fn founders(&self, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, RaftMember> {
+    fn initial_members(&self, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, RaftMember> {
         voters
             .iter()
-            .map(|id| (*id, self.member(id, VoterSeat::Founder)))
+            .map(|id| (*id, self.member(id, VoterSeat::InitialMember)))
             .collect()
     }
 }

@@ -49,7 +49,7 @@ pub(super) fn judge(parts: DeclarationParts<'_>) -> Vec<DeclarationFinding> {
     proof.consensus();
     proof.promises();
     proof.not_served();
-    proof.said_twice();
+    proof.duplicates();
     proof.pods_of_a_user();
     proof.texts();
     if let Some(topology) = parts.topology
@@ -261,8 +261,8 @@ impl<'a> DeclarationValidator<'a> {
                 "set strategy.attestation.operatorSignature to true, or remove it here",
             );
         }
-        let (kind, rests_in) = (face.kind(), backend.kind());
-        let lacks = rests_in.lacks(kind);
+        let (kind, backend_kind) = (face.kind(), backend.kind());
+        let lacks = backend_kind.lacks(kind);
         if !lacks.is_empty() && self.read(&["face.kind", "backend.kind"]) {
             let lacks = listed(lacks.iter().map(|need| need.name()));
             // Other backends have the capabilities that these APIs need, but no node serves them there.
@@ -274,7 +274,7 @@ impl<'a> DeclarationValidator<'a> {
             self.say(
                 FindingCode::FaceBackendMismatch,
                 "backend.kind",
-                format!("the API {kind} needs capabilities that the backend {rests_in} lacks: {lacks}"),
+                format!("the API {kind} needs capabilities that the backend {backend_kind} lacks: {lacks}"),
                 format!("use a backend that serves it ({}), or the API pure-raft", listed(fit)),
             );
         }
@@ -282,7 +282,7 @@ impl<'a> DeclarationValidator<'a> {
 
     /// Checks that the API and its backend agree on a setting that both have: otherwise it would be unclear which one
     /// is meant.
-    fn said_twice(&mut self) {
+    fn duplicates(&mut self) {
         let units = |user: &bool| if *user { "true" } else { "false" };
         let (key, of_face, of_backend) = match (&self.parts.face.spec, &self.parts.backend.config) {
             (
@@ -323,7 +323,7 @@ impl<'a> DeclarationValidator<'a> {
                 matches!(self.parts.face.spec, FaceSpec::Systemd { user_units: true }),
             ),
         ];
-        for (path, _) in paths.into_iter().filter(|(_, is_said)| *is_said) {
+        for (path, _) in paths.into_iter().filter(|(_, is_set)| *is_set) {
             self.say(
                 FindingCode::InvalidValue,
                 path,

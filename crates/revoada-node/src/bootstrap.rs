@@ -40,11 +40,11 @@ pub(crate) async fn run<R: Runtime>(
     seeds: Arc<dyn SeedSource>,
     peers: PeerLinks<R>,
     consensus: Consensus<R>,
-    spoke: Arc<Mutex<DirectContacts<R>>>,
+    direct_contacts: Arc<Mutex<DirectContacts<R>>>,
 ) {
     let first_voters = genesis.first_voters();
-    let majority = genesis.founders().len() / 2 + 1;
-    let confirmations_min = confirmations_min(genesis.founders().len());
+    let majority = genesis.initial_members().len() / 2 + 1;
+    let confirmations_min = confirmations_min(genesis.initial_members().len());
     let mut confirmations = BTreeSet::new();
     let patience = Duration::from_millis(limits::FORMATION_PATIENCE_MS);
     let mut few_since = None;
@@ -57,12 +57,12 @@ pub(crate) async fn run<R: Runtime>(
         }
         let (answers, refused) = ask(&seeds.addresses().await, &peers, &mut refusals).await;
         let now = InstantOf::<R>::now();
-        let spoke_now = answers.keys().map(|id| (*id, now));
-        spoke.lock().formed_with.extend(spoke_now);
+        let contacted_now = answers.keys().map(|id| (*id, now));
+        direct_contacts.lock().formed_with.extend(contacted_now);
         let mine = consensus.shown();
         let members = answers
             .iter()
-            .filter(|(id, _)| genesis.founders().contains_key(id) && **id != me);
+            .filter(|(id, _)| genesis.initial_members().contains_key(id) && **id != me);
         // A confirmation is durable on the node that sent it, and is never withdrawn.
         let confirming = members.filter(|(_, hello)| hello.your_first_disk == Some(mine.disk));
         confirmations.extend(confirming.map(|(id, _)| *id));
@@ -70,15 +70,15 @@ pub(crate) async fn run<R: Runtime>(
             few_since.get_or_insert(now);
         }
         let waited = few_since.is_some_and(|since| elapsed::<R>(since) >= patience);
-        if waited && confirmations.len() < confirmations_min && !mine.vouched {
+        if waited && confirmations.len() < confirmations_min && !mine.confirmed {
             tracing::warn!(
                 "bootstrapping the cluster without all of its initial members: until the missing ones have joined, the \
                  others may take the wiped disk of a member for a new one"
             );
         }
-        if !mine.vouched
+        if !mine.confirmed
             && (confirmations.len() >= confirmations_min || waited)
-            && let Err(error) = consensus.vouch().await
+            && let Err(error) = consensus.confirm_disk().await
         {
             tracing::warn!(%error, "cannot store that other members have confirmed this disk");
         }
@@ -87,20 +87,20 @@ pub(crate) async fn run<R: Runtime>(
             // It has no part in bootstrapping, and in a large cluster it never receives a log.
             return;
         }
-        let is_vouched = consensus.shown().vouched;
-        let mut lacks = match (is_vouched, formed) {
-            (false, _) => BootstrapObstacle::Vouchers,
+        let is_confirmed = consensus.shown().confirmed;
+        let mut lacks = match (is_confirmed, formed) {
+            (false, _) => BootstrapObstacle::Confirmations,
             (true, false) => BootstrapObstacle::Founders,
             (true, true) => BootstrapObstacle::Leader,
         };
         let blank = answers
             .iter()
-            .filter(|(id, _)| genesis.founders().contains_key(id) && **id != me)
+            .filter(|(id, _)| genesis.initial_members().contains_key(id) && **id != me)
             .count()
             + 1;
         let ready = |id: &&NodeId| match **id == me {
-            true => is_vouched,
-            false => answers.get(*id).is_some_and(|hello| hello.shown.vouched),
+            true => is_confirmed,
+            false => answers.get(*id).is_some_and(|hello| hello.shown.confirmed),
         };
         let ready_voters = first_voters.iter().filter(ready).count();
         if formed {
@@ -134,7 +134,7 @@ pub(crate) async fn run<R: Runtime>(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BootstrapObstacle {
     /// More members that confirm its disk.
-    Vouchers,
+    Confirmations,
     /// More members that are ready to bootstrap.
     Founders,
     /// A message from the leader; this node has done its part.
@@ -146,34 +146,34 @@ enum BootstrapObstacle {
 /// decide how fast it grows, and up to which limit.
 struct BootstrapPause {
     last: Duration,
-    heard: BTreeMap<NodeId, (bool, PresentedDisk, Option<DiskId>)>,
+    last_answers: BTreeMap<NodeId, (bool, PresentedDisk, Option<DiskId>)>,
 }
 
 impl BootstrapPause {
     const fn new() -> Self {
         Self {
             last: Duration::from_millis(limits::FORMATION_PAUSE_MS),
-            heard: BTreeMap::new(),
+            last_answers: BTreeMap::new(),
         }
     }
 
     /// Returns the pause after an attempt with these answers.
     fn behind(&mut self, answers: &BTreeMap<NodeId, Hello>, lacks: BootstrapObstacle, refused: bool) -> Duration {
         let longest = Duration::from_millis(match lacks {
-            BootstrapObstacle::Vouchers => limits::FORMATION_UNVOUCHED_PAUSE_MS_MAX,
+            BootstrapObstacle::Confirmations => limits::FORMATION_UNVOUCHED_PAUSE_MS_MAX,
             BootstrapObstacle::Founders | BootstrapObstacle::Leader => limits::FORMATION_PAUSE_MS_MAX,
         });
-        let heard = answers
+        let last_answers = answers
             .iter()
             .map(|(id, hello)| (*id, (hello.formed, hello.shown, hello.your_first_disk)))
             .collect();
-        let is_news = std::mem::replace(&mut self.heard, heard) != self.heard;
+        let has_changed = std::mem::replace(&mut self.last_answers, last_answers) != self.last_answers;
         self.last = if refused {
             // A node that refuses this one does not change its mind soon, and logs each attempt.
             (self.last * 2).min(Duration::from_millis(limits::FORMATION_REFUSED_PAUSE_MS_MAX))
         } else if lacks == BootstrapObstacle::Leader {
             longest
-        } else if is_news {
+        } else if has_changed {
             Duration::from_millis(limits::FORMATION_PAUSE_MS)
         } else {
             // A late member is noticed after at most a quarter more than the time that it took.

@@ -22,7 +22,7 @@ use crate::untrusted::answer_standing;
 /// consensus the transport, so the desk must not keep consensus.
 pub(crate) fn open<R: Runtime>(driver: &Arc<Driver<R>>, transport: &Arc<NodeTransport<R>>) {
     let (weak_driver, weak_transport) = (Arc::downgrade(driver), Arc::downgrade(transport));
-    transport.open_desk(Arc::new(move |request| {
+    transport.set_join_handler(Arc::new(move |request| {
         Box::pin(answer(weak_driver.clone(), weak_transport.clone(), request))
     }));
 }

@@ -1,7 +1,7 @@
 use revoada_core::genesis::Genesis;
 
 fn forget(genesis: &mut Genesis) {
-    genesis.founders.clear();
+    genesis.initial_members.clear();
 }
 
 fn main() {}

@@ -91,10 +91,10 @@ pub(super) async fn open<T>(host: &KubernetesHost, part: &'static str, attempt: 
     loop {
         match attempt() {
             Ok(opened) => {
-                host.remarks.works(part);
+                host.conditions.works(part);
                 return opened;
             }
-            Err(why) => host.remarks.fails(part, &why),
+            Err(why) => host.conditions.fails(part, &why),
         }
         tokio::time::sleep(retry.failed()).await;
     }
@@ -119,7 +119,7 @@ fn bind_api(address: SocketAddr) -> Result<TcpListener, String> {
     let bound = proxy::bind_shared(address);
     bound.map_err(|error| match error.kind() {
         io::ErrorKind::AddrInUse => {
-            let holder = revoada_supervise::holder(address).unwrap_or_else(|| "another program".to_owned());
+            let holder = revoada_supervise::port_owner(address).unwrap_or_else(|| "another program".to_owned());
             format!(
                 "{holder} uses {address}, the local address of the Kubernetes API: stop it, or set another \
                  kubernetes.address in this node's configuration"
