@@ -2,6 +2,7 @@
 //! to the leader.
 
 mod audit;
+mod chain;
 mod declaring;
 mod events;
 mod finish_upgrade;
@@ -17,13 +18,13 @@ mod role_request;
 mod status;
 mod untrusted;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use revoada_attest::{NodeId, TrustedKeys};
+use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_core::policy::{OperatorRequest, OperatorRequestKind, OperatorRequestRefused, survives, voters_declared};
@@ -32,14 +33,14 @@ use revoada_core::{Digest, FeatureLevel, Role, machine::ReplicatedState as Machi
 use revoada_mesh::consensus::peers::PeerLinks;
 use revoada_mesh::consensus::{EXTRA_VERBS, ExtraRequestHandler, ProposeError};
 use revoada_mesh::membership::NodeFacts;
-use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, Tokio, changed, elapsed};
+use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, Tokio, elapsed};
 use revoada_mesh::transport::NodeProtocol;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use revoada_store::admin::untrusted::{RevokedWithNodes, TrustedNode};
 use revoada_store::admin::{
     AdminError, ChainHead, ClusterEvents, ClusterStatus, ClusterSummary, ContactedNode, GrantedRoleRequest,
-    HealthReport, HistoryItem, NodeStatus, QuorumState, Redundancy, RoleRequest, TransitionHistory, UpgradeFinished,
+    HealthReport, NodeStatus, QuorumState, Redundancy, RoleRequest, TransitionHistory, UpgradeFinished,
 };
 use revoada_store::audit::{AuditPage, AuditQuery};
 use revoada_store::{ClusterAdmin, GroupChangeError, HealthCheck, OutcomeUnknown, StoreBackend, Unavailable};
@@ -588,32 +589,8 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     }
 
     async fn history(&self) -> Result<TransitionHistory, AdminError> {
-        self.catch_up().await;
-        let items = self.driver.consensus.read(|state| {
-            let items = state.chain().iter().map(|sealed| {
-                let body = &sealed.block.body;
-                let time = std::time::UNIX_EPOCH + Duration::from_millis(body.time_ms);
-                HistoryItem {
-                    index: body.index,
-                    time: humantime::format_rfc3339_millis(time).to_string(),
-                    node: body.transition.name.clone(),
-                    id: body.transition.node,
-                    transition: body.transition.kind,
-                    from: body.transition.from,
-                    to: body.transition.to,
-                    reason: body.transition.reason.clone(),
-                    proposed_by: self.name_of(state, &body.proposer),
-                    witnesses: sealed
-                        .witnesses
-                        .iter()
-                        .map(|witness| self.name_of(state, &witness.node))
-                        .collect(),
-                    digest: sealed.block.digest(),
-                }
-            });
-            items.collect()
-        });
-        Ok(TransitionHistory { items })
+        self.require_data().await?;
+        Ok(self.transitions())
     }
 
     async fn events(&self) -> Result<ClusterEvents, AdminError> {
@@ -621,57 +598,17 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     }
 
     async fn chain_export(&self) -> Result<Vec<u8>, AdminError> {
-        self.catch_up().await;
-        // Other nodes co-sign new blocks within moments. An export before that would contain blocks without witnesses.
-        let mut applied = self.driver.consensus.applied();
-        let signed = async {
-            while self.driver.consensus.read(|state| state.chain().unwitnessed().count()) > 0 {
-                if !changed::<R, _>(&mut applied).await {
-                    return;
-                }
-            }
-        };
-        let limit = Duration::from_millis(limits::WITNESS_MS_MAX);
-        if R::timeout(limit, signed).await.is_err() {
-            tracing::debug!("exporting a chain whose newest blocks are not co-signed yet");
-        }
-        let chain = self.driver.consensus.read(|state| state.chain().clone());
-        Ok(chain.export())
+        self.require_data().await?;
+        Ok(self.witnessed_chain().await)
     }
 
     async fn chain_heads(&self) -> Result<Vec<ChainHead>, AdminError> {
-        let (len, head) = self
-            .driver
-            .consensus
-            .read(|state| (state.chain().len(), state.chain().head()));
-        let mine = ChainHead {
-            node: self.name.clone(),
-            id: self.driver.me,
-            index: len.checked_sub(1),
-            head: (len > 0).then_some(head),
-        };
-        let view = self.driver.view.borrow().clone();
-        let others = view.iter().map(|(id, peer)| ChainHead {
-            node: peer.facts.name.clone(),
-            id: *id,
-            index: peer.facts.blocks.checked_sub(1),
-            head: (peer.facts.blocks > 0).then_some(peer.facts.head),
-        });
-        let heads: BTreeMap<String, ChainHead> = others.chain([mine]).map(|head| (head.node.clone(), head)).collect();
-        Ok(heads.into_values().collect())
+        Ok(self.heads())
     }
 
     async fn trust(&self) -> Result<String, AdminError> {
-        let mut trust = TrustedKeys::of_cluster(self.driver.genesis.digest());
-        for (id, initial) in self.driver.genesis.initial_members() {
-            trust.insert(*id, &initial.name);
-        }
-        self.driver.consensus.read(|state| {
-            for (id, record) in &state.roles().nodes {
-                trust.insert(*id, &record.name);
-            }
-        });
-        Ok(trust.to_string())
+        self.require_data().await?;
+        Ok(self.trusted_keys().to_string())
     }
 
     async fn role_wish(&self, node: &str, wish: RoleRequest, wait: bool) -> Result<GrantedRoleRequest, AdminError> {
@@ -739,7 +676,7 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     }
 
     async fn join_permits(&self) -> Result<JoinPermitList, AdminError> {
-        self.catch_up().await;
+        self.require_data().await?;
         let now_ms = (self.driver.clock_ms)();
         Ok(self.driver.consensus.read(|state| admit::list(state, now_ms)))
     }

@@ -183,10 +183,11 @@ impl<R: Runtime> ReadConfirmer<R> {
         let mut retry = LeaderBackoff::new(&self.raft);
         loop {
             retry.attempt();
-            let (leader, runs) = {
+            let (leader, runs, has_log) = {
                 let metrics = self.raft.metrics();
                 let metrics = metrics.borrow_watched();
-                (metrics.current_leader, metrics.running_state.is_ok())
+                let has_log = metrics.membership_config.membership().voter_ids().next().is_some();
+                (metrics.current_leader, metrics.running_state.is_ok(), has_log)
             };
             if !runs {
                 return Err(LinearizableReadError::Unavailable(
@@ -199,6 +200,11 @@ impl<R: Runtime> ReadConfirmer<R> {
                         .await
                 }
                 Some(leader) => self.ask(leader).await,
+                // This node would know no leader even if there were one.
+                None if !has_log => Err(LinearizableReadError::Unavailable(
+                    "this node holds no data: only the voters and standbys of a bootstrapped cluster serve reads"
+                        .to_owned(),
+                )),
                 None => Err(LinearizableReadError::Unavailable(
                     "there is no leader: a majority of the voters may be unreachable".to_owned(),
                 )),

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use revoada_attest::NodeId;
+use revoada_core::declaration::BackendKind;
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::{ClusterStatus, ClusterSummary, HealthReport, NodeProblem, NodeStatus, QuorumState};
-use revoada_store::{HealthCheck, KeyspaceRoom};
+use revoada_store::{BackendHealth, HealthCheck, KeyspaceRoom};
 
 use super::NodeAdmin;
 use crate::features::ComponentApi;
@@ -40,16 +41,34 @@ impl<R: Runtime> NodeAdmin<R> {
         self.features.iter().find_map(|feature| feature.api())
     }
 
+    /// Checks the backend. A node without a replica cannot read from Raft, which is no fault of the node or the cluster.
+    async fn backend_health(&self, status: &ClusterStatus) -> BackendHealth {
+        let is_replicated = self.driver.declaration().backend().kind() == BackendKind::Openraft;
+        if !(is_replicated && self.holds_no_data(status)) {
+            return self.store.health().await;
+        }
+        BackendHealth {
+            checks: vec![HealthCheck {
+                name: "replica".to_owned(),
+                ok: true,
+                detail: "this node holds no data: voters and standbys serve reads".to_owned(),
+            }],
+            resource_count: 0,
+            subscriber_count: 0,
+            freshness_ms: u64::try_from(self.driver.consensus.leader_silence().as_millis()).unwrap_or(u64::MAX),
+        }
+    }
+
     /// Builds the health report of a cluster with this status.
     pub(super) async fn report(&self, status: ClusterStatus) -> HealthReport {
+        let backend = self.backend_health(&status).await;
         let ClusterStatus {
             nodes,
             cluster,
             warnings,
             ..
         } = status;
-        let backend = self.store.health().await;
-        let mut checks = vec![formed(&cluster), redundancy(&cluster), there(&nodes)];
+        let mut checks = vec![quorum_state(&cluster), redundancy(&cluster), liveness(&nodes)];
         checks.extend(nodes.iter().flat_map(problems));
         checks.extend(nodes.iter().filter_map(declaration));
         if warnings.iter().all(|warning| warning.name != CLOCKS) {
@@ -134,7 +153,7 @@ fn wrong(name: &str, detail: String) -> HealthCheck {
     }
 }
 
-fn formed(cluster: &ClusterSummary) -> HealthCheck {
+fn quorum_state(cluster: &ClusterSummary) -> HealthCheck {
     HealthCheck {
         name: "state".to_owned(),
         ok: cluster.state == QuorumState::Formed,
@@ -160,7 +179,7 @@ fn redundancy(cluster: &ClusterSummary) -> HealthCheck {
     }
 }
 
-fn there(nodes: &[NodeStatus]) -> HealthCheck {
+fn liveness(nodes: &[NodeStatus]) -> HealthCheck {
     let named = |membership: MemberLiveness| {
         let nodes = nodes.iter().filter(move |node| node.membership == membership);
         nodes.map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ")

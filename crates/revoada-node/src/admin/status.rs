@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use revoada_core::limits;
+use revoada_mesh::consensus::LinearizableReadError;
 use revoada_mesh::runtime::Runtime;
+use revoada_store::Unavailable;
 use revoada_store::admin::{ClusterStatus, QuorumState};
 
 use super::problems::silent_voters;
@@ -43,12 +45,29 @@ impl<R: Runtime> NodeAdmin<R> {
     }
 
     /// Waits briefly until this node has applied what is committed, so that a restarted node does not answer with old
-    /// data. Without a quorum it answers with what it has.
-    pub(super) async fn catch_up(&self) {
+    /// data. Returns false if it has not.
+    pub(super) async fn catch_up(&self) -> bool {
         let limit = Duration::from_millis(limits::STATUS_MS_MAX);
-        match R::timeout(limit, self.driver.consensus.newest()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) | Err(_) => tracing::debug!("answering from what this node has: there may be no quorum"),
+        matches!(R::timeout(limit, self.driver.consensus.newest()).await, Ok(Ok(())))
+    }
+
+    /// Catches up before a read of the replicated state. Without a quorum, the node answers with what it has.
+    ///
+    /// # Errors
+    /// The cluster works, but this node does not replicate, so its state is empty or outdated.
+    pub(super) async fn require_data(&self) -> Result<(), Unavailable> {
+        if self.catch_up().await {
+            return Ok(());
         }
+        match self.status_of_leader().await {
+            Some(status) if self.holds_no_data(&status) => Err(Unavailable::new(LinearizableReadError::LeftOut)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns true if the cluster has a quorum, and this node is neither a voter nor a standby.
+    pub(super) fn holds_no_data(&self, status: &ClusterStatus) -> bool {
+        let mine = status.nodes.iter().find(|node| node.id == self.driver.me);
+        status.cluster.state == QuorumState::Formed && mine.is_some_and(|node| !node.voter && !node.learner)
     }
 }

@@ -7,7 +7,7 @@
 
 mod access;
 mod backpressure;
-mod births;
+mod bootstrap;
 mod bridges;
 mod clocks;
 mod content;
@@ -32,8 +32,8 @@ mod pauses;
 mod ports;
 mod recovery;
 mod released;
+mod role_requests;
 mod soak;
 mod strangers;
 mod support;
 mod web;
-mod wishes;

@@ -139,7 +139,7 @@ async fn without_a_leader_writes_and_reads_are_unavailable_after_a_while() {
         "{refused:?}"
     );
     let refused = node.newest().await.unwrap_err();
-    assert!(refused.to_string().contains("no leader"), "{refused}");
+    assert!(refused.to_string().contains("bootstrapped cluster"), "{refused}");
     tokio::time::resume();
     node.stop().await;
 }

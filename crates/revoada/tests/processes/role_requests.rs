@@ -2,9 +2,9 @@
 
 use revoada::core::error::ErrorKind;
 use revoada::core::roles::NodeState;
-use revoada::store::admin::RoleRequest;
+use revoada::store::admin::{ClusterStatus, RoleRequest};
 
-use crate::support::{PATIENCE, TestCluster};
+use crate::support::{PATIENCE, TestCluster, until};
 
 #[tokio::test]
 async fn a_change_that_is_waited_for_is_over_when_it_is_answered() {
@@ -34,6 +34,47 @@ async fn a_change_that_is_waited_for_is_over_when_it_is_answered() {
             "{status:?}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_node_without_a_replica_is_healthy_and_refuses_reads_of_the_history() {
+    let cluster = TestCluster::start_steady("cluster-3m-nw", 6).await;
+    let has_standbys = |status: &ClusterStatus| {
+        let standbys = status.nodes.iter().filter(|node| node.learner).count();
+        (status.cluster.redundancy.voters_caught_up, standbys) == (3, 2)
+    };
+    let (leader, status) = cluster.seen("two workers are standbys", PATIENCE, has_standbys).await;
+    let find = |is_standby: bool| {
+        let mut workers = status.nodes.iter().filter(|node| !node.voter);
+        cluster.index_of(&workers.find(|node| node.learner == is_standby).unwrap().name)
+    };
+    // One has never had the log, and the other has an old one.
+    let (worker, drained) = (find(false), find(true));
+    let check = async |node: usize| {
+        let client = cluster.nodes[node].client();
+        until("the node is healthy without a replica", PATIENCE, async || {
+            let health = client.health().await.map_err(|error| error.to_string())?;
+            let has_no_replica = health.checks.iter().any(|check| check.name == "replica");
+            (health.healthy && has_no_replica)
+                .then_some(())
+                .ok_or(format!("{health:?}"))
+        })
+        .await;
+        for refusal in [
+            client.history().await.unwrap_err(),
+            client.chain_export().await.unwrap_err(),
+            client.chain_trust().await.unwrap_err(),
+            client.join_permits().await.unwrap_err(),
+            cluster.content(node, "any", false).await.unwrap_err(),
+        ] {
+            assert_eq!(refusal.kind(), ErrorKind::Unavailable, "{refusal}");
+            assert!(refusal.to_string().contains("standby"), "{refusal}");
+        }
+    };
+    check(worker).await;
+    let (client, name) = (cluster.nodes[leader].client(), cluster.nodes[drained].name());
+    client.request_role(name, RoleRequest::Drain, true).await.unwrap();
+    check(drained).await;
 }
 
 #[tokio::test]
