@@ -17,8 +17,7 @@ use serde_json::json;
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::printable;
-use crate::output::{OutputFormat, TextTable, counted, note};
+use crate::output::{OutputFormat, TextTable, counted, note, printable, shell_word};
 
 /// Adds, lists and removes users
 #[derive(Debug, Args)]
@@ -186,21 +185,10 @@ fn login_command(info: &LoginInfo) -> Result<String, &'static str> {
     }
     Ok(format!(
         "revoada login {} --cluster {} --ca-sha256 {}",
-        shell_word(url),
+        shell_word(&printable(url)),
         info.cluster,
-        shell_word(&info.ca_sha256)
+        shell_word(&printable(&info.ca_sha256))
     ))
-}
-
-/// Quotes a word unless every shell takes it as it is. The brackets of an IPv6 address are a pattern to zsh.
-fn shell_word(word: &str) -> String {
-    match word
-        .chars()
-        .all(|letter| letter.is_ascii_alphanumeric() || ":/.-_".contains(letter))
-    {
-        true => word.to_owned(),
-        false => format!("'{}'", printable(word).replace('\'', r"'\''")),
-    }
 }
 
 async fn remove(

@@ -6,10 +6,10 @@ use revoada_core::error::ErrorKind;
 use revoada_core::jobs::DEFAULT_NAMESPACE;
 use serde_json::Value;
 
-use super::environment::shell_word;
 use super::runners::WorkRunners;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
+use crate::output::shell_word;
 
 /// The kind under which jobs appear among resources.
 pub const KIND: &str = "Job";

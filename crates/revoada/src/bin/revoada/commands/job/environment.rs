@@ -21,7 +21,7 @@ use crate::local::machine::MachineFolders;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::LocalClusterRecord;
 use crate::logins::read_token;
-use crate::output::note;
+use crate::output::{note, shell_word};
 
 /// Time limit for the agents of nodes that run to register.
 const READY_LIMIT: Duration = Duration::from_secs(30);
@@ -100,14 +100,6 @@ pub struct WithNomadEnvironment<'a, T> {
     /// The variables.
     #[serde(flatten)]
     pub environment: Option<&'a NomadEnvironment>,
-}
-
-/// Quotes a text for a shell, if it needs that.
-pub fn shell_word(text: &str) -> String {
-    match text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c)) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', "'\\''")),
-    }
 }
 
 /// Waits until the nodes with these names take work. The cluster runs without them, so a late one only causes a warning.
