@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
 use std::time::Duration;
 
 use revoada::core::TransitionKind;
+use revoada::node::config::NodeConfig;
 use revoada::store::admin::HistoryItem;
 use revoada_mesh::failpoints::Point;
 use revoada_mesh::identity;
@@ -53,8 +55,16 @@ async fn a_cluster_grows_by_one_command_on_each_machine_and_shrinks_again() {
     .await;
     let told = first.refuses(&["status"], "");
     assert!(told.contains("was removed from its cluster"), "{told}");
-    assert_eq!(first.does(&["join"], &second.token(&[])), "joined as node-1\n");
+    let hinted = format!("`revoada join --dir {}`", first.folder.display());
+    assert!(told.contains(&hinted), "{told}");
+    // As the hint has it, without addresses: the machine keeps its own.
+    assert_eq!(
+        first.does(&["-o", "table", "join"], &second.token(&[])),
+        "joined as node-1\n"
+    );
     first.sees(&["node-1", "node-2", "third"]).await;
+    let config = NodeConfig::load(&first.folder.join("node.yaml")).unwrap();
+    assert_eq!((config.listen, config.http.unwrap().listen), (first.listen, first.http));
     let kept = first.does(&["get", "ConfigMap", "fact"], "");
     assert!(kept.contains("kept"), "{kept}");
 }
@@ -72,6 +82,29 @@ async fn a_machine_joins_twenty_times_under_one_name_and_leaves_nothing() {
     assert_eq!(status.cluster.redundancy.voters, 1);
     let members: Value = serde_json::from_str(&first.does(&["health", "-o", "json"], "")).unwrap();
     assert_eq!(members["healthy"], true, "{members}");
+}
+
+#[test]
+fn a_new_node_does_not_silently_take_over_files_in_its_folder() {
+    let site = Site::new();
+    let machine = site.machine("project");
+    let (log, token) = (machine.folder.join("log"), machine.folder.join("token"));
+    fs::create_dir_all(&log).unwrap();
+    for command in ["init", "join"] {
+        let refusal = machine.refuses(&[command], "");
+        assert!(refusal.contains(&format!("{}\n", log.display())), "{refusal}");
+    }
+    fs::remove_dir(&log).unwrap();
+
+    fs::write(&token, "secret").unwrap();
+    fs::set_permissions(&token, fs::Permissions::from_mode(0o644)).unwrap();
+    let output = machine.run(&["init"], "");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && stderr.contains("becomes the token"),
+        "{stderr}"
+    );
+    assert_eq!(fs::metadata(&token).unwrap().permissions().mode() & 0o777, 0o600);
 }
 
 #[tokio::test]

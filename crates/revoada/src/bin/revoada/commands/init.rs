@@ -58,6 +58,19 @@ impl MachineArguments {
         self.listen.unwrap_or_else(|| SocketAddr::new(all, NODE_PORT))
     }
 
+    /// Returns these arguments, with the addresses and the place of a former node of the machine as their defaults.
+    pub fn or_those_of(&self, former: &NodeConfig) -> Self {
+        // The other addresses belong to the one on which that node listened.
+        let unmoved = Some(former).filter(|_| self.listen.is_none_or(|listen| listen == former.listen));
+        Self {
+            listen: self.listen.or(Some(former.listen)),
+            advertise: self.advertise.or_else(|| unmoved?.advertise),
+            http: self.http.or_else(|| Some(unmoved?.http.as_ref()?.listen)),
+            zone: self.zone.clone().or_else(|| former.zone.clone()),
+            rack: self.rack.clone().or_else(|| former.rack.clone()),
+        }
+    }
+
     /// Sets what the command names in a configuration that exists.
     pub fn adjust(&self, config: &mut NodeConfig) {
         config.listen = self.listen.unwrap_or(config.listen);
@@ -146,9 +159,11 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     let folders = context.machine()?;
     if folders.has_node() {
         let message = format!("this machine has a node already: {}", folders.config().display());
-        return Err(CliError::new(ErrorKind::AlreadyExists, message)
-            .hint("`revoada status` shows its cluster; `revoada leave` removes the machine from it"));
+        let (status, leave) = (folders.command("status"), folders.command("leave"));
+        let hint = format!("`{status}` shows its cluster; `{leave}` removes the machine from it");
+        return Err(CliError::new(ErrorKind::AlreadyExists, message).hint(hint));
     }
+    folders.must_be_unused()?;
     let declaration = declaration(arguments)?;
     let mut config = arguments.machine.config(&folders, FIRST_NODE);
     if declaration.face().kind() == FaceKind::Nomad && !ports::is_free(JobsConfig::USUAL_ADDRESS) {
@@ -163,6 +178,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     }
     ports::check_machine(&config)?;
     folders.create()?;
+    adopt_token(&folders)?;
     let key = load_or_create(&folders.key(), random_bytes)
         .map_err(|error| CliError::because(ErrorKind::Invalid, "the key of the node cannot be used", &error))?;
     let mut member = InitialMember::named(FIRST_NODE);
@@ -205,6 +221,21 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
         )
     })?;
     Ok(CommandExit::Done)
+}
+
+/// Warns that an existing file becomes the token of the user `operator`, and closes it to other users.
+fn adopt_token(folders: &MachineFolders) -> Result<(), CliError> {
+    let path = folders.token();
+    // With a key, an interrupted `init` has written the token.
+    if !path.exists() || folders.key().exists() {
+        return Ok(());
+    }
+    note(format!(
+        "warning: the existing {} becomes the token of the user operator, an administrator",
+        path.display()
+    ));
+    let token = std::fs::read_to_string(&path).map_err(|error| CliError::unreadable(&path, &error))?;
+    folders.write(&path, &token, FileReaders::Owner)
 }
 
 /// Says how to start a node that systemd does not run.

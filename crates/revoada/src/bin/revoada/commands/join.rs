@@ -56,6 +56,7 @@ pub struct JoinArguments {
 pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> CommandOutcome {
     let folders = context.machine()?;
     let contacts = contacts(&arguments.to).await?;
+    folders.must_be_unused()?;
     let mut former = folders.node()?;
     let (mut input, mut token) = TokenInput::open().await?;
     let remains = former.as_ref().map(|config| folders.remains(config)).transpose()?;
@@ -64,7 +65,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
         && remains == Some(NodeRemains::All)
     {
         if !folders.was_removed() {
-            must_be_of(token.as_ref(), config)?;
+            must_be_of(token.as_ref(), &folders, config)?;
             let config = adjust(&folders, &arguments.machine, config).await?;
             if let Some(outcome) = resume(context, &folders, &config, &contacts).await? {
                 return Ok(outcome);
@@ -88,9 +89,13 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     if let Some(config) = &former {
         folders.stop().await?;
         if was_removed {
-            note("this machine was removed from its former cluster: it gets a new key");
+            let next = arguments.machine.or_those_of(config).config(&folders, "");
+            note(format!(
+                "this machine was removed from its former cluster: it gets a new key, and listens on {}",
+                next.listen
+            ));
             folders.delete()?;
-            former = None;
+            former = Some(next);
         } else if remains == Some(NodeRemains::NoData) {
             note(format!("the data of {} is lost: this machine joins again", config.name));
         } else {
@@ -176,9 +181,8 @@ async fn ask(
     if let Some(member) = reached {
         let cluster = cluster_of(joined.genesis.as_bytes())?;
         note(format!(
-            "{}: reached {}; {} reaches this machine at {}",
+            "{}: connected to {}, which reaches this machine at {}",
             cluster.declaration().name(),
-            member.ip(),
             member.ip(),
             joined.address
         ));
@@ -196,7 +200,7 @@ fn read_cluster(config: &NodeConfig) -> Result<Genesis, CliError> {
 }
 
 /// Refuses a token of another cluster than this machine's.
-fn must_be_of(token: Option<&JoinToken>, config: &NodeConfig) -> Result<(), CliError> {
+fn must_be_of(token: Option<&JoinToken>, folders: &MachineFolders, config: &NodeConfig) -> Result<(), CliError> {
     let cluster = read_cluster(config)?;
     if token.is_none_or(|token| token.cluster == cluster.digest()) {
         return Ok(());
@@ -206,7 +210,8 @@ fn must_be_of(token: Option<&JoinToken>, config: &NodeConfig) -> Result<(), CliE
         config.name,
         cluster.declaration().name()
     );
-    Err(CliError::new(ErrorKind::Conflict, message).hint("`revoada leave` removes the machine from its cluster"))
+    let hint = format!("`{}` removes the machine from its cluster", folders.command("leave"));
+    Err(CliError::new(ErrorKind::Conflict, message).hint(hint))
 }
 
 /// Changes the configuration of a machine that has joined, if the command names other addresses, and stops its node so
@@ -266,7 +271,8 @@ async fn resume(
     }
     if contacts.is_empty() {
         note(format!(
-            "this machine has a node already; `revoada leave` removes it from its cluster ({})",
+            "{} is already a member, and is running with {}",
+            config.name,
             folders.config().display()
         ));
     }

@@ -62,7 +62,9 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
         let client = Client::new(Endpoint::socket(folders.control()), connect::options())?;
         let explain = |error: ClientError| match error.kind() {
             ErrorKind::Unavailable => CliError::from(error).hint(format!(
-                "if this stays so, run `revoada remove {name}` on another node, and then `revoada leave --force` here"
+                "a removal needs a quorum; if only this node is cut off, run `revoada remove {name}` on another node, \
+                 and then `{}` here",
+                folders.command("leave --force")
             )),
             _ => CliError::from(error),
         };
@@ -83,7 +85,9 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
     context.out.value(&json!({"left": name}), || match was_removed {
         true => format!("{name} has left the cluster\n"),
         false => {
-            format!("{name} is deleted here; `revoada remove {name}` on another node removes it from the cluster\n")
+            format!(
+                "{name} is deleted here; if its cluster has other nodes, run `revoada remove {name}` on one of them\n"
+            )
         }
     })?;
     Ok(CommandExit::Done)

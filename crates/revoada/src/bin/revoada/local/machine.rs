@@ -27,6 +27,7 @@ use super::service::{self, UNIT};
 use super::start;
 use crate::connect;
 use crate::failure::CliError;
+use crate::output::shell_word;
 
 /// The folder of the configuration, unless `--dir` names another one.
 pub const CONFIG_FOLDER: &str = "/etc/revoada";
@@ -227,7 +228,8 @@ impl MachineFolders {
             return Ok(());
         }
         let message = format!("the node of this machine is {}, not {name}", config.name);
-        Err(CliError::new(ErrorKind::NotFound, message).hint(format!("run this command on the machine of {name}")))
+        Err(CliError::new(ErrorKind::NotFound, message)
+            .hint(format!("check the name, or run this command on the machine of {name}")))
     }
 
     /// The error of a command for the clusters of `up`, with the way to stop and start this node.
@@ -236,12 +238,12 @@ impl MachineFolders {
             "this command acts on a cluster of `up`, and {} has a node of `init` or `join`",
             self.data.display()
         );
-        let start = "`revoada join` starts it again";
+        let start = format!("`{}` starts it again", self.command("join"));
         let remedy = match self.process() {
             _ if self.was_removed() => "its cluster has removed it".to_owned(),
             _ if self.has_unit => format!("`systemctl stop {UNIT}` stops it, and `systemctl start {UNIT}` starts it"),
-            Some(process) => format!("`kill {}` stops it, and {start}", process.pid()),
-            None => format!("it does not run, and {start}"),
+            Some(process) => format!("`kill {}` stops that node, and {start}", process.pid()),
+            None => format!("that node is not running, and {start}"),
         };
         CliError::new(ErrorKind::Unavailable, message).hint(format!("{remedy}; `--dir DIR` selects a cluster of `up`"))
     }
@@ -253,7 +255,8 @@ impl MachineFolders {
         }
         if self.was_removed() {
             let message = "this machine was removed from its cluster, and its node has stopped";
-            return CliError::new(ErrorKind::Unavailable, message).hint("`revoada join` lets the machine join again");
+            let hint = format!("`{}` lets the machine join again", self.command("join"));
+            return CliError::new(ErrorKind::Unavailable, message).hint(hint);
         }
         // An untrusted node says what to do instead.
         if let [(_, ClientError::Refused(failure))] = failures
@@ -264,7 +267,11 @@ impl MachineFolders {
         let mut error = CliError::new(ErrorKind::Unavailable, "the node of this machine does not answer").hint(
             match self.has_unit {
                 true => format!("`systemctl start {UNIT}` starts it; `journalctl -u {UNIT}` shows its log"),
-                false => format!("`revoada join` starts it again; its log is {}", self.log().display()),
+                false => format!(
+                    "`{}` starts it again; its log is {}",
+                    self.command("join"),
+                    self.log().display()
+                ),
             },
         );
         let causes = failures.iter().map(|(_, failure)| connect::on_one_line(failure));
@@ -278,6 +285,40 @@ impl MachineFolders {
             error.hint = None;
         }
         error
+    }
+
+    /// Refuses folders in which a new node would take over files of somebody else, which `leave` would then delete.
+    ///
+    /// `init` and `join` write the key first, so without one no earlier attempt has left these files.
+    pub fn must_be_unused(&self) -> Result<(), CliError> {
+        if self.has_node() || self.key().exists() || self.is_closed() {
+            return Ok(());
+        }
+        let mut taken = self.node_entries()?;
+        let is_expected = |path: &PathBuf| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            // An operator may provide certificates, and a killed attempt leaves the temporary file of its key.
+            KEPT_FILES.contains(&&*name) || name.starts_with(".revoada-")
+        };
+        taken.retain(|path| !is_expected(path));
+        if taken.is_empty() {
+            return Ok(());
+        }
+        taken.sort();
+        let mut error = CliError::new(
+            ErrorKind::AlreadyExists,
+            "a new node needs the names of these files for its own",
+        );
+        error.failure.causes = taken.iter().map(|path| path.display().to_string()).collect();
+        Err(error.hint("move them elsewhere, or choose another folder with --dir"))
+    }
+
+    /// Returns a command for the node of these folders, as a hint shows it.
+    pub fn command(&self, arguments: &str) -> String {
+        match self.config == self.data {
+            true => format!("revoada {arguments} --dir {}", shell_word(&self.data.to_string_lossy())),
+            false => format!("revoada {arguments}"),
+        }
     }
 
     /// Creates the folders.
