@@ -22,6 +22,9 @@ use crate::content::CONTENT_FOLDER;
 use crate::kubernetes::FENCE_FILE;
 use crate::rollout::PROGRAMS_FOLDER;
 
+/// The file with the digest of the cluster that owns the folder.
+const CLUSTER_FILE: &str = "cluster";
+
 /// The entries of a node's folder that nodes write, without those of a backend and without backups.
 const ENTRIES: &[&str] = &[
     ACCESS_FILE,
@@ -30,7 +33,7 @@ const ENTRIES: &[&str] = &[
     "audit.log",
     "ca.crt",
     "checkpoints",
-    "cluster",
+    CLUSTER_FILE,
     CONTENT_FOLDER,
     "control.sock",
     "directory.json",
@@ -139,9 +142,14 @@ pub(super) fn read_genesis(config: &NodeConfig, own: &[Arc<dyn TopologyStrategy>
     })
 }
 
+/// Returns true if a cluster owns the folder.
+pub(super) fn has_cluster(folder: &Path) -> bool {
+    folder.join(CLUSTER_FILE).exists()
+}
+
 /// Checks that the folder belongs to this cluster. The first cluster that uses a folder owns it.
 pub(super) fn check_cluster(folder: &Path, genesis: &Genesis) -> Result<(), BootError> {
-    let path = folder.join("cluster");
+    let path = folder.join(CLUSTER_FILE);
     let failed = |verb| {
         let path = path.clone();
         move |source| BootError::Folder { verb, path, source }

@@ -31,7 +31,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
-use super::folder::{check_cluster, check_key, read_genesis};
+use super::folder::{check_cluster, check_key, has_cluster, read_genesis};
 use super::listeners::{NodeListener, etcd_listeners};
 use super::retry::ServicesFailure;
 
@@ -126,7 +126,11 @@ impl NodeServices {
         let config = &options.config;
         let folder = &config.folder;
         let genesis = read_genesis(config, &options.topologies)?;
-        check_cluster(folder, &genesis)?;
+        // A new folder gets its owner only after the checks below: a refused start must not keep a corrected one from running.
+        let future_owner = match has_cluster(folder) {
+            true => check_cluster(folder, &genesis).map(|()| None)?,
+            false => Some(genesis.clone()),
+        };
         let key = identity::load_or_create(&folder.join("node.key"), || {
             let mut seed = [0; 32];
             (options.entropy)(&mut seed).map(|()| seed)
@@ -148,6 +152,9 @@ impl NodeServices {
             && let Some(what) = unserved(declaration, genesis.initial_members().len())
         {
             return Err(BootError::Unsupported { what });
+        }
+        if let Some(owner) = future_owner {
+            check_cluster(folder, &owner)?;
         }
         let as_member = options.as_member.as_ref();
         let strategy = declaration.strategy();

@@ -512,7 +512,7 @@ fn a_reader_that_went_away_is_no_error_and_a_full_disk_is_one() {
 }
 
 #[test]
-fn keys_and_a_genesis_are_made_by_hand() {
+fn keys_and_a_cluster_file_are_made_by_hand() {
     let folder = Folder::new();
     let declaration = folder.write("cluster.yaml", DECLARATION);
     let (genesis, token) = (folder.path("genesis.json"), folder.path("token"));
@@ -529,7 +529,7 @@ fn keys_and_a_genesis_are_made_by_hand() {
     ];
     let mut arguments: Vec<String> = create.map(str::to_owned).to_vec();
     for number in 1..=3 {
-        let key = folder.path(&format!("key-{number}")).display().to_string();
+        let key = folder.path(&format!("node-{number}/node.key")).display().to_string();
         let made = folder.run(&["key", &key, "-o", "json"]);
         assert_eq!((made.code, &made.json()["made"]), (0, &true.into()), "{}", made.stderr);
         let again = folder.run(&["key", &key]).stdout;
@@ -548,6 +548,20 @@ fn keys_and_a_genesis_are_made_by_hand() {
     let shown = folder.run(&["genesis", "show", &genesis, "-o", "json"]).json();
     assert_eq!(shown["founders"].as_array().unwrap().len(), 3);
     assert_eq!(shown["token"], true);
+
+    assert_eq!(folder.run(&arguments).stderr, "", "the same file may be written again");
+    let run_with = |from: &str, to: &str| {
+        let changed: Vec<String> = arguments.iter().map(|argument| argument.replace(from, to)).collect();
+        folder.run(&Vec::from_iter(changed.iter().map(String::as_str)))
+    };
+    let other = run_with("zone=z3", "zone=z4");
+    assert!(
+        other.code == 0 && other.stderr.contains("refuse the new one"),
+        "{}",
+        other.stderr
+    );
+    assert_eq!(run_with(&genesis, &declaration).code, 6);
+    assert_eq!(std::fs::read_to_string(&declaration).unwrap(), DECLARATION);
 }
 
 #[test]

@@ -86,6 +86,19 @@ async fn a_folder_of_another_cluster_is_refused_and_left_alone() {
 }
 
 #[tokio::test]
+async fn a_refused_first_start_does_not_tie_the_folder_to_its_cluster_file() {
+    let (mut cluster, other) = (TestCluster::prepare("solo", 1), TestCluster::prepare("solo", 1));
+    let wrong = other.nodes[0].config.genesis.clone();
+    let own = std::mem::replace(&mut cluster.nodes[0].config.genesis, wrong);
+    cluster.nodes[0].start();
+    cluster.nodes[0].gives_up("has no initial member").await;
+    cluster.nodes[0].kill();
+    cluster.nodes[0].config.genesis = own;
+    cluster.nodes[0].start();
+    cluster.apply_patiently(0, "now", "served").await;
+}
+
+#[tokio::test]
 async fn a_log_of_a_newer_format_is_refused_and_left_alone() {
     const VERSION_OFFSET: u64 = 8;
     let mut cluster = written_and_killed().await;

@@ -1,6 +1,6 @@
 //! `cluster-file`: creates and shows cluster files, for clusters on your own servers. `up` creates the same file.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::{Args, Subcommand};
@@ -14,7 +14,7 @@ use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::write_atomically;
 use crate::local::make::random_hex;
-use crate::output::TextTable;
+use crate::output::{TextTable, note};
 
 /// Creates or shows a cluster file, for your own servers
 #[derive(Debug, Args)]
@@ -123,13 +123,32 @@ fn create(context: &CommandContext, arguments: &ClusterFileCreateArguments) -> C
     let genesis = genesis::Genesis::prove(declaration, members, token)
         .map_err(|error| CliError::because(error.kind(), "these initial members do not fit the declaration", &error))?
         .at_level(FeatureLevel::NEWEST);
+    check_replaced(&arguments.out, &genesis)?;
     write_atomically(&arguments.out, genesis.render().as_bytes())
         .map_err(|error| CliError::file(format!("cannot write {}", arguments.out.display()), &error))?;
     show(context, &genesis)
 }
 
+/// Refuses to replace a file that is not a cluster file, and warns if it is that of another cluster.
+fn check_replaced(path: &Path, next: &genesis::Genesis) -> Result<(), CliError> {
+    if !std::fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() > 0) {
+        return Ok(());
+    }
+    let Ok(former) = genesis::Genesis::parse(&files::read(path)?) else {
+        let message = format!("{} already exists, and is not a cluster file", path.display());
+        return Err(CliError::new(ErrorKind::AlreadyExists, message).hint("pass another --out, or delete that file"));
+    };
+    if former.digest() != next.digest() {
+        note(format!(
+            "warning: replacing the file of cluster {}; nodes that have started with it refuse the new one",
+            former.digest().short()
+        ));
+    }
+    Ok(())
+}
+
 /// Returns the digest of the token in `file`, and creates the file if it does not exist.
-pub fn token_digest(file: &std::path::Path) -> Result<Digest, CliError> {
+pub fn token_digest(file: &Path) -> Result<Digest, CliError> {
     let text = match std::fs::read_to_string(file) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {

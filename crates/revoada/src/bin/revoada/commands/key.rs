@@ -1,10 +1,13 @@
 //! `key`: creates a node's key, for clusters on your own servers.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
 use clap::Args;
 use revoada_core::error::ErrorKind;
 use revoada_mesh::identity::{KeyFileError, load_or_create};
+use revoada_net::durable_file::folder_of;
 use serde_json::json;
 
 use crate::connect::CommandContext;
@@ -14,9 +17,9 @@ use crate::local::make::random_bytes;
 /// Creates a node's key or shows its id, for your own servers
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The key is the identity of the node: the file is created once (mode 0600), and
-is never replaced. The command prints the id, which is public and goes into the
-cluster file (`revoada cluster-file create`).
+The key is the identity of the node: the file is created once (mode 0600), with
+its folder, and is never replaced. The command prints the id, which is public
+and goes into the cluster file (`revoada cluster-file create`).
 
 Example, on each server:
   revoada key /var/lib/revoada/node.key")]
@@ -27,6 +30,9 @@ pub struct KeyArguments {
 
 pub fn run(context: &CommandContext, arguments: &KeyArguments) -> CommandOutcome {
     let made = !arguments.file.exists();
+    let folder = folder_of(&arguments.file);
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    created.map_err(|error| CliError::file(format!("cannot create {}", folder.display()), &error))?;
     let key = load_or_create(&arguments.file, random_bytes).map_err(|error| {
         let kind = match &error {
             KeyFileError::Io { .. } | KeyFileError::Exposed { .. } | KeyFileError::Malformed { .. } => {
