@@ -44,7 +44,7 @@ pub enum QuorumState {
 }
 
 impl QuorumState {
-    /// The name used in every output.
+    /// Returns its name in JSON.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Forming => "forming",

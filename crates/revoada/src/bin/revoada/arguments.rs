@@ -117,7 +117,7 @@ Example:
     /// Resumes a paused node (SIGCONT)
     #[command(after_help = commands::process::help("revoada resume node-1"))]
     Resume(commands::process::LocalNodeArguments),
-    /// Starts a node that does not run
+    /// Starts a node of `up` that is not running
     #[command(after_help = commands::process::help("revoada start node-1"))]
     Start(commands::process::LocalNodeArguments),
 

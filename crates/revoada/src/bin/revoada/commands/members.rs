@@ -44,12 +44,13 @@ pub async fn roles(context: &CommandContext) -> CommandOutcome {
 }
 
 fn positions(nodes: &[NodeStatus], colour: bool) -> String {
-    let mut table = TextTable::new(&["NAME", "ROLE", "STATE", "RAFT", "APPLIED", "LAG"]);
+    let mut table = TextTable::new(&["NAME", "ROLE", "STATE", "ALIVE", "RAFT", "APPLIED", "LAG"]);
     for node in nodes {
         table.row([
             node.name.as_str().into(),
             role_cell(node.role),
             state_cell(node.state),
+            membership_cell(node.membership),
             raft(node).into(),
             node.applied.to_string().into(),
             node.lag.to_string().into(),
@@ -77,10 +78,10 @@ node-3  alive  127.0.0.1:7103  4003  33.0 MiB  0.1.0    03030303
 ";
         assert_eq!(addresses(&nodes, false), text);
         let text = "\
-NAME    ROLE           STATE   RAFT     APPLIED  LAG
-node-1  control-plane  active  leader   10       0
-node-2  control-plane  active  voter    10       0
-node-3  worker         active  standby  10       0
+NAME    ROLE           STATE   ALIVE  RAFT     APPLIED  LAG
+node-1  control-plane  active  alive  leader   10       0
+node-2  control-plane  active  dead   voter    10       0
+node-3  worker         active  alive  standby  10       0
 ";
         assert_eq!(positions(&nodes, false), text);
     }

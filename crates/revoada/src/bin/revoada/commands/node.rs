@@ -56,7 +56,7 @@ pub struct NodeArguments {
     /// Configuration file of the node
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
-    /// Only checks that this version accepts the configuration
+    /// Only checks that this version can parse the configuration file
     #[arg(long)]
     pub check: bool,
 }

@@ -1,6 +1,7 @@
 //! `promote`, `demote`, `drain`, `quarantine`, `restore`: an operator's requests to change the role of a node.
 
 use std::path::Path;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -52,14 +53,17 @@ Example:
 
 The command returns when the change is committed. With --wait, it returns when
 the change is done and the cluster has its declared topology again; if it
-cannot have it, stderr has the reason. If the node is in the requested state
-already, nothing is committed. Changes that would break the topology or the
-quorum are refused (exit code 6)."
+cannot have it, stderr has the reason. A node keeps a new role for a minute
+before it is promoted or demoted again. If the node is already in the requested
+state, nothing is committed. Changes that would break the topology or the quorum
+are refused (exit code 6)."
     )
 }
 
 /// Time limit for the removal of a node whose successor has to catch up.
 const REMOVED_WITHIN: Duration = Duration::from_secs(30);
+/// Time after which a command says what it waits for.
+const SILENT_MAX: Duration = Duration::from_secs(3);
 /// Interval between two looks at its progress.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// Interval between two attempts to evict the Pods of a node.
@@ -82,7 +86,7 @@ pub async fn drain(context: &CommandContext, DrainArguments { of, keep_pods }: &
     if !keep_pods {
         // A request that will be refused is refused before anything changes.
         let asked = async |client: &Client| client.request_role(&of.node, RoleRequest::MayDrain, false).await;
-        context.call(asked).await?;
+        context.call(asked).await.map_err(with_name_hint)?;
         empty(context, &of.node).await?;
     }
     run(context, RoleRequest::Drain, of).await
@@ -153,10 +157,12 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
         .confirm_target(&format!("the node {node:?} will be removed for good"), *yes)
         .await?;
     let ask = async || context.call(async |client| client.last_copies(&[node]).await).await;
-    last_copies::wait(&context.out, node, ask).await?;
+    last_copies::wait(&context.out, node, ask)
+        .await
+        .map_err(with_name_hint)?;
     let voters_before = context.find().await?.status.cluster.redundancy.voters_declared;
     let asked = async |client: &Client| client.request_role(node, RoleRequest::Remove, false).await;
-    let mut granted = context.call(asked).await?;
+    let mut granted = context.call(asked).await.map_err(with_name_hint)?;
     let deadline = Instant::now() + REMOVED_WITHIN;
     while !granted.done && Instant::now() < deadline {
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -202,14 +208,30 @@ async fn warn_of_consequences(context: &CommandContext, voters_before: u64) {
 }
 
 pub async fn run(context: &CommandContext, wish: RoleRequest, of: &OfNode) -> CommandOutcome {
-    let granted = context
-        .call(async |client| client.request_role(&of.node, wish, of.wait).await)
-        .await?;
+    let mut asked = pin!(context.call(async |client| client.request_role(&of.node, wish, of.wait).await));
+    let granted = match tokio::time::timeout(SILENT_MAX, &mut asked).await {
+        Ok(granted) => granted,
+        Err(_) => {
+            if of.wait && !context.out.is_json() {
+                note("waiting: a node keeps a new role for a minute, and a new voter has to catch up");
+            }
+            asked.await
+        }
+    };
+    let granted = granted.map_err(with_name_hint)?;
     for why in &granted.why {
         note(format!("the cluster does not have its declared topology: {why}"));
     }
     context.out.value(&granted, || outcome_text(wish, &granted))?;
     Ok(CommandExit::Done)
+}
+
+/// Adds the way to the right name, if the cluster has no such node.
+pub fn with_name_hint(error: CliError) -> CliError {
+    match error.kind() == ErrorKind::NotFound && error.hint.is_none() {
+        true => error.hint("`revoada members` lists the nodes"),
+        false => error,
+    }
 }
 
 /// Describes the result of a request. The block is the first one of the change, and may concern the node that takes
@@ -219,9 +241,9 @@ fn outcome_text(wish: RoleRequest, granted: &GrantedRoleRequest) -> String {
         return format!("{already}\n");
     }
     let verb = if granted.done { "is" } else { "will be" };
-    let block = granted
-        .index
-        .map_or_else(String::new, |index| format!(" (from block {index} of the chain on)"));
+    let block = granted.index.map_or_else(String::new, |index| {
+        format!(" (starting with block {index} of the chain)")
+    });
     format!("{} {verb} {}{block}\n", granted.node, wish.participle())
 }
 
@@ -243,11 +265,11 @@ mod tests {
         assert_eq!(outcome_text(None, true), "node-1 is promoted\n");
         assert_eq!(
             outcome_text(Some(7), false),
-            "node-1 will be promoted (from block 7 of the chain on)\n"
+            "node-1 will be promoted (starting with block 7 of the chain)\n"
         );
         assert_eq!(
             outcome_text(Some(7), true),
-            "node-1 is promoted (from block 7 of the chain on)\n"
+            "node-1 is promoted (starting with block 7 of the chain)\n"
         );
     }
 }

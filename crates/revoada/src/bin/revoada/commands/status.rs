@@ -204,6 +204,15 @@ pub fn tolerated(failures: u64) -> String {
     }
 }
 
+/// Returns the state of the quorum in words; JSON keeps the names of the first release.
+pub const fn quorum_word(state: QuorumState) -> &'static str {
+    match state {
+        QuorumState::Forming => "bootstrapping",
+        QuorumState::Formed => "bootstrapped",
+        QuorumState::NoQuorum => state.name(),
+    }
+}
+
 fn headline(status: &ClusterStatus, colour: bool) -> String {
     let cluster = &status.cluster;
     let redundancy = &cluster.redundancy;
@@ -227,7 +236,7 @@ fn headline(status: &ClusterStatus, colour: bool) -> String {
         "{} {} {}, revision {}\n{leader}; {}",
         paint(&cluster.name, TextStyle::Bold, colour),
         paint(&format!("({})", cluster.id), TextStyle::Dim, colour),
-        paint(cluster.state.name(), state, colour),
+        paint(quorum_word(cluster.state), state, colour),
         cluster.revision,
         paint(&voters, if whole { TextStyle::Good } else { TextStyle::Warn }, colour),
     )
@@ -399,7 +408,7 @@ pub mod tests {
     #[test]
     fn a_status_is_a_line_about_the_cluster_and_a_row_per_node() {
         let text = "\
-homelab (native/homelab-3node/pair) formed, revision 42
+homelab (native/homelab-3node/pair) bootstrapped, revision 42
 node-1 leads in term 3; 1 of 2 voters caught up, tolerates no failure
 NAME    ROLE           STATE   ALIVE  RAFT     LAG  UP     VERSION
 node-1  control-plane  active  alive  leader   0    1m01s  0.1.0

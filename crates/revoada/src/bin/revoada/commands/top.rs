@@ -177,7 +177,7 @@ impl PrintedStatus {
         let redundancy = &cluster.redundancy;
         let now = format!(
             "cluster {}: {} of {} voters caught up, tolerates {}, {}",
-            cluster.state.name(),
+            status::quorum_word(cluster.state),
             redundancy.voters_caught_up,
             redundancy.voters_declared,
             status::tolerated(redundancy.survives),

@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use super::role_request::with_name_hint;
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 
@@ -29,10 +30,11 @@ pub struct TrustArguments {
 pub async fn run(context: &CommandContext, TrustArguments { node, yes }: &TrustArguments) -> CommandOutcome {
     let what = format!("the node {node:?} will get all data and keys of the cluster");
     context.confirm_target(&what, *yes).await?;
-    let trusted = context.call(async |client| client.trust_node(node).await).await?;
+    let trusted = context.call(async |client| client.trust_node(node).await).await;
+    let trusted = trusted.map_err(with_name_hint)?;
     context.out.value(&trusted, || match trusted.index {
         Some(index) => format!("{} is trusted (block {index} of the chain)\n", trusted.node),
-        None => format!("{} is trusted already\n", trusted.node),
+        None => format!("{} is already trusted\n", trusted.node),
     })?;
     Ok(CommandExit::Done)
 }
