@@ -80,6 +80,8 @@ enum FieldChange {
 }
 
 const STORED_THERE: &str = "the resources are stored there: create a new cluster, and copy them with `revoada migrate`";
+const OTHER_API: &str =
+    "the API decides how resources are stored: create a new cluster, and copy them with `revoada migrate`";
 const ADDRESSES: &str = "Pods and Services have addresses in it";
 const PROGRAMS: &str = "it follows the programs of Kubernetes, which you replace on one node after the other";
 
@@ -101,7 +103,7 @@ const FIELDS: &[(&str, FieldChange)] = &[
     ("face.requiresOperatorSignature", FieldChange::Followed),
     // It only counts while a cluster is bootstrapped.
     ("strategy.consensus.size", FieldChange::Followed),
-    ("face", FieldChange::Refused("the API decides how resources are stored")),
+    ("face", FieldChange::Refused(OTHER_API)),
     ("face.name", FieldChange::Followed),
     ("face.version", FieldChange::Refused(PROGRAMS)),
     ("face.programs", FieldChange::Restarts),

@@ -57,7 +57,7 @@ pub enum OpenFolderError {
         known: u64,
     },
     /// A file or folder was changed or damaged.
-    #[error("{} is damaged, or was edited: {what}", path.display())]
+    #[error("{} is damaged, or was edited: {what}; undo the edit, or restore a backup", path.display())]
     Damaged {
         /// The file or folder.
         path: PathBuf,

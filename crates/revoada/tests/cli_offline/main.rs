@@ -11,7 +11,7 @@ use revoada_attest::{
     Block, BlockBody, Digest, NodeKey, Role, Transition, TransitionChain, TransitionKind, TrustedKeys,
 };
 use revoada_core::resource::{Resource, ResourceFormat};
-use revoada_core::snapshot::{SnapshotHeader, SnapshotWriter};
+use revoada_core::snapshot::{SnapshotHeader, SnapshotWriter, section};
 use serde_json::Value;
 
 struct Folder(tempfile::TempDir);
@@ -359,6 +359,31 @@ fn neither_a_plan_nor_a_question_creates_the_folder_that_the_migration_creates()
     let migrated = migrate("--yes");
     assert_eq!(migrated.code, 0, "{}", migrated.stderr);
     assert!(target.is_dir());
+    let to_itself = folder.run(&["migrate", "--from", &to, "--to", &format!("{to}/../new")]);
+    assert!(
+        to_itself.code == 2 && to_itself.stderr.contains("both the source"),
+        "{}",
+        to_itself.stderr
+    );
+}
+
+#[test]
+fn a_migration_into_a_backup_warns_of_what_the_file_loses() {
+    let folder = Folder::new();
+    let header = SnapshotHeader {
+        revision: 1,
+        declaration: String::new(),
+        created_by: "a test".to_owned(),
+    };
+    let mut backup = SnapshotWriter::new(Vec::new(), header).unwrap();
+    backup.section(section::CHAIN, b"blocks").unwrap();
+    let backup = folder.write("backup.snap", backup.finish().unwrap().0);
+    let (source, new) = (folder.write("whole.snap", snapshot()), folder.path("new.snap"));
+    for (to, warns) in [(&*backup, true), (new.to_str().unwrap(), false)] {
+        let asked = folder.run(&["migrate", "--from", &source, "--to", to]);
+        assert!(asked.stderr.contains("needs a confirmation"), "{}", asked.stderr);
+        assert_eq!(asked.stderr.contains("is a backup"), warns, "{}", asked.stderr);
+    }
 }
 
 #[test]

@@ -122,8 +122,14 @@ pub async fn run(context: &CommandContext, arguments: SnapshotArguments) -> Comm
     match arguments.what {
         SnapshotCommand::Save { file } => save(context, &file).await,
         SnapshotCommand::Inspect { file } => {
-            let (_, inspection) = open(&file)?;
-            show(context, inspection)
+            let (_, mut verified) = open(&file)?;
+            // A snapshot of etcd was converted, which has changed its size.
+            if let Ok(found) = file.metadata()
+                && found.is_file()
+            {
+                verified.inspection.bytes = found.len();
+            }
+            show(context, verified)
         }
         SnapshotCommand::Restore { file, with_users, yes } => restore(context, &file, with_users, yes).await,
         SnapshotCommand::ExportEtcd { file } => etcd::export(context, &file).await,

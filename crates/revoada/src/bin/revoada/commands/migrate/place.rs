@@ -16,7 +16,7 @@ use revoada::node::BackendPlace;
 use revoada_core::declaration::{BackendConfig, BackendSpec, DeclarationFormat, FaceSpec};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{Resource, ResourceRef, parse_key, stored};
-use revoada_core::snapshot::{SnapshotError, SnapshotReader};
+use revoada_core::snapshot::{SnapshotError, SnapshotReader, inspect, section};
 use revoada_net::durable_file::{DurableFile, FileReaders, folder_of};
 use revoada_store::access::users::SnapshotUsers;
 use revoada_store::{ApplyAction, ApplyRequest, MemoryBackend, StoreBackend, StoreError, read_snapshot};
@@ -112,6 +112,26 @@ impl MigrationPlace {
             },
         };
         Ok(place)
+    }
+
+    /// Returns true if both name one place, however their paths are written.
+    pub fn is_same_as(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Folder(one), Self::Folder(other)) | (Self::Snapshot(one), Self::Snapshot(other)) if one != other => {
+                one.canonicalize()
+                    .is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+            }
+            _ => self == other,
+        }
+    }
+
+    /// Returns true for a snapshot with the chain of a cluster, which a migration into it does not keep.
+    pub fn is_backup_of_cluster(&self) -> bool {
+        let Self::Snapshot(path) = self else { return false };
+        let inspection = File::open(path)
+            .ok()
+            .and_then(|file| inspect(io::BufReader::new(file)).ok());
+        inspection.is_some_and(|inspection| inspection.sections.iter().any(|name| name == section::CHAIN))
     }
 }
 

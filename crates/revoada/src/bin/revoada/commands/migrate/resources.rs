@@ -104,7 +104,7 @@ struct ResourceDifference {
 
 pub async fn run(context: &CommandContext, arguments: &MigrateArguments, from: &str, to: &str) -> CommandOutcome {
     let (source, target) = (MigrationPlace::parse(from)?, MigrationPlace::parse(to)?);
-    if source == target {
+    if source.is_same_as(&target) {
         return Err(CliError::invalid(format!(
             "{from} is both the source and the destination"
         )));
@@ -128,6 +128,7 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, from: &
             )),
         });
     }
+    let is_backup = target.is_backup_of_cluster();
     let mut target = MigrationSide::open(context, arguments, &target, to, true).await?;
     let TargetComparison {
         new,
@@ -169,6 +170,11 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, from: &
             0 => String::new(),
             over => format!(", and {over} of them overwrite resources that others created"),
         };
+        if is_backup {
+            note(format!(
+                "warning: {to} is a backup, and loses its cluster's declaration, node roles and chain"
+            ));
+        }
         let question = format!("{} will be written to {to}{over}", count(copied.len()));
         match to == super::HERE {
             true => context.confirm(&question, arguments.yes).await?,
