@@ -28,7 +28,7 @@ impl CommandLineCluster {
     /// Starts a new cluster in `folder`, which must not exist yet, with these arguments for `up --detach`.
     pub fn up_in(binary: &Path, folder: PathBuf, arguments: &[&str]) -> Result<(Self, Duration)> {
         if folder.exists() {
-            bail!("{} exists already", folder.display());
+            bail!("{} already exists", folder.display());
         }
         let cluster = Self {
             binary: binary.to_owned(),

@@ -81,7 +81,7 @@ pub enum ClientError {
         after: Duration,
     },
     /// The answer is not one of this protocol.
-    #[error("the answer of {endpoint} is not one of the native API: {what}")]
+    #[error("{endpoint} did not return a valid native API response: {what}")]
     BadAnswer {
         /// The endpoint.
         endpoint: String,

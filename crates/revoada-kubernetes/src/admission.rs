@@ -97,7 +97,7 @@ struct BindingReviewer {
 async fn answer(State(reviewer): State<Arc<BindingReviewer>>, Json(review): Json<Value>) -> Json<Value> {
     let request = &review["request"];
     let reviewed = tokio::time::timeout(limits::BINDING_REVIEW_MAX, reviewer.review(request)).await;
-    let late = || Err("the fence of its machine takes too long, and this Pod must not run twice".to_owned());
+    let late = || Err("the fencing check for its node timed out, and this Pod must not run twice".to_owned());
     let mut response = match reviewed.unwrap_or_else(|_| late()) {
         Ok(true) => {
             json!({"allowed": true, "patchType": "JSONPatch", "patch": STANDARD.encode(patch(request).to_string())})

@@ -36,7 +36,7 @@ pub(super) enum KubernetesClientError {
     #[error(transparent)]
     Keys(#[from] KeysError),
     /// The node has Pods without a controller. Nothing was changed.
-    #[error("no controller would start {} elsewhere: delete what is no longer needed", .0.join(", "))]
+    #[error("cannot evict Pods that have no controller ({}): delete them if they are not needed", .0.join(", "))]
     Alone(Vec<String>),
     /// No API server answered. The request may have been executed.
     #[error("the Kubernetes API does not answer: {0}")]

@@ -49,7 +49,7 @@ impl NodeFeature for KubernetesFeature {
 
     fn lost(&self) -> Option<&'static str> {
         let is_locked_out = keeper::is_locked_out(&self.consensus, &self.key);
-        is_locked_out.then_some("it could not open the keys of Kubernetes, and new ones are made")
+        is_locked_out.then_some("it could not decrypt the keys of Kubernetes, so new ones are generated")
     }
 
     async fn forget_lost(&self) -> Result<(), ProposeError> {

@@ -183,7 +183,7 @@ impl FencedWork for FencedPods {
                 &api,
                 name,
                 "InService",
-                "nothing of its old Pods runs: it takes Pods again",
+                "all of its old Pods have stopped: it accepts Pods again",
             )
             .await;
         }

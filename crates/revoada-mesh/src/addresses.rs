@@ -39,7 +39,7 @@ pub struct SignedAddress {
 
 /// A text is no signed address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this is no signed address")]
+#[error("this is not a signed address")]
 pub struct InvalidSignedAddress;
 
 impl SignedAddress {
@@ -183,7 +183,7 @@ impl OwnAddress {
         announced.superseded += 1;
         tracing::warn!(
             other = %other.address,
-            "this node's key has announced an address by a newer process: the disk was restored, the clock was wrong, \
+            "a newer process has announced an address with this node's key: the disk was restored, the clock was wrong, \
              or another machine has a copy of its key"
         );
     }

@@ -268,7 +268,7 @@ async fn grant<R: Runtime>(
     let refused = |kind, why| RoleRequestAnswer::Refused { kind, why };
     let level = driver.consensus.read(|state| state.feature_level());
     if wish == RoleRequest::Remove && level < FeatureLevel::JOINS {
-        let why = "nodes of an older version could not read that: run `revoada upgrade finish` first";
+        let why = "older nodes do not support removing a node: run `revoada upgrade finish` first";
         return refused(RefusalKind::Refused, why.to_owned());
     }
     if wish == RoleRequest::Remove

@@ -73,7 +73,7 @@ pub(crate) async fn run<R: Runtime>(
         if waited && confirmations.len() < confirmations_min && !mine.confirmed {
             tracing::warn!(
                 "bootstrapping the cluster without all of its initial members: until the missing ones have joined, the \
-                 others may take the wiped disk of a member for a new one"
+                 others may mistake a member's wiped disk for a new one"
             );
         }
         if !mine.confirmed
@@ -104,7 +104,7 @@ pub(crate) async fn run<R: Runtime>(
         };
         let ready_voters = first_voters.iter().filter(ready).count();
         if formed {
-            tracing::debug!("the cluster is bootstrapped already: waiting for the leader");
+            tracing::debug!("the cluster is already bootstrapped: waiting for the leader");
         } else if blank >= majority
             && ready(&&me)
             && ready_voters > first_voters.len() / 2

@@ -470,7 +470,7 @@ impl<R: Runtime> Driver<R> {
                     Ok(true) => {}
                     Ok(false) => return,
                     Err(error) => {
-                        tracing::info!(error = &error as &dyn std::error::Error, "a step was not done");
+                        tracing::info!(error = &error as &dyn std::error::Error, "a reconciliation step failed");
                         return;
                     }
                 }
@@ -575,9 +575,7 @@ impl<R: Runtime> Driver<R> {
                 tracing::info!(index, "{summary}");
                 Ok((index, digest))
             }
-            Ok(other) => Err(StepError::Refused(format!(
-                "it was answered by something else: {other:?}"
-            ))),
+            Ok(other) => Err(StepError::Refused(format!("unexpected response: {other:?}"))),
             Err(refused) => Err(StepError::Refused(refused.reason)),
         }
     }
@@ -653,7 +651,7 @@ impl<R: Runtime> Driver<R> {
                 // Only the first step decides about the request; the next plan does the rest.
                 Err(error) if number == 0 => return Err(GrantError::Step(error)),
                 Err(error) => {
-                    tracing::info!(error = &error as &dyn std::error::Error, "a step was not done");
+                    tracing::info!(error = &error as &dyn std::error::Error, "a reconciliation step failed");
                     break;
                 }
                 Ok(()) => {}

@@ -53,7 +53,7 @@ impl<R: Runtime> Driver<R> {
     /// Lets this node restart with a declaration that it has refused, when it is its turn.
     pub async fn forgets_refusal(&self) {
         if let Err(error) = self.declared.forget_refusal::<R>().await {
-            tracing::warn!(%error, "cannot store that the declaration is tried again");
+            tracing::warn!(%error, "cannot record the retry of the declaration");
         }
     }
 

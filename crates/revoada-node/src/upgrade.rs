@@ -232,7 +232,7 @@ pub(crate) async fn raise<R: Runtime>(driver: &Driver<R>) -> Result<UpgradeFinis
     raised.map_err(|refused| RaiseError::Refused(refused.reason))?;
     tracing::info!(
         level,
-        "the upgrade is finished: programs of older feature levels stop from now on"
+        "the upgrade is finished: versions with a lower feature level can no longer run"
     );
     Ok(UpgradeFinished { level, changed: true })
 }

@@ -183,7 +183,7 @@ impl ManifestDocument {
                 self.schema_version
             )));
         }
-        let unknown = |name| invalid(format!("{name:.100?} is no manifest or index of OCI or Docker"));
+        let unknown = |name| invalid(format!("{name:.100?} is not an OCI or Docker manifest or index"));
         let own = self.media_type.as_deref().filter(|name| !name.is_empty());
         let own = own
             .map(|name| known_type(name).ok_or_else(|| unknown(name)))

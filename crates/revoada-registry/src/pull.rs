@@ -190,7 +190,7 @@ impl RegistryState {
 fn bytes_reply(digest: ImageDigest, media_type: &str, size_bytes: Option<u64>, bytes: Option<BlobStream>) -> Response {
     let body = bytes.map_or_else(Body::empty, |bytes| {
         // The client sees only that the connection ends.
-        Body::from_stream(bytes.inspect_err(move |error| tracing::warn!(%error, %digest, "a pull was cut short")))
+        Body::from_stream(bytes.inspect_err(move |error| tracing::warn!(%error, %digest, "a pull was interrupted")))
     });
     let (name, tag) = (digest.to_string(), format!("\"{digest}\""));
     let headers = [

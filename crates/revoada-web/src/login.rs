@@ -70,7 +70,7 @@ pub async fn issue_ticket(
 pub fn log_in(page: &WebPageState, headers: &HeaderMap, form: &PageQuery) -> Response {
     let secret = form.get("ticket").trim().rsplit('#').next().unwrap_or_default();
     let Some(ticket) = page.tickets.take(secret) else {
-        let problem = "This link was used already, has expired, or is for another node.";
+        let problem = "This link was already used, has expired, or is for another node.";
         return ask_to_log_in(StatusCode::UNAUTHORIZED, Some(problem));
     };
     page.sessions.take(session_secret(page, headers));

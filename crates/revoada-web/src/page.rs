@@ -120,7 +120,7 @@ impl WebPageState {
     pub fn random(&self) -> Result<[u8; 32], Failure> {
         let mut random = [0; 32];
         let drawn = (self.surroundings.entropy)(&mut random);
-        drawn.map_err(|error| Failure::because(ErrorKind::Unavailable, "cannot draw a secret", &error))?;
+        drawn.map_err(|error| Failure::because(ErrorKind::Unavailable, "cannot generate a secret", &error))?;
         Ok(random)
     }
 

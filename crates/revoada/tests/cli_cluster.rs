@@ -275,7 +275,7 @@ fn a_change_that_is_waited_for_leaves_the_declared_shape_and_one_that_is_so_alre
     let voter = voter(&status);
     for (wish, name, said) in [
         ("quarantine", &quarantined, "is already quarantined"),
-        ("promote", &voter, "is already a control plane"),
+        ("promote", &voter, "is already a voter"),
         ("restore", &voter, "is neither quarantined nor drained"),
     ] {
         let again = cluster.run(&[wish, name]);

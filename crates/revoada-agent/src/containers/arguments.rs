@@ -179,7 +179,7 @@ pub(super) fn own_ports(task: &TaskContext) -> Result<Vec<AllocatedPort>, String
         if let Some((_, inside)) = mapped.iter().find(|(name, _)| name == label) {
             port.to = inside
                 .parse()
-                .map_err(|_| format!("port_map gives {label:?} the port {inside:?}, which is no port number"))?;
+                .map_err(|_| format!("port_map gives {label:?} the port {inside:?}, which is not a port number"))?;
         }
         Ok(port)
     };

@@ -410,7 +410,7 @@ fn pull_time(options: ContainerOptions<'_>) -> Result<Duration, String> {
         return Ok(PULL_TIME);
     };
     let limit = humantime::parse_duration(&text).map(|limit| limit.min(PULL_TIME_MAX));
-    limit.map_err(|_| format!("image_pull_timeout is {text:?}, which is no duration such as \"10m\""))
+    limit.map_err(|_| format!("image_pull_timeout is {text:?}, which is not a duration such as \"10m\""))
 }
 
 /// Reports the progress of a pull, until it is dropped.

@@ -211,7 +211,7 @@ impl AccessObject {
     }
 
     fn read(reference: &ResourceRef, content: &Value) -> Result<Self, String> {
-        let kind = AccessKind::of(reference).ok_or("it is no user, role, binding or token")?;
+        let kind = AccessKind::of(reference).ok_or("it is not a user, role, binding or token")?;
         if content["apiVersion"] != API_VERSION {
             return Err(format!("its apiVersion must be {API_VERSION}"));
         }
@@ -223,7 +223,7 @@ impl AccessObject {
                     "a {kind} needs a namespace; a Cluster{kind} is for the whole cluster"
                 ));
             }
-            (false, false) => return Err(format!("a {} has no namespace", kind.name())),
+            (false, false) => return Err(format!("a {} must not have a namespace", kind.name())),
             _ => {}
         }
         match kind {

@@ -203,7 +203,7 @@ fn a_document_that_names_nothing_is_refused_with_the_remedy() {
         ),
         ("ClusterRoleBinding a", json!({"roleRef": view()}), "no subjects"),
         ("User operator", json!({}), "reserved"),
-        ("User prod/a", json!({}), "has no namespace"),
+        ("User prod/a", json!({}), "must not have a namespace"),
         (
             "User a",
             json!({"spec": {"sshKeys": ["-----BEGIN OPENSSH"]}}),

@@ -83,7 +83,7 @@ const STORED_THERE: &str = "the resources are stored there: create a new cluster
 const OTHER_API: &str =
     "the API decides how resources are stored: create a new cluster, and copy them with `revoada migrate`";
 const ADDRESSES: &str = "Pods and Services have addresses in it";
-const PROGRAMS: &str = "it follows the programs of Kubernetes, which you replace on one node after the other";
+const PROGRAMS: &str = "it follows the Kubernetes binaries, which you upgrade one node at a time";
 
 /// Every field by the beginning of its path; the longest one counts.
 const FIELDS: &[(&str, FieldChange)] = &[
@@ -91,7 +91,7 @@ const FIELDS: &[(&str, FieldChange)] = &[
     ("kind", FieldChange::Refused("it is the format of the file")),
     (
         "name",
-        FieldChange::Refused("backups and members know the cluster by it"),
+        FieldChange::Refused("it identifies the cluster in backups and to its members"),
     ),
     ("topology", FieldChange::Followed),
     ("strategy", FieldChange::Restarts),
@@ -241,7 +241,7 @@ mod tests {
         assert_eq!(shown, ["name: homelab → other", "strategy.standbys: 2 → 1"]);
         assert_eq!(
             refusals(&changed),
-            ["name: homelab → other: backups and members know the cluster by it"]
+            ["name: homelab → other: it identifies the cluster in backups and to its members"]
         );
         assert!(differences(&before, &before).is_empty());
         assert!(!needs_restart(&changed));

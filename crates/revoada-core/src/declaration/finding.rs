@@ -125,7 +125,7 @@ macro_rules! codes {
 codes! {
     CadenceZero = "cadence-zero", Error,
         "A cadence, interval or timeout is zero. An action every zero seconds would either run without a pause or \
-         never, and a timeout of zero has always passed already.";
+         never, and a timeout of zero expires at once.";
     DetectorOutpacesReconciliation = "detector-outpaces-reconciliation", Error,
         "The failsafe timeout is not below the reconciliation interval. The leader would notice a dead node only \
          after its next decision, so a replacement would always come one round late, and two rounds could see the \
@@ -149,7 +149,7 @@ codes! {
          late.";
     NumberOutOfRange = "number-out-of-range", Error,
         "A number is not a number, infinite, negative, or larger than its field can hold. Durations are at most a \
-         hundred years, so that a point in time plus a duration is always a point in time.";
+         hundred years, so that adding one to a timestamp cannot overflow.";
     SignaturePromiseUnmet = "signature-promise-unmet", Error,
         "The API guarantees its users that an operator signed every attested change, and the strategy does not \
          require such signatures. The first change that the cluster makes on its own would break the guarantee.";

@@ -63,7 +63,7 @@ pub enum OperationRefused {
         id: LeaseId,
     },
     /// The lease exists already.
-    #[error("lease {id} exists already")]
+    #[error("lease {id} already exists")]
     LeaseExists {
         /// The lease.
         id: LeaseId,
@@ -151,10 +151,10 @@ pub enum OperationRefused {
         max: usize,
     },
     /// A put asks to keep the value, and gives one.
-    #[error("a put that keeps the value cannot give one")]
+    #[error("a put with ignore_value must not provide a value")]
     ValueGiven,
     /// A put asks to keep the lease, and gives one.
-    #[error("a put that keeps the lease cannot give one")]
+    #[error("a put with ignore_lease must not provide a lease")]
     LeaseGiven,
     /// More compares or operations than one list of a transaction, or all lists together, may have.
     #[error("a transaction has more than {max} compares or operations")]

@@ -346,7 +346,7 @@ impl<'a> PlanDraft<'a> {
             match ready.min_by_key(|node| (!self.is_alive(node), self.lag(node), self.name(node))) {
                 Some(to) => return self.steps.push(PlanStep::TransferLeader { to: *to }),
                 None if !successors.is_empty() => {
-                    self.because("the leader is to go, and no other voter has caught up");
+                    self.because("the leader must step down, but no other voter has caught up");
                     return;
                 }
                 // There is no other voter: the leader commits the change that removes it, and steps down.

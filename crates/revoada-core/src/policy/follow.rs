@@ -70,7 +70,7 @@ impl PlanDraft<'_> {
         let waiting: Vec<NodeId> = asked.difference(&voters).copied().collect();
         let learners: BTreeSet<NodeId> = known(true).chain(waiting.iter().copied()).collect();
         if voters.is_empty() {
-            return self.because("none of the members that are to vote has caught up");
+            return self.because("none of the intended voters has caught up");
         }
         if !voters.contains(&observed.leader) {
             let successor = voters
@@ -78,7 +78,7 @@ impl PlanDraft<'_> {
                 .find(|node| observed.voters.contains(node) && self.has_caught_up(node));
             return match successor.copied() {
                 Some(to) => self.steps.push(PlanStep::TransferLeader { to }),
-                None => self.because("the leader is to go, and no other voter has caught up"),
+                None => self.because("the leader must step down, but no other voter has caught up"),
             };
         }
         let records: Vec<NodeRecord> = self.roles.members().cloned().collect();

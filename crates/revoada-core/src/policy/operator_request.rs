@@ -82,13 +82,15 @@ pub enum OperatorRequestRefused {
         name: String,
     },
     /// It is the only voter, and no other node can become one.
-    #[error("{name} is the only control plane and no other node can replace it")]
+    #[error("{name} is the only voter, and no other node can replace it")]
     OnlyControlPlane {
         /// Its name.
         name: String,
     },
     /// Without it there would be fewer voters than the topology requires.
-    #[error("{topology} wants {declared} voters, and no alive worker can replace {name}")]
+    #[error(
+        "{topology} requires {declared} voters, and no live worker can replace {name}: start, restore or add one first"
+    )]
     NobodyCanReplace {
         /// Its name.
         name: String,
@@ -248,10 +250,7 @@ fn promote(draft: &PlanDraft<'_>, record: &NodeRecord) -> Result<PlanStep, Opera
                 node: record.id,
                 role: None,
             })),
-            None => Err(OperatorRequestRefused::AlreadySo {
-                name,
-                what: "a control plane",
-            }),
+            None => Err(OperatorRequestRefused::AlreadySo { name, what: "a voter" }),
         };
     }
     if !draft.is_alive(&record.id) {

@@ -360,7 +360,7 @@ impl<'a> VoterChoice<'a> {
             let first = open.min_by_key(|(_, record)| (held(record), self.drop_key(record, &sites, spares)));
             let Some((index, _)) = first else {
                 self.why
-                    .push("voters that are too many wait: a node changes its role at most once a minute".into());
+                    .push("the demotion of surplus voters waits: a node changes its role at most once a minute".into());
                 break;
             };
             let reason = match half_done {
@@ -607,7 +607,7 @@ impl<'a> VoterChoice<'a> {
             let reason = match asked {
                 Some(_) => record.as_requested("an operator asked for it"),
                 None => format!(
-                    "{} wants {}s of {nodes} nodes beside the voters",
+                    "{} requires {}s beside the voters in a cluster of {nodes} nodes",
                     draft.intent.topology.name(),
                     to
                 ),
@@ -664,6 +664,6 @@ fn unfit_reason(draft: &PlanDraft<'_>, record: &NodeRecord) -> &'static str {
     } else if wants_out(record) {
         "demoted by an operator"
     } else {
-        "another was asked for"
+        "an operator requested another node"
     }
 }

@@ -145,7 +145,7 @@ pub(crate) fn check_name(field: &'static str, name: &str) -> Result<(), Manifest
     } else if name.contains('/') {
         "contains '/'"
     } else if name.contains("..") || name == "." {
-        "is or contains a step of a path ('.' or '..')"
+        "is or contains a relative path segment ('.' or '..')"
     } else if name.chars().any(char::is_control) {
         "contains a control character"
     } else {

@@ -209,7 +209,7 @@ pub enum ManifestRefusal {
     },
     /// An integer has a leading zero, which makes it octal to some readers and decimal to others.
     #[error(
-        "{text} begins with a zero, and readers of YAML disagree about it; leave the zero out, write 0o for octal, or quote it"
+        "{text} begins with a zero, which YAML parsers interpret differently; leave the zero out, write 0o for octal, or quote it"
     )]
     AmbiguousZero {
         /// The number as written.

@@ -224,7 +224,7 @@ impl<'a> SelectorParser<'a> {
         let value = self.word();
         if value.contains('/') {
             self.at = start;
-            return Err(self.error("the value of a label has no '/'"));
+            return Err(self.error("a label value must not contain '/'"));
         }
         Ok(value.to_owned())
     }

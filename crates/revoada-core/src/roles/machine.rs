@@ -129,7 +129,7 @@ pub enum TransitionRefused {
         name: String,
     },
     /// The key is admitted already.
-    #[error("{name} is admitted already")]
+    #[error("{name} is already admitted")]
     AlreadyAdmitted {
         /// Its name.
         name: String,
@@ -174,7 +174,7 @@ pub enum TransitionRefused {
         given: Option<Role>,
     },
     /// The roles do not match the kind of the transition, such as a promotion to worker.
-    #[error("{name}: {kind} does not lead from {} to {}", role_or_none(*.from), role_or_none(*.to))]
+    #[error("{name}: {kind} cannot change the role from {} to {}", role_or_none(*.from), role_or_none(*.to))]
     NotThisKind {
         /// The node's name.
         name: String,

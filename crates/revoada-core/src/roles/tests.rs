@@ -98,7 +98,7 @@ fn a_refused_transition_says_why_and_changes_nothing() {
         (
             admit(1, Role::Worker),
             ErrorKind::AlreadyExists,
-            "n1 is admitted already",
+            "n1 is already admitted",
         ),
         (impostor, ErrorKind::AlreadyExists, "the name n1 belongs to the key"),
         (nameless, ErrorKind::Invalid, "a node's name has 1 to 253 bytes, not 0"),
@@ -106,7 +106,7 @@ fn a_refused_transition_says_why_and_changes_nothing() {
         (
             transition(Admit, 9, WORKER, WORKER),
             ErrorKind::Invalid,
-            "n9: admit does not lead from worker to worker",
+            "n9: admit cannot change the role from worker to worker",
         ),
         (
             transition(Promote, 3, WORKER, VOTER),
@@ -127,7 +127,7 @@ fn a_refused_transition_says_why_and_changes_nothing() {
         (
             transition(Promote, 2, WORKER, WORKER),
             ErrorKind::Invalid,
-            "n2: promote does not lead",
+            "n2: promote cannot change the role",
         ),
         (
             transition(Promote, 4, WORKER, VOTER),
@@ -147,17 +147,17 @@ fn a_refused_transition_says_why_and_changes_nothing() {
         (
             transition(Demote, 2, WORKER, Some(Role::Observer)),
             ErrorKind::Invalid,
-            "n2: demote does not lead",
+            "n2: demote cannot change the role",
         ),
         (
             transition(Reassign, 1, VOTER, WORKER),
             ErrorKind::Invalid,
-            "n1: reassign does not lead",
+            "n1: reassign cannot change the role",
         ),
         (
             transition(Reassign, 2, WORKER, WORKER),
             ErrorKind::Invalid,
-            "n2: reassign does not lead",
+            "n2: reassign cannot change the role",
         ),
         (
             transition(Quarantine, 4, WORKER, WORKER),
@@ -172,7 +172,7 @@ fn a_refused_transition_says_why_and_changes_nothing() {
         (
             transition(Evict, 1, VOTER, None),
             ErrorKind::Invalid,
-            "n1: evict does not lead from control-plane to nothing",
+            "n1: evict cannot change the role from control-plane to nothing",
         ),
     ] {
         let error = roles.apply(&refused, 2_000).expect_err(says);

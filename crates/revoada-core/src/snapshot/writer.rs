@@ -38,7 +38,7 @@ pub enum WriteSnapshotError {
     #[error("a resource was added after a section: write all resources first")]
     ResourceBehindSection,
     /// Each section may occur only once.
-    #[error("the section {name:?} exists already")]
+    #[error("the section {name:?} already exists")]
     SectionTwice {
         /// Its name.
         name: String,

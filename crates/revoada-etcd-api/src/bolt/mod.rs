@@ -218,7 +218,7 @@ impl<'a> BoltDatabase<'a> {
             return match page.kind {
                 LEAF => page.leaves(visit),
                 _ => Err(page
-                    .malformed("a bucket within its parent's page that is no leaf")
+                    .malformed("a bucket within its parent's page that is not a leaf")
                     .into()),
             };
         }
@@ -229,7 +229,7 @@ impl<'a> BoltDatabase<'a> {
             let at = id.saturating_mul(self.page_bytes);
             walked += 1;
             if depth > DEPTH_MAX || walked > self.pages {
-                let what = "its pages are no tree";
+                let what = "its pages do not form a tree";
                 return Err(BoltError::Malformed { what, at }.into());
             }
             let bytes = self.page(id)?;

@@ -73,7 +73,7 @@ pub async fn declare(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Failure> {
-    let request: DeclarationRequest = json_body(&headers, body, "the body is no change of the declaration").await?;
+    let request: DeclarationRequest = json_body(&headers, body, "the body is not a valid declaration change").await?;
     if !request.dry_run {
         tracing::info!(?caller, "an operator requested to change the declaration");
     }

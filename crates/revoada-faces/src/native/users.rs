@@ -46,7 +46,7 @@ async fn add_user(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<AddedUser>, Failure> {
-    let addition = json_body(&headers, body, "the body is no valid request for a user").await?;
+    let addition = json_body(&headers, body, "the body is not a valid user request").await?;
     Ok(Json(face.backends.access.add_user(&caller, &addition).await?))
 }
 
@@ -66,7 +66,7 @@ async fn remove_from_user(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Done>, Failure> {
-    let removal = json_body(&headers, body, "the body is no valid list of keys and roles").await?;
+    let removal = json_body(&headers, body, "the body is not a valid list of keys and roles").await?;
     face.backends.access.remove_from_user(&caller, &name, &removal).await?;
     Ok(Json(Done {}))
 }
@@ -84,7 +84,7 @@ async fn create_token(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Failure> {
-    let creation = json_body(&headers, body, "the body is no valid request for a token").await?;
+    let creation = json_body(&headers, body, "the body is not a valid token request").await?;
     let created = face.backends.access.create_token(&caller, &creation).await?;
     Ok(([(header::CACHE_CONTROL, "no-store")], Json(created)).into_response())
 }
@@ -95,7 +95,7 @@ async fn revoke_tokens(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Done>, Failure> {
-    let TokenRevocation { ids } = json_body(&headers, body, "the body is no valid list of ids").await?;
+    let TokenRevocation { ids } = json_body(&headers, body, "the body is not a valid list of ids").await?;
     face.backends.access.revoke_tokens(&caller, &ids).await?;
     Ok(Json(Done {}))
 }

@@ -103,7 +103,7 @@ impl StoredNodeIssuer {
             match serde_json::from_slice::<Self>(&bytes) {
                 Ok(stored) if stored.issue(Vec::new(), 0).is_ok() => return Ok(stored),
                 _ => {
-                    tracing::warn!(path = %path.display(), "replacing a damaged file: http.crt counts as the node's own")
+                    tracing::warn!(path = %path.display(), "replacing a corrupt file: http.crt is now treated as a custom certificate")
                 }
             }
         }

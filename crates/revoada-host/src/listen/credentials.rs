@@ -229,7 +229,7 @@ mod tests {
     async fn a_client_certificate_names_a_user_unless_the_request_has_a_credential() {
         let mut connection = connection(1, Some(2));
         connection.certified = Some("ada".into());
-        assert!(user(&connection, None).await.unwrap_err().contains("no user"));
+        assert!(user(&connection, None).await.unwrap_err().contains("not a known user"));
         add_user(&connection.access, "ada", "view", "").await.unwrap();
         assert_eq!(user(&connection, None).await.unwrap(), "ada");
         assert_eq!(user(&connection, Some("Bearer secret")).await.unwrap(), "operator");

@@ -130,7 +130,7 @@ async fn serve_any(
     tokio::select! {
         result = connection.as_mut() => {
             if let Err(error) = result {
-                tracing::debug!(error, "a connection of HTTP failed");
+                tracing::debug!(error, "an HTTP connection failed");
             }
             return;
         }
@@ -173,7 +173,7 @@ where
     let header = Duration::from_millis(limits::HEADER_MS_MAX);
     server.http1().keep_alive(false).header_read_timeout(header);
     if let Err(error) = server.serve_connection(TokioIo::new(io), service_fn(service)).await {
-        tracing::debug!(error, "a connection of HTTP failed");
+        tracing::debug!(error, "an HTTP connection failed");
     }
 }
 

@@ -120,7 +120,7 @@ impl AlternateStarts {
             let directory = directory.clone();
             let forgotten = task::spawn_blocking(move || directory.retry()).await;
             if let Ok(Err(error)) = forgotten {
-                tracing::warn!(%error, "cannot store that the declaration is tried again");
+                tracing::warn!(%error, "cannot record the retry of the declaration");
             }
         }
     }
@@ -140,7 +140,7 @@ pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: RunsProgr
                 let why = format!("{} is {}: {}", seen.name, seen.state, seen.detail);
                 tracing::error!(
                     why,
-                    "the changed declaration does not work here, and this node goes back"
+                    "the changed declaration failed on this node; reverting to the previous one"
                 );
                 let directory = directory.clone();
                 task::spawn_blocking(move || directory.refuse(why)).await

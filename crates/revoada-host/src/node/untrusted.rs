@@ -198,7 +198,7 @@ fn failure(status: StatusCode, kind: ErrorKind, message: &str) -> Response {
 impl UntrustedParts {
     fn nobody(&self) -> Response {
         let message = format!(
-            "{} is an untrusted node, and root on it is nobody in the cluster {}: log in at a trusted node with \
+            "{} is an untrusted node, and its root user has no permissions in the cluster {}: log in at a trusted node with \
              `revoada login https://NODE:7200`, and run this command again without --dir",
             self.name, self.cluster
         );

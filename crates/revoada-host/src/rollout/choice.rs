@@ -84,7 +84,7 @@ pub struct ProgramChoice {
 impl ProgramChoice {
     /// Chooses the former program, because the new one has failed.
     pub fn fail(&mut self, why: String) {
-        tracing::error!(why, "the new program has failed, and this node goes back");
+        tracing::error!(why, "the new binary has failed; rolling this node back");
         (self.stage, self.program, self.why) = (ChoiceStage::Failed, self.former.take(), why);
     }
 

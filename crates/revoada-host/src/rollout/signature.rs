@@ -16,7 +16,7 @@ const BUFFER_BYTES: usize = 64 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum ReleaseSignatureError {
     /// The signature cannot be decoded.
-    #[error("the signature is not one of minisign")]
+    #[error("the signature is not in minisign format")]
     Malformed,
     /// It covers the file itself instead of its hash.
     #[error("the signature has the legacy format of minisign")]

@@ -80,7 +80,7 @@ fn of_services(services: &[ServiceSpec], ports: &BTreeSet<&str>, options: &mut V
         let is_own = |label: &str| ports.contains(label) && !label.contains("${");
         for label in labels.filter(|label| !label.is_empty() && !is_own(label)) {
             options.push(format!(
-                "service {:?} with port {label:?}, which is no label of its group",
+                "service {:?} with port {label:?}, which is not a label of its group",
                 service.name
             ));
         }

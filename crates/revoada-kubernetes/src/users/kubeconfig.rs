@@ -85,7 +85,8 @@ async fn create(
             (user, Credential::Certificate(user.into()), allowed)
         }
         (None, ..) => {
-            let message = "root and operator are no users: they get a client certificate at /v1/kubernetes/kubeconfig";
+            let message =
+                "root and operator are not regular users: they get a client certificate at /v1/kubernetes/kubeconfig";
             return refused(ErrorKind::NotFound, message);
         }
     };

@@ -225,7 +225,7 @@ async fn authorize(host: &KubernetesHost, spec: &Value) -> Result<(), StoreError
     let mut decision = caller.require(&permission).await;
     if decision.is_ok() && request.is_stream() && !spec["extra"][API_TOKEN].is_null() {
         decision = Err(StoreError::denied(
-            "an API token opens no watch or other stream, because its revocation would not end that: run `revoada \
+            "an API token cannot open a watch or other stream, because revoking it would not close the stream: run `revoada \
              kubeconfig` with this token, and use that file",
         ));
     }

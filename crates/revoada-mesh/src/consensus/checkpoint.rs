@@ -255,7 +255,7 @@ impl CheckpointFolder {
         let failed = |source: io::Error| match source.kind() {
             io::ErrorKind::UnexpectedEof => CheckpointFileError::Damaged {
                 path: path.to_owned(),
-                what: "it is cut short".to_owned(),
+                what: "it is truncated".to_owned(),
             },
             io::ErrorKind::InvalidData => CheckpointFileError::Damaged {
                 path: path.to_owned(),
@@ -275,7 +275,7 @@ impl CheckpointFolder {
         let bytes = file.len().map_err(failed)?;
         let body_bytes = bytes
             .checked_sub(DIGEST_BYTES)
-            .ok_or_else(|| damaged("it is cut short"))?;
+            .ok_or_else(|| damaged("it is truncated"))?;
         let mut input = HashingIo {
             inner: BufReader::with_capacity(1 << 18, SequentialFile::new(file)),
             hasher: blake3::Hasher::new(),
@@ -316,7 +316,7 @@ impl CheckpointFolder {
         let mut stored = [0; DIGEST_BYTES as usize];
         input.inner.read_exact(&mut stored).map_err(failed)?;
         if computed.as_bytes() != &stored {
-            return Err(damaged("its digest does not fit its content"));
+            return Err(damaged("its digest does not match its content"));
         }
         Ok((header.meta, state))
     }
@@ -409,7 +409,7 @@ impl IncomingCheckpoint {
         if self.left > 0 {
             return Err(CheckpointFileError::Damaged {
                 path: path.to_owned(),
-                what: format!("{} bytes of it never came", self.left),
+                what: format!("{} bytes of it were not received", self.left),
             });
         }
         self.file.file().sync().map_err(|source| CheckpointFileError::Io {
@@ -438,14 +438,14 @@ fn check_digest(file: &CheckpointFile) -> Result<(), CheckpointFileError> {
     let bytes = file.len().map_err(failed)?;
     let body_bytes = bytes
         .checked_sub(DIGEST_BYTES)
-        .ok_or_else(|| damaged("it is cut short"))?;
+        .ok_or_else(|| damaged("it is truncated"))?;
     let mut file = SequentialFile::new(file);
     let mut hasher = blake3::Hasher::new();
     hasher.update_reader((&mut file).take(body_bytes)).map_err(failed)?;
     let mut stored = [0; DIGEST_BYTES as usize];
     file.read_exact(&mut stored).map_err(failed)?;
     if hasher.finalize().as_bytes() != &stored {
-        return Err(damaged("its digest does not fit its content"));
+        return Err(damaged("its digest does not match its content"));
     }
     Ok(())
 }

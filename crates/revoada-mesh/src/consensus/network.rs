@@ -183,7 +183,7 @@ impl<R: Runtime> RaftPeerClient<R> {
             return Ok(());
         }
         let what = format!(
-            "{} is not on the disk that it votes with, but on {}",
+            "{} reports the disk id {}, which is not the one recorded for this voter",
             self.target.short(),
             link.shown().disk
         );
@@ -198,7 +198,7 @@ impl<R: Runtime> RaftPeerClient<R> {
         option: &RPCOption,
     ) -> Result<B, RpcError<R>> {
         if !self.seats.may_stand(&self.id) {
-            let what = "this node is not on the disk that it votes with";
+            let what = "this node's disk id is not the one recorded for it as a voter";
             return Err(RpcError::Unreachable(Unreachable::new(&io::Error::other(what))));
         }
         self.call(verb, request, option).await
@@ -486,7 +486,7 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
                         .handle_transfer_leader(request)
                         .await
                         .map_err(|error| ErrorChain(&error).to_string()),
-                    false => Err("this node is not on the disk that it votes with".to_owned()),
+                    false => Err("this node's disk id is not the one recorded for it as a voter".to_owned()),
                 };
                 reply(&answers, verb, call, &answer).await;
                 continue;

@@ -251,7 +251,7 @@ impl ReplayedLog {
                 self.sequence = header.first_sequence.saturating_sub(1);
             }
             Some(before) if header.first_sequence != self.sequence + 1 => {
-                let what = "a record cannot be read, and later segments continue behind it";
+                let what = "a record cannot be read, and later segments follow it";
                 return Err(LogCorruption {
                     file: before.path.clone(),
                     offset: self.tail,

@@ -385,7 +385,7 @@ impl<R: Runtime> NodeTransport<R> {
             }
             let ended = self.open.lock().remove(&peer).unwrap_or_default();
             if !ended.is_empty() {
-                tracing::warn!(peer = %peer.short(), connections = ended.len(), reason = %refusal, "closed the connections of a node that may no longer stay");
+                tracing::warn!(peer = %peer.short(), connections = ended.len(), reason = %refusal, "closed the connections of a node that is no longer authorized");
             }
             for standing in ended.into_values() {
                 standing.ended.cancel();

@@ -255,7 +255,7 @@ fn clocks(nodes: &[NodeStatus]) -> HealthCheck {
             "the clocks of the nodes agree".to_owned()
         } else {
             format!(
-                "{}: correct it, and keep it in step by NTP, because certificates and tokens depend on it",
+                "{}: synchronize the clocks with NTP, because certificates and tokens depend on them",
                 apart.join("; ")
             )
         },

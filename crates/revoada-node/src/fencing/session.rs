@@ -195,7 +195,7 @@ impl<R: Runtime> Fencing<R> {
         loop {
             let why = match self.state() {
                 FencedState::Fenced => return Ok(()),
-                FencedState::Free => "it has just begun to fence itself".to_owned(),
+                FencedState::Free => "it has just enabled self-fencing".to_owned(),
                 FencedState::Waits(why) => why,
             };
             if elapsed::<R>(since) >= limits::FENCED_WITHIN {

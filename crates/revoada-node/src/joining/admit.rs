@@ -148,7 +148,7 @@ pub(crate) async fn permit<R: Runtime>(
     let roles = driver.consensus.read(|state| state.roles().clone());
     if let Some(member) = roles.get(&request.key) {
         let why = match member.is_member() {
-            true => format!("this machine is a member already: {}", member.name),
+            true => format!("this machine is already a member: {}", member.name),
             false => format!(
                 "this machine was {} and was removed: it gets a new key when it runs `revoada join` again",
                 member.name

@@ -68,7 +68,7 @@ async fn join<R: Runtime>(
     }
     if request.cluster.is_some_and(|expected| expected != digest) {
         return Err(denied(format!(
-            "this token belongs to another cluster than {cluster}, which answers at that address"
+            "this token is not for the cluster {cluster}, which runs at that address"
         )));
     }
     check_clock((driver.clock_ms)(), request.clock_ms).map_err(denied)?;

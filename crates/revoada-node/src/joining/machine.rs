@@ -184,7 +184,7 @@ fn unreached(error: &NodeConnectError) -> String {
     match error {
         NodeConnectError::Unreachable { source, .. } => source.to_string(),
         NodeConnectError::RefusedHere { source, .. } if source.kind == NodeRefusalKind::OtherNode => {
-            "another node answers there than when the token was created: pass the address of a node of the cluster by \
+            "the node at that address has changed since the token was created: pass the address of a node of the cluster by \
              --to, or create a new token"
                 .to_owned()
         }

@@ -30,7 +30,7 @@ pub struct Faults {
     pub machines: Option<Failing>,
     /// A disk breaks; the machine comes back with an empty one.
     pub disks: Option<Wearing>,
-    /// An operator reboots all machines, one after the other.
+    /// An operator reboots all machines, one at a time.
     pub reboots: Option<Rolling>,
     /// One machine is cut off from all others.
     pub isolations: Option<Happening>,

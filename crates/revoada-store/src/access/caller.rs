@@ -123,7 +123,7 @@ impl AccessControl {
             }),
             Credential::Certificate(name) if policy.has_user(name) => Ok(&**name),
             Credential::Certificate(name) => Err(format!(
-                "the client certificate names {name:?}, who is no user: an administrator runs `revoada user add`"
+                "the client certificate names {name:?}, who is not a known user: an administrator runs `revoada user add`"
             )),
             Credential::Token(digest) => match (policy.token(digest), self.node().now_ms()) {
                 (Some(token), now_ms) if token.expires_ms.is_some_and(|end| end <= now_ms) => Err(format!(
@@ -303,7 +303,7 @@ impl AuthenticatedCaller {
             let standing = self.standing_in(state)?;
             if needs_majority && state.has_users() && !access.has_majority() {
                 return Err(StoreError::unavailable(format_args!(
-                    "this node has reached no majority for {} s, and cannot know whether your permissions still hold: \
+                    "this node has reached no majority for {} s, and cannot verify your permissions: \
                      use another node, or run the command as root on this one",
                     ACCESS_UNCONFIRMED_MAX.as_secs()
                 )));

@@ -43,7 +43,7 @@ pub(super) fn open(secret: &[u8], sealed: &str) -> Result<String, StoreError> {
             .fold(0, |sum, (a, b)| sum | (a ^ b));
         String::from_utf8(text.to_vec()).ok().filter(|_| differences == 0)
     };
-    opened().ok_or_else(|| StoreError::invalid("the continue token is not one of this list; start the list again"))
+    opened().ok_or_else(|| StoreError::invalid("the continue token does not belong to this list; restart the list"))
 }
 
 #[cfg(test)]

@@ -201,7 +201,7 @@ impl<'a> NamedRoles<'a> {
             check_name("a namespace", namespace)?;
         }
         if namespace.is_some() && roles.is_empty() {
-            return Err(StoreError::invalid("a namespace applies to roles, and none is named"));
+            return Err(StoreError::invalid("a namespace was specified without a role"));
         }
         let parse = |role: &'a String| {
             let (kind, name) = match role.split_once('/') {

@@ -543,7 +543,7 @@ async fn concurrent_increments(backend: &TestedBackend<'_>) -> CaseResult {
                     .await,
             )?;
             let value = (backend.dialect.value)(&got.resource).and_then(|value| value.parse::<u32>().ok());
-            let value = value.ok_or("the counter is no number")?;
+            let value = value.ok_or("the counter is not a number")?;
             let next = ApplyRequest::one(backend.config("counter", &(value + 1).to_string())).if_revision(got.revision);
             match backend.apply(next).await {
                 Ok(_) => done += 1,

@@ -51,7 +51,7 @@ impl ResourceFile {
             .ok_or("its first line has no namespace")?;
         let mut words = fields.split(' ');
         if words.next() != Some("#") || words.next() != Some("revoada") {
-            return Err("its first line is not one of a stored resource".to_owned());
+            return Err("its first line is not a valid resource header".to_owned());
         }
         match words.next().and_then(|version| version.parse::<u32>().ok()) {
             Some(VERSION) => {}
@@ -88,7 +88,7 @@ impl ResourceFile {
         };
         // Compared as text, because a digest in upper case has the same bytes.
         if file.line() != line {
-            return Err("it was changed from outside, or cut short".to_owned());
+            return Err("it was changed from outside, or truncated".to_owned());
         }
         Ok(file)
     }
@@ -181,7 +181,7 @@ mod tests {
             assert_ne!(other, whole);
             assert_eq!(
                 ResourceFile::parse(other.as_bytes()),
-                Err("it was changed from outside, or cut short".to_owned())
+                Err("it was changed from outside, or truncated".to_owned())
             );
         }
     }

@@ -172,7 +172,7 @@ fn read_state(root: &FolderHandle, path: &Path) -> Result<FolderState, OpenFolde
     }
     let state: FolderState = serde_json::from_slice(&bytes).map_err(damaged)?;
     if state.format == 0 || state.generation == 0 {
-        let what = "there is no format or generation 0".to_owned();
+        let what = "its format and generation must not be 0".to_owned();
         return Err(OpenFolderError::Damaged {
             path: file,
             what,

@@ -241,7 +241,7 @@ impl ContinueToken {
         }
         let digits = part()?.as_bytes();
         if digits.len() % 2 != 0 {
-            return Err(invalid("cut short"));
+            return Err(invalid("truncated"));
         }
         let mut after = RESOURCE_PREFIX.to_vec();
         for pair in digits.chunks_exact(2) {

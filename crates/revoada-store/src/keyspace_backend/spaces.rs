@@ -264,11 +264,11 @@ impl CheckedKeys {
 fn sized(part: &mut &[u8]) -> Result<Bytes, StoreError> {
     let length = part.try_get_u32_le().map_err(cut)? as usize;
     if part.remaining() < length {
-        return Err(StoreError::invalid("the snapshot's keys are cut short"));
+        return Err(StoreError::invalid("the snapshot's keys are truncated"));
     }
     Ok(part.copy_to_bytes(length))
 }
 
 fn cut(error: bytes::TryGetError) -> StoreError {
-    StoreError::invalid_because("the snapshot's keys are cut short", error)
+    StoreError::invalid_because("the snapshot's keys are truncated", error)
 }

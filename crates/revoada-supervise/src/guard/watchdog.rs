@@ -102,7 +102,7 @@ impl WatchdogDevice {
         }?;
         if seconds > TIMEOUT_SECONDS {
             return refused(format!(
-                "it needs {seconds} s, and {TIMEOUT_SECONDS} s would be soon enough"
+                "its timeout is {seconds} s, but must be at most {TIMEOUT_SECONDS} s"
             ));
         }
         Ok(())

@@ -41,7 +41,7 @@ struct LogPage<'a> {
 
 pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     if !visit.has_quorum() {
-        let why = "The leader forwards logs, and the cluster has none. They are back with the quorum.";
+        let why = "Logs are forwarded by the leader, and there is no leader. They return once quorum is restored.";
         return Err(Failure::new(ErrorKind::Unavailable, why));
     }
     let query = &visit.request.query;

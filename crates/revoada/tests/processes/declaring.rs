@@ -67,7 +67,7 @@ async fn a_running_cluster_gets_another_topology() {
     let renamed = before.replacen("name: lab", "name: other", 1);
     let refused = first.refuses(&["apply", "-f", "-", "--yes"], &renamed);
     assert!(
-        refused.contains("name: lab → other: backups and members know the cluster by it"),
+        refused.contains("name: lab → other: it identifies the cluster in backups and to its members"),
         "{refused}"
     );
 }

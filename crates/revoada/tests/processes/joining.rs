@@ -253,7 +253,10 @@ async fn each_obstacle_has_a_message_with_its_remedy() {
         ..site.machine("stranger")
     };
     stranger.does(&["init", "other"], "");
-    expect(site.machine("d").refuses(&["join"], &token), &["another node answers"]);
+    expect(
+        site.machine("d").refuses(&["join"], &token),
+        &["has changed since the token was created"],
+    );
 }
 
 #[tokio::test]

@@ -75,7 +75,7 @@ pub(crate) fn read(
         None => Ok(resources),
         Some(_) if resources.is_empty() => Ok(vec![(whole(attributes)?, 0..text.len())]),
         Some(at) => {
-            Err(syntax("attributes and resource blocks stand in one file; put them into resource blocks").at(at))
+            Err(syntax("the file mixes attributes and resource blocks; move the attributes into a block").at(at))
         }
     }
 }

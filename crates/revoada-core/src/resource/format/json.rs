@@ -241,7 +241,7 @@ impl JsonReader<'_> {
                     return Ok(string);
                 }
                 Some(b'\\') => string.push(self.escape()?),
-                Some(_) => return Err(self.expected("an escape (a control character must not stand in a string)")),
+                Some(_) => return Err(self.expected("an escape (a control character is not allowed in a string)")),
                 None => return Err(self.expected("'\"'")),
             }
         }
@@ -301,7 +301,7 @@ impl JsonReader<'_> {
     }
 
     fn lone_surrogate(&self, start: usize) -> ManifestFault {
-        let detail = "half of a surrogate pair is no character".to_owned();
+        let detail = "an unpaired surrogate is not a valid character".to_owned();
         ManifestRefusal::Syntax {
             format: ResourceFormat::Json,
             detail,

@@ -94,7 +94,7 @@ fn value(decoder: &mut Decoder<'_>, depth: usize) -> Result<Value, ManifestFault
     let unrepresentable = |what: &str| {
         ManifestRefusal::Unrepresentable {
             what: what.to_owned(),
-            remedy: "use what JSON has, too",
+            remedy: "use only values that JSON can represent",
         }
         .at(at)
     };

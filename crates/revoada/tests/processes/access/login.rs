@@ -198,7 +198,7 @@ async fn a_user_logs_in_once_and_works_until_the_user_is_removed() {
         "for key in a b; do ssh-keygen -q -t ed25519 -N '' -f .ssh/id_$key; done",
     );
     ada.fails(5, &login.replace(&digest.to_string(), &other), "another cluster");
-    ada.fails(5, &login.replace(sha256, &other), "another CA");
+    ada.fails(5, &login.replace(sha256, &other), "a different CA");
     ada.fails(2, &format!("revoada login {url}"), sha256);
     ada.fails(5, &login, "no user has this SSH key");
     assert!(!ada.path(".config").exists());

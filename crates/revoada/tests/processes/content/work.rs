@@ -244,7 +244,7 @@ fn two_clusters_of_up_get_a_port_each_and_keep_it_and_no_login_goes_to_the_other
     ));
     host.refuses(
         &format!("revoada login --dir {other}"),
-        "no trusted node of this cluster",
+        "not a trusted node of this cluster",
     );
     assert!(!host.home.join(".config").exists());
 

@@ -44,7 +44,7 @@ async fn timeouts_grow_and_shrink_under_load() {
         assert_ne!(declared, next);
         let shown = cluster.run_with(&["apply", "--dry-run", "-f", "-"], &next).await;
         assert!(
-            shown.contains("1. the nodes restart their services, one after the other: node-4, "),
+            shown.contains("1. the nodes restart their services, one at a time: node-4, "),
             "{shown}"
         );
         cluster.run_with(&["apply", "--yes", "-f", "-"], &next).await;

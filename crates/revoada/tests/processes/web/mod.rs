@@ -80,7 +80,7 @@ async fn logs_in_once(rig: &WebRig) {
     browser.click(".session button").await;
     browser.shows("h1", "Log in").await;
     browser.open(&link).await;
-    browser.shows("main", "This link was used already").await;
+    browser.shows("main", "This link was already used").await;
     rig.log_in(&rig.run("ui")).await;
 }
 

@@ -27,8 +27,8 @@ Examples:
   revoada backup --every 6h --keep 20 --to /srv/backups
 
 With --every the command runs until Ctrl-C or SIGTERM. Each backup is synced,
-read back, and checked for everything that a restore would refuse. Only then it
-gets its name, CLUSTER-IDENTITY.WRITER.TIME.rREVISION.snap, and older backups
+read back, and checked for everything that a restore would refuse. Only then is
+it named CLUSTER-IDENTITY.WRITER.TIME.rREVISION.snap, and older backups
 of the same writer are deleted, so several machines and nodes may share a
 folder. `revoada snapshot restore FILE` restores a backup.
 

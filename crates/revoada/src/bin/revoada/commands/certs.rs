@@ -45,14 +45,14 @@ Examples:
   revoada certs rotate
   revoada certs rotate --overlap 1h     if somebody may have the old keys
 
-With --https, all nodes show certificates of a new CA at once. Saved contexts
+With --https, all nodes serve certificates of a new CA at once. Saved contexts
 and copies of ca.crt keep working. A node that shows an http.crt of its own
 stops doing so, and keeps it as http.former.crt: its clients need ca.crt then.
 
 For Kubernetes, a rotation has two phases, each as long as --overlap. In the
 first one, the new CAs are trusted beside the old ones, which still sign. In the
 second one, the new CAs sign, and the old ones are still trusted. The components
-of Kubernetes are restarted for that, one node after the other.
+of Kubernetes are restarted for that, one node at a time.
 
 During the first phase, every user needs a new kubeconfig. Programs that read
 the CA only when they start, as some Pods do, have to be restarted.")]

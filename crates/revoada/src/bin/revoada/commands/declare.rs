@@ -224,14 +224,14 @@ pub fn changes(planned: &PlannedDeclaration) -> String {
             survives => format!("{} may fail meanwhile", survives - 1),
         };
         say(format!(
-            "{}. the nodes restart their services, one after the other: {order}; {meanwhile}",
+            "{}. the nodes restart their services, one at a time: {order}; {meanwhile}",
             planned.steps.len() + 1
         ));
     }
     let least = planned.steps.iter().map(|step| step.survives).min();
     if let Some(least) = least.filter(|least| *least < planned.survives) {
         say(format!(
-            "warning: {} may fail now, and {least} on the way",
+            "warning: the number of tolerated failures drops from {} to {least} during the change",
             planned.survives
         ));
     }

@@ -29,7 +29,7 @@ Events: node-down, node-back, leader-changed, quarantined, restored, low-disk,
 joined, removed, out-of-service, in-service. `revoada history` has the changes
 of roles.")]
 pub struct EventsArguments {
-    /// Shows only events of this time until now, such as 30m or 2h
+    /// Shows only events newer than this duration, such as 30m or 2h
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub since: Option<Duration>,
     /// Waits for new events, and prints them

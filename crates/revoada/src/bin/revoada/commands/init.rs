@@ -158,7 +158,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     }
     let folders = context.machine()?;
     if folders.has_node() {
-        let message = format!("this machine has a node already: {}", folders.config().display());
+        let message = format!("this machine already has a node: {}", folders.config().display());
         let (status, leave) = (folders.command("status"), folders.command("leave"));
         let hint = format!("`{status}` shows its cluster; `{leave}` removes the machine from it");
         return Err(CliError::new(ErrorKind::AlreadyExists, message).hint(hint));

@@ -35,7 +35,7 @@ the registry localhost:5555 with podman and containerd. Nothing starts before
 `revoada init` or `revoada join`.
 
 To upgrade, run it with the new program. A running node continues with the old
-one until `systemctl restart revoada`: restart one node after the other, and
+one until `systemctl restart revoada`: restart one node at a time, and
 wait for `revoada health` in between.
 
 A .deb or .rpm of revoada is upgraded and removed by the package manager.")]

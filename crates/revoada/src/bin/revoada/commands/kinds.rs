@@ -114,7 +114,7 @@ impl KindArgument {
     pub fn name(&self, name: Option<&String>) -> Result<Option<String>, CliError> {
         match (&self.name, name) {
             (Some(own), Some(other)) => Err(CliError::invalid(format!(
-                "{}/{own} has a name already, and {other:?} is another one",
+                "two names were given: {}/{own} and {other:?}",
                 self.typed
             ))),
             (own, other) => Ok(own.as_ref().or(other).cloned()),
@@ -248,7 +248,7 @@ fn resolve(typed: &KindSelector, there: Vec<KindSelector>) -> Result<ResolvedKin
         [one] => (Some((*one).clone()), true),
         several => {
             let names: Vec<String> = several.iter().map(ToString::to_string).collect();
-            let message = format!("{typed} fits {}: nothing was done", listed(&names));
+            let message = format!("{typed} is ambiguous, it matches {}: nothing was done", listed(&names));
             return Err(CliError::invalid(message).hint("type the kind exactly as it is here"));
         }
     };

@@ -271,7 +271,7 @@ async fn trusted_ca(
     let Some(top) = greeting.chain.last() else {
         return Err(CliError::new(
             ErrorKind::Unavailable,
-            format!("{url} shows no certificate"),
+            format!("{url} presents no certificate"),
         ));
     };
     if let Some(expected) = &arguments.ca_sha256 {
@@ -280,7 +280,7 @@ async fn trusted_ca(
         }
         let pinned = greeting.chain.iter().find(|shown| shown.sha256 == *expected);
         return pinned.map(|shown| shown.pem.clone()).ok_or_else(|| {
-            let mut error = CliError::new(ErrorKind::Unauthenticated, format!("{url} shows another CA"));
+            let mut error = CliError::new(ErrorKind::Unauthenticated, format!("{url} presents a different CA"));
             error.failure.causes = vec![format!("expected {expected}"), format!("found    {}", top.sha256)];
             error.hint("the CA was rotated, or somebody intercepts the connection: ask for the current digest")
         });

@@ -50,7 +50,7 @@ do not happen. An entry that is null never happens:
   crashes:    { mtbf: 60d, mttr: 10m }         a machine, which keeps its disk
   machines:   { mtbf: 5y, mttr: 3d }           a machine, which keeps its disk
   disks:      { afr: 0.0157, mttr: 3d }        a disk: its machine returns empty
-  reboots:    { every: 30d, downtime: 3m }     all machines, one after the other
+  reboots:    { every: 30d, downtime: 3m }     all machines, one at a time
   isolations: { perYear: 2, duration: 5m }     a machine, from all others
   splits:     { perYear: 1, duration: 5m }     the network, into two parts
   zones:      { perYear: 1, duration: 2h }     a zone, with --zones

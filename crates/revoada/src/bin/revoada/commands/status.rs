@@ -118,7 +118,7 @@ fn outdated(status: &ClusterStatus, colour: bool) -> String {
         return String::new();
     }
     let line = format!(
-        "the declaration has changed: {} will restart, one after the other",
+        "the declaration has changed: {} will restart, one at a time",
         names.join(", ")
     );
     paint(&line, TextStyle::Warn, colour) + "\n"

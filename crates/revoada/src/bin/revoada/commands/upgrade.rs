@@ -25,7 +25,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 With --to, each node verifies that a key in strategy.content.releaseKeys has
 signed the program. One node tries it; the others follow after it has served for
 a minute. If a trusted node fails, all go back; untrusted ones follow last. Or
-restart one node after the other with the new version yourself. Until the
+restart one node at a time with the new version yourself. Until the
 upgrade is finished, every node can go back.
 
 Examples:

@@ -112,7 +112,8 @@ pub async fn set_up_engines(client: &Client, cluster: Digest) -> Result<EngineSe
     }
     let login = client.engine_login().await?;
     if !login.is_for_port(port).await {
-        let why = format!("localhost:{port} is no trusted node of this cluster, so podman and docker get no login");
+        let why =
+            format!("localhost:{port} is not a trusted node of this cluster, so podman and docker were not logged in");
         return Err(CliError::new(ErrorKind::Conflict, why).hint(
             "push on a trusted node; if another program has the port, stop it, or set `registry.port` on all nodes",
         ));

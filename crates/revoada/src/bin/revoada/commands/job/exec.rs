@@ -24,7 +24,7 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
         .with("tty", "false")
         .with("command", &json!(arguments.command).to_string());
     let (request, mut nonce) = (chosen.named.scoped(request), [0; 16]);
-    revoada::system::entropy(&mut nonce).map_err(|error| CliError::file("cannot draw random bytes", &error))?;
+    revoada::system::entropy(&mut nonce).map_err(|error| CliError::file("cannot generate random bytes", &error))?;
     let stream = context
         .call(async |client| client.nomad_socket(&request, nonce).await)
         .await?;
@@ -108,7 +108,7 @@ fn running_task<'v>(chosen: &ChosenTasks<'_>, all: &'v Value) -> Result<(&'v Val
             chosen.named.as_arguments()
         ))),
         _ => {
-            let mut error = CliError::invalid("the job runs several tasks; these choose one:");
+            let mut error = CliError::invalid("the job runs several tasks; select one with:");
             let choice = |(one, task): &(&Value, &str)| format!("--group {} -c {task}", text(&one["TaskGroup"]));
             error.failure.causes = running.iter().map(choice).collect();
             Err(error)

@@ -60,7 +60,7 @@ impl<'a> ChosenTasks<'a> {
             return Ok(self);
         }
         let all = tasks_of(&self.job).map(|(group, task)| format!("--group {} -c {task}", text(&group["Name"])));
-        let mut error = CliError::invalid(format!("{} has no such group or task; these choose one:", self.of.pod));
+        let mut error = CliError::invalid(format!("{} has no such group or task; select one with:", self.of.pod));
         error.failure.causes = all.collect();
         Err(error)
     }

@@ -86,7 +86,7 @@ async fn migrate(context: &CommandContext, arguments: &MigrateArguments, address
                 }
                 if passes >= PASSES_MAX {
                     let message = format!(
-                        "etcd does not stop changing: {} keys differed in the last pass",
+                        "etcd is still being written to: {} keys differed in the last pass",
                         found.put + found.deleted
                     );
                     return Err(CliError::new(ErrorKind::Conflict, message)

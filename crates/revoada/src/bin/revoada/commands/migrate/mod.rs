@@ -206,7 +206,7 @@ impl KeyMigrationPlan {
             text.push_str("  continues an interrupted attempt\n");
         }
         if self.same > 0 {
-            text.push_str(&format!("  {} of them exist here already\n", self.same));
+            text.push_str(&format!("  {} of them already exist here\n", self.same));
         }
         if self.conflicts > 0 {
             let some = self.conflicting.join(", ");

@@ -451,8 +451,8 @@ impl ResourceMigrationPlan {
     fn text(&self) -> String {
         let there = match self.same {
             0 => String::new(),
-            1 => "  1 exists already\n".to_owned(),
-            same => format!("  {same} exist already\n"),
+            1 => "  1 already exists\n".to_owned(),
+            same => format!("  {same} already exist\n"),
         };
         let not_taken = match self.not_taken {
             0 => String::new(),

@@ -125,7 +125,7 @@ fn is_locked(path: &Path) -> bool {
 pub fn already_runs(lock: &Path) -> CliError {
     let owner = fs::read_to_string(lock).unwrap_or_default();
     let message = format!(
-        "this node could not start: it runs already, as process {}",
+        "this node could not start: it is already running, as process {}",
         owner.trim()
     );
     CliError::new(ErrorKind::Unavailable, message)
@@ -184,7 +184,7 @@ impl NodeLauncher {
             tracing::error!(%error, "cannot start the program of the last rollout; running the installed one");
             // Without a choice, the node fetches the program again.
             if let Err(error) = fs::remove_file(self.programs.choice_file()) {
-                tracing::warn!(%error, "cannot delete the choice of that program");
+                tracing::warn!(%error, "cannot delete the file that selects that binary");
             }
         }
         Ok(false)

@@ -70,7 +70,7 @@ impl UpgradeReadiness {
             text.push_str(&format!("warning: {warning}\n"));
         }
         text + &match (self.upgraded, self.ready) {
-            (true, _) => format!("every node runs {VERSION} already\n"),
+            (true, _) => format!("every node already runs {VERSION}\n"),
             (false, true) => {
                 format!("the cluster can be upgraded to {VERSION}: `revoada upgrade status` shows the first node\n")
             }
@@ -200,7 +200,7 @@ mod tests {
             .for_each(|node| VERSION.clone_into(&mut node.version));
         let text = UpgradeReadiness::of(&status, checks, &files).render(false);
         assert!(
-            text.ends_with(&format!("every node runs {VERSION} already\n")),
+            text.ends_with(&format!("every node already runs {VERSION}\n")),
             "{text}"
         );
         assert!(!text.contains("warning"), "{text}");

@@ -149,7 +149,7 @@ impl CertificateFlags {
     pub fn unchecked_names(&self) -> Option<String> {
         let unchecked = self.roots.is_none() && self.rules.allowed_names != AllowedNames::Any;
         let [_, _, roots, _] = self.flags;
-        unchecked.then(|| format!("the allowed names are not checked: --{roots} makes clients show a certificate"))
+        unchecked.then(|| format!("the allowed names are not checked: set --{roots} to require client certificates"))
     }
 
     fn shown(&self, data_dir: &Path) -> Result<Option<CertificateFiles>, BootError> {
