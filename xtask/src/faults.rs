@@ -327,7 +327,7 @@ fn as_table(rounds: &[FaultTestRound]) -> String {
 }
 
 fn as_json(rounds: &[FaultTestRound]) -> Value {
-    let told = rounds.iter().map(|round| {
+    let reported = rounds.iter().map(|round| {
         let failed: Vec<&str> = round.failed().collect();
         json!({
             "passed": round.tests.len() - failed.len(),
@@ -340,7 +340,7 @@ fn as_json(rounds: &[FaultTestRound]) -> Value {
     let slowest = slowest(rounds).into_iter();
     let slowest = slowest.map(|(name, mean, max)| json!({"name": name, "mean_seconds": mean, "max_seconds": max}));
     json!({
-        "rounds": told.collect::<Vec<_>>(),
+        "rounds": reported.collect::<Vec<_>>(),
         "slowest": slowest.collect::<Vec<_>>(),
         "failures": failures(rounds).iter().map(|(name, logs)| ((*name).to_owned(), json!(logs.len()))).collect::<serde_json::Map<_, _>>(),
         "held": rounds.iter().all(FaultTestRound::held),
@@ -351,7 +351,7 @@ fn as_json(rounds: &[FaultTestRound]) -> Value {
 mod tests {
     use super::*;
 
-    fn told(tests: &[(&str, u64, bool)]) -> FaultTestRound {
+    fn reported(tests: &[(&str, u64, bool)]) -> FaultTestRound {
         let of = |(name, seconds, passed): &(&str, u64, bool)| {
             ((*name).to_owned(), (Duration::from_secs(*seconds), *passed))
         };
@@ -405,14 +405,17 @@ mod tests {
     #[test]
     fn a_test_that_fails_once_is_named_and_the_slowest_comes_first() {
         let rounds = [
-            told(&[("a", 1, true), ("b", 5, true)]),
-            told(&[("a", 3, false), ("b", 7, true)]),
+            reported(&[("a", 1, true), ("b", 5, true)]),
+            reported(&[("a", 3, false), ("b", 7, true)]),
         ];
         let text = as_table(&rounds);
         assert!(text.contains("a: failed 1 of 2 times: round.log"), "{text}");
         assert!(text.contains("1 of 2 rounds held"), "{text}");
         assert_eq!(slowest(&rounds), [("b", 6.0, 7.0), ("a", 2.0, 3.0)]);
-        let told = as_json(&rounds);
-        assert_eq!((&told["held"], &told["failures"]["a"]), (&json!(false), &json!(1)));
+        let reported = as_json(&rounds);
+        assert_eq!(
+            (&reported["held"], &reported["failures"]["a"]),
+            (&json!(false), &json!(1))
+        );
     }
 }

@@ -119,8 +119,8 @@ fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str],
         })?;
         status
     })?;
-    let told = fs::read(&report).with_context(|| format!("there is no report; see {}", log.display()))?;
-    let (passed, again, failed) = judged(&serde_json::from_slice(&told).context("the report is not JSON")?);
+    let reported = fs::read(&report).with_context(|| format!("there is no report; see {}", log.display()))?;
+    let (passed, again, failed) = judged(&serde_json::from_slice(&reported).context("the report is not JSON")?);
     for name in &failed {
         println!("FAILED {name}");
     }

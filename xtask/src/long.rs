@@ -34,7 +34,7 @@ pub fn run(binary: &Path) -> Result<bool> {
         let arguments = ["drill", drill, "--times", TIMES, "--writers", "8"];
         let result = cluster
             .json(&arguments)
-            .and_then(|told| Ok((nothing_lost(&told)?, summary(&told)?)));
+            .and_then(|reported| Ok((nothing_lost(&reported)?, summary(&reported)?)));
         held &= shown(&arguments.join(" "), result);
     }
     let name = format!("bench put --clients 256 --seconds {STEADY_SECONDS}");
@@ -45,7 +45,7 @@ pub fn run(binary: &Path) -> Result<bool> {
 /// Puts full write load on a cluster for `seconds`. True if no node was elected or promoted meanwhile; with a summary.
 pub fn steady(cluster: &CommandLineCluster, seconds: &str) -> Result<(bool, String)> {
     let before = cluster.elections_and_promotions()?;
-    let told = cluster.json(&[
+    let reported = cluster.json(&[
         "bench",
         "put",
         "--clients",
@@ -57,18 +57,18 @@ pub fn steady(cluster: &CommandLineCluster, seconds: &str) -> Result<(bool, Stri
     ])?;
     let after = cluster.elections_and_promotions()?;
     let (elections, promotions) = (after.0.saturating_sub(before.0), after.1.saturating_sub(before.1));
-    let (ops, errors) = (number(&told, &["ops"])?, number(&told, &["errors"])?);
+    let (ops, errors) = (number(&reported, &["ops"])?, number(&reported, &["errors"])?);
     let summary = format!("{elections} elections, {promotions} promotions, {ops} writes, {errors} errors");
     Ok((elections == 0 && promotions == 0, summary))
 }
 
 /// True if a drill lost no write, and wrote some.
-pub fn nothing_lost(told: &Value) -> Result<bool> {
-    Ok(number(told, &["writes_lost"])? == 0.0 && number(told, &["writes_acknowledged"])? > 0.0)
+pub fn nothing_lost(reported: &Value) -> Result<bool> {
+    Ok(number(reported, &["writes_lost"])? == 0.0 && number(reported, &["writes_acknowledged"])? > 0.0)
 }
 
-fn summary(told: &Value) -> Result<String> {
-    let n = |path: &[&str]| number(told, path);
+fn summary(reported: &Value) -> Result<String> {
+    let n = |path: &[&str]| number(reported, path);
     Ok(format!(
         "{} writes acknowledged, {} lost; write gap p50 {:.0}, p99 {:.0} ms; redundancy p50 {:.0}, p99 {:.0} ms",
         n(&["writes_acknowledged"])?,

@@ -68,13 +68,13 @@ pub fn run(plan: &SoakTestPlan) -> Result<bool> {
     test::install_tools();
     // The result goes to our stdout, and the test gets that as its stdin: the test runner prints lines of its own to
     // the test's stdout.
-    let told = io::stdout().as_fd().try_clone_to_owned().context("stdout is closed")?;
-    let said = io::stderr().as_fd().try_clone_to_owned().context("stderr is closed")?;
+    let reported = io::stdout().as_fd().try_clone_to_owned().context("stdout is closed")?;
+    let printed = io::stderr().as_fd().try_clone_to_owned().context("stderr is closed")?;
     let mut command = Command::new(faults::program()?);
     command
         .args(["--exact", "--ignored", "--nocapture", TEST])
-        .stdin(told)
-        .stdout(said)
+        .stdin(reported)
+        .stdout(printed)
         .env("REVOADA_SOAK_TELLS", "stdin")
         .env("REVOADA_SOAK_MINUTES", &plan.minutes)
         .env("REVOADA_SOAK_SEED", &plan.seed);

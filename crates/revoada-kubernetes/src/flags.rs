@@ -393,13 +393,13 @@ mod tests {
         let alone = place("10.0.0.1:7100").with(&face, 256).unwrap();
         assert_eq!(alone.pods_of(7).unwrap().to_string(), "10.244.7.0/24");
         assert_eq!(alone.dns_service(), Ipv4Addr::new(10, 96, 0, 10));
-        for (listen, nodes, says) in [
+        for (listen, nodes, expected) in [
             ("10.96.3.4:7100", 3, "serviceCIDR"),
             ("10.244.0.9:7100", 3, "podCIDR"),
             ("10.0.0.1:7100", 257, "podCIDR"),
         ] {
             let refused = place(listen).with(&face, nodes).unwrap_err();
-            assert!(refused.contains(says), "{refused}");
+            assert!(refused.contains(expected), "{refused}");
         }
     }
 

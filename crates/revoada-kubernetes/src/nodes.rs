@@ -257,7 +257,7 @@ pub(super) async fn empty(host: &KubernetesHost, name: &str) -> Result<PodsLeft,
             set_schedulable(&api, name, false).await?;
             return Ok(PodsLeft::default());
         }
-        said => drop(said?),
+        answer => drop(answer?),
     }
     let alone = pods_to_go(&api, name).await?.into_iter().filter(is_alone);
     let alone: Vec<String> = alone.map(|pod| name_of(&pod)).collect();
@@ -312,7 +312,7 @@ pub(super) async fn open(host: &KubernetesHost, name: &str) -> Result<PodsLeft, 
     let api = KubernetesClient::new(&keeper::keys(host)?, host.servers.clone(), host.now())?;
     match set_schedulable(&api, name, true).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {}
-        said => drop(said?),
+        answer => drop(answer?),
     }
     Ok(PodsLeft::default())
 }

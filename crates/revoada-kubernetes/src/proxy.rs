@@ -158,7 +158,7 @@ mod tests {
         let [a, b] = [server("a").await, server("b").await];
         let listener = bind_shared("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
-        let (tell, servers) = watch::channel(ApiServerAddresses::default());
+        let (sender, servers) = watch::channel(ApiServerAddresses::default());
         let stop = CancellationToken::new();
         let no_users: KubernetesUserProxy = std::sync::Arc::new(|client| Box::pin(async { Some(client) }));
         let serving = tokio::spawn(serve(listener, servers, no_users, stop.clone()));
@@ -166,14 +166,14 @@ mod tests {
         // One that comes too early waits.
         let early = tokio::spawn(greeting(address));
         tokio::task::yield_now().await;
-        tell.send_replace(ApiServerAddresses {
+        sender.send_replace(ApiServerAddresses {
             ready: [a].into(),
             others: BTreeSet::new(),
         });
         let (name, mut kept) = early.await.unwrap();
         assert_eq!(name, "a");
 
-        tell.send_replace(ApiServerAddresses {
+        sender.send_replace(ApiServerAddresses {
             ready: [b].into(),
             others: [a].into(),
         });
@@ -183,7 +183,7 @@ mod tests {
         kept.write_all(b"x").await.unwrap();
         assert_eq!(kept.read_u8().await.unwrap(), b'x');
 
-        tell.send_replace(ApiServerAddresses {
+        sender.send_replace(ApiServerAddresses {
             ready: [b].into(),
             others: BTreeSet::new(),
         });

@@ -596,9 +596,9 @@ impl<R: Runtime> Driver<R> {
     }
 
     /// Checks if an operator's request would be granted now. It changes nothing, so it never returns a block.
-    pub fn judge(&self, wish: &OperatorRequest) -> Result<Option<u64>, GrantError> {
+    pub fn judge(&self, request: &OperatorRequest) -> Result<Option<u64>, GrantError> {
         let admissible = admissible(
-            wish,
+            request,
             &self.observe(),
             &self.intent(&self.declaration()),
             (self.clock_ms)(),
@@ -608,11 +608,11 @@ impl<R: Runtime> Driver<R> {
 
     /// Executes an operator's request, or returns the reason for refusing it. Returns the index of the first block that
     /// it committed, if any. The blocks name `user`; below feature level 4 only those that are committed at once.
-    pub async fn grant(&self, wish: OperatorRequest, user: Option<String>) -> Result<Option<u64>, GrantError> {
+    pub async fn grant(&self, request: OperatorRequest, user: Option<String>) -> Result<Option<u64>, GrantError> {
         let _acting = self.acting.lock().await;
         let term = self.acts_in().map_err(GrantError::Step)?;
         let mut observed = self.observe();
-        let node = wish.node;
+        let node = request.node;
         let is_other_user = observed
             .roles
             .get(&node)
@@ -620,13 +620,18 @@ impl<R: Runtime> Driver<R> {
         let requester = RoleNote::Requester { node, user };
         // The policy refuses a request for a node that is no member.
         drop(observed.roles.apply_note(&requester));
-        let mut steps = admissible(&wish, &observed, &self.intent(&self.declaration()), (self.clock_ms)())
-            .map_err(GrantError::Refused)?;
+        let mut steps = admissible(
+            &request,
+            &observed,
+            &self.intent(&self.declaration()),
+            (self.clock_ms)(),
+        )
+        .map_err(GrantError::Refused)?;
         if self.consensus.read(|state| state.feature_level()) >= FeatureLevel::USERS {
             if is_other_user {
                 self.note(requester).await.map_err(GrantError::Step)?;
             }
-            if wish.kind == OperatorRequestKind::Drain {
+            if request.kind == OperatorRequestKind::Drain {
                 steps.extend(observed.roles.get(&node).and_then(recorded_drain).map(PlanStep::Commit));
             }
         }

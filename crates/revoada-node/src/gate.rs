@@ -369,7 +369,7 @@ mod tests {
         }
     }
 
-    fn says(gate: &NodeGate, term: u64, last_index: u64) -> Hello {
+    fn hello_at(gate: &NodeGate, term: u64, last_index: u64) -> Hello {
         Hello {
             name: "node-2".to_owned(),
             term,
@@ -431,7 +431,11 @@ mod tests {
             (2, (0, 0), LEARNER, Ok(())),
         ];
         for (node, (term, index), standing, expected) in cases {
-            let decided = gate.decide(&id(node), (&says(&gate, term, index), &gate.positions.all()), standing);
+            let decided = gate.decide(
+                &id(node),
+                (&hello_at(&gate, term, index), &gate.positions.all()),
+                standing,
+            );
             assert_eq!(
                 decided.map_err(|refusal| refusal.kind),
                 expected,
@@ -447,7 +451,7 @@ mod tests {
         gate.positions.saw(id(2), DurablePosition { term: 5, index: 100 });
         let before = gate.known_positions();
         // The hello is on its way while the node replicates more on another connection.
-        let hello = says(&gate, 5, 100);
+        let hello = hello_at(&gate, 5, 100);
         gate.positions.saw(id(2), DurablePosition { term: 5, index: 200 });
         assert_eq!(gate.decide(&id(2), (&hello, &before), VOTER), Ok(()));
         let refused = gate.decide(&id(2), (&hello, &gate.known_positions()), VOTER);
@@ -459,7 +463,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut gate = gate(dir.path());
         let decided = |gate: &NodeGate, standing| {
-            let decided = gate.decide(&id(7), (&says(gate, 5, 100), &gate.positions.all()), standing);
+            let decided = gate.decide(&id(7), (&hello_at(gate, 5, 100), &gate.positions.all()), standing);
             decided.map_err(|refusal| refusal.kind)
         };
         assert_eq!(decided(&gate, NOBODY), Err(NodeRefusalKind::UnknownKey));
@@ -480,7 +484,7 @@ mod tests {
         });
         let on = |disk| Hello {
             shown: PresentedDisk { disk, confirmed: false },
-            ..says(&gate, 5, 100)
+            ..hello_at(&gate, 5, 100)
         };
         let decided = |node, disk, standing| {
             gate.decide(&id(node), (&on(disk), &gate.positions.all()), standing)
@@ -510,7 +514,7 @@ mod tests {
         let gate = gate(dir.path());
         let other = Hello {
             cluster: Digest::from_bytes([7; 32]),
-            ..says(&gate, 5, 100)
+            ..hello_at(&gate, 5, 100)
         };
         let refusal = gate.decide(&id(2), (&other, &gate.positions.all()), VOTER).unwrap_err();
         assert_eq!(refusal.kind, NodeRefusalKind::OtherCluster);
@@ -524,7 +528,7 @@ mod tests {
             assert!(refusal.reason.contains(part), "{part} is missing: {refusal}");
         }
         gate.positions.saw(id(2), DurablePosition { term: 5, index: 100 });
-        let behind = says(&gate, 1, 2);
+        let behind = hello_at(&gate, 1, 2);
         let refusal = gate
             .decide(&id(2), (&behind, &gate.positions.all()), VOTER)
             .unwrap_err();

@@ -625,9 +625,9 @@ impl SimCluster {
             evicted.cancelled().await;
             cluster.was_removed(place, starts);
         });
-        let (cluster, mut told) = (self.clone(), working.stop_request);
+        let (cluster, mut stop_request) = (self.clone(), working.stop_request);
         SimNodeRuntime::detach(async move {
-            if told.wait_for(Option::is_some).await.is_ok() {
+            if stop_request.wait_for(Option::is_some).await.is_ok() {
                 cluster.restart(place, starts);
             }
         });

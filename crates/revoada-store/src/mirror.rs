@@ -328,7 +328,7 @@ mod tests {
     }
 
     /// Returns the next events of a watch at position `after`, as revisions and names; `None` after a reset.
-    fn told(mirror: &MirrorKeyspace, after: Revision) -> Option<Vec<(Revision, String)>> {
+    fn events_after(mirror: &MirrorKeyspace, after: Revision) -> Option<Vec<(Revision, String)>> {
         let events = mirror.view_at_hand().events_after(after, 100).ok()?;
         let name = |key: &Bytes| parse_key(key).unwrap().name;
         Some(events.iter().map(|event| (event.revision, name(&event.key))).collect())
@@ -344,7 +344,7 @@ mod tests {
         assert_eq!(mirror.saw(20, std::slice::from_ref(&gone)).unwrap(), 20);
         assert_eq!(mirror.saw(20, &[gone]).unwrap(), 20);
         let all = [(10, "a"), (11, "b"), (20, "a")].map(|(revision, name)| (revision, name.to_owned()));
-        assert_eq!(told(&mirror, 1).unwrap(), all);
+        assert_eq!(events_after(&mirror, 1).unwrap(), all);
         assert_eq!(mirror.saw(30, &[]).unwrap(), 30, "nothing is missing up to there");
         assert_eq!(mirror.revision(), 30);
     }
@@ -361,7 +361,7 @@ mod tests {
             assert_eq!(mirror.found(at, &[(config("a", "1"), 12)]).unwrap(), at);
             assert_eq!(changed_at(mirror), 12);
             assert_eq!(
-                told(mirror, at - 1).unwrap(),
+                events_after(mirror, at - 1).unwrap(),
                 [(at, "a".to_owned())],
                 "it is told when it is seen"
             );
@@ -384,11 +384,11 @@ mod tests {
         let now = [config("same", "1"), config("new", "1"), config("changed", "2")];
         let listed = |reference: &ResourceRef| reference.name != "unlisted";
         assert_eq!(mirror.saw_all(20, &now, listed).unwrap(), 20);
-        let mut differs = told(&mirror, 10).unwrap();
+        let mut differs = events_after(&mirror, 10).unwrap();
         differs.sort();
         assert_eq!(differs, ["changed", "gone", "new"].map(|name| (20, name.to_owned())));
         assert_eq!(mirror.saw_all(20, &now, listed).unwrap(), 20);
-        assert_eq!(told(&mirror, 20).unwrap(), []);
+        assert_eq!(events_after(&mirror, 20).unwrap(), []);
     }
 
     #[test]
@@ -406,10 +406,16 @@ mod tests {
         let version = view.get(&key(&resource.reference)).unwrap();
         let found = (version.create_revision, version.mod_revision, version.version);
         assert_eq!((view.revision(), view.len(), found), (50, 1, (12, 40, 3)));
-        assert_eq!((told(&mirror, 10), told(&mirror, 50)), (None, Some(Vec::new())));
+        assert_eq!(
+            (events_after(&mirror, 10), events_after(&mirror, 50)),
+            (None, Some(Vec::new()))
+        );
         mirror.begin(51, &[]).unwrap();
         assert_eq!((mirror.revision(), mirror.view_at_hand().len()), (51, 0));
-        assert_eq!((told(&mirror, 50), told(&mirror, 51)), (None, Some(Vec::new())));
+        assert_eq!(
+            (events_after(&mirror, 50), events_after(&mirror, 51)),
+            (None, Some(Vec::new()))
+        );
         mirror.begin(1, &[]).unwrap();
         assert_eq!(mirror.saw(2, &[there("a", "1")]).unwrap(), 2);
     }
@@ -420,9 +426,12 @@ mod tests {
         mirror.saw(10, &[there("a", "1")]).unwrap();
         let begun = mirror.reset(5).unwrap();
         assert_eq!(begun, 11);
-        assert_eq!((told(&mirror, 10), told(&mirror, begun)), (None, Some(Vec::new())));
+        assert_eq!(
+            (events_after(&mirror, 10), events_after(&mirror, begun)),
+            (None, Some(Vec::new()))
+        );
         assert_eq!(mirror.reset(100).unwrap(), 101);
-        assert_eq!(told(&mirror, begun), None);
+        assert_eq!(events_after(&mirror, begun), None);
         assert_eq!(mirror.view_at_hand().len(), 1, "what is there stays");
         for above in [Revision::MAX, Revision::MAX - 1] {
             let before = mirror.revision();

@@ -91,7 +91,7 @@ async fn every_verb_leaves_one_line_and_never_the_body() {
     other.restore(&mut &file[..9]).await.unwrap_err();
     backend.log().flush().await.unwrap();
 
-    let said: Vec<String> = lines(&path)
+    let recorded: Vec<String> = lines(&path)
         .iter()
         .map(|line| {
             let line: AuditLine = serde_json::from_str(line).unwrap();
@@ -116,7 +116,7 @@ ben delete ConfigMap web/b: not-found
 ben snapshot : ok
 ben restore : ok
 ben restore : invalid";
-    assert_eq!(said.join("\n"), expected);
+    assert_eq!(recorded.join("\n"), expected);
     assert!(!fs::read_to_string(&path).unwrap().contains(secret));
 }
 

@@ -224,11 +224,11 @@ async fn who_names_no_namespace_means_also_the_one_that_a_system_puts_such_resou
                 ..WatchRequest::of(kind.clone())
             };
             let mut watch = backend.watch(request).await.unwrap();
-            let mut told = Vec::new();
+            let mut received = Vec::new();
             while let Some(Ok(WatchEvent::Added(got))) = watch.next().await {
-                told.push(got.resource.reference.namespace);
+                received.push(got.resource.reference.namespace);
             }
-            assert_eq!(told, meant, "{asked:?} of {kind:?}");
+            assert_eq!(received, meant, "{asked:?} of {kind:?}");
         }
     }
 }

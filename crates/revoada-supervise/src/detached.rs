@@ -326,10 +326,10 @@ mod tests {
         assert!(stranger.try_wait().unwrap().is_none(), "the stranger was ended");
 
         // Or a thread's.
-        let (told, thread) = std::sync::mpsc::channel();
+        let (sender, thread) = std::sync::mpsc::channel();
         let (stop, stopped) = std::sync::mpsc::channel::<()>();
         let other = std::thread::spawn(move || {
-            told.send(rustix::thread::gettid()).unwrap();
+            sender.send(rustix::thread::gettid()).unwrap();
             let _stopped = stopped.recv();
         });
         fs::write(

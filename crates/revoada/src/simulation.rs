@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn what_is_wrong_in_a_file_is_named() {
-        for (text, says) in [
+        for (text, expected) in [
             ("crash: {}", "crash"),
             ("crashes: {mtbf: 7d, mtr: 5m}", "mtr"),
             ("crashes: {mtbf: 7, mttr: 5m}", "number and a unit"),
@@ -125,7 +125,7 @@ mod tests {
             ("[]", "rates.yaml"),
         ] {
             let error = refused(text);
-            assert!(error.contains(says), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

@@ -64,14 +64,14 @@ impl Cluster {
     }
 
     /// Waits until a file contains a text.
-    fn until_told(&self, file: &str, text: &str) {
+    fn until_printed(&self, file: &str, text: &str) {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let told = std::fs::read_to_string(self.path(file)).unwrap();
-            if told.contains(text) {
+            let reported = std::fs::read_to_string(self.path(file)).unwrap();
+            if reported.contains(text) {
                 return;
             }
-            assert!(Instant::now() < deadline, "waited for {text:?}: {told}");
+            assert!(Instant::now() < deadline, "waited for {text:?}: {reported}");
             std::thread::sleep(LOOK_EVERY);
         }
     }
@@ -185,7 +185,7 @@ fn a_drained_node_that_replicates_nothing_is_not_the_one_that_is_asked() {
     let cluster = Cluster::up(&["--nodes", "5"]);
     cluster.whole();
     let _watch = cluster.spawn(&["watch", "ConfigMap", "-o", "json"], "watched");
-    cluster.until_told("watched", "bookmark");
+    cluster.until_printed("watched", "bookmark");
     // The first of the folder, whom commands would ask first.
     let drained = cluster.run(&["drain", "node-1", "--wait"]);
     assert_eq!(drained.code, 0, "{}", drained.stderr);
@@ -205,7 +205,7 @@ fn a_drained_node_that_replicates_nothing_is_not_the_one_that_is_asked() {
         cluster.json(&["list", "ConfigMap"])["items"].as_array().unwrap().len(),
         1
     );
-    cluster.until_told("watched", "\"after\"");
+    cluster.until_printed("watched", "\"after\"");
     for (name, revision, code, kind) in [
         ("after", "0", 6, "conflict"),
         ("after", "1", 6, "conflict"),
@@ -273,7 +273,7 @@ fn a_change_that_is_waited_for_leaves_the_declared_shape_and_one_that_is_so_alre
     assert_eq!(node(&status, &quarantined)["voter"], false, "{status}");
 
     let voter = voter(&status);
-    for (wish, name, said) in [
+    for (wish, name, message) in [
         ("quarantine", &quarantined, "is already quarantined"),
         ("promote", &voter, "is already a voter"),
         ("restore", &voter, "is neither quarantined nor drained"),
@@ -281,7 +281,7 @@ fn a_change_that_is_waited_for_leaves_the_declared_shape_and_one_that_is_so_alre
         let again = cluster.run(&[wish, name]);
         assert_eq!(
             (again.code, again.stdout),
-            (0, format!("{name} {said}\n")),
+            (0, format!("{name} {message}\n")),
             "{}",
             again.stderr
         );
@@ -357,9 +357,10 @@ fn a_recovered_node_serves_when_the_command_returns_and_takes_the_others_in_as_t
     let verdict = cluster.json(&["chain", "verify", "chain.bin", "--trust", "keys"]);
     assert_eq!(verdict["valid"], true);
     let history = cluster.json(&["history"]);
-    let told = history["items"].as_array().unwrap().iter();
+    let reported = history["items"].as_array().unwrap().iter();
     assert_eq!(
-        told.filter(|item| item["reason"].as_str().unwrap().contains("recovered"))
+        reported
+            .filter(|item| item["reason"].as_str().unwrap().contains("recovered"))
             .count(),
         2
     );
@@ -372,11 +373,11 @@ fn a_cluster_with_the_face_etcd_says_where_its_clients_find_it_and_answers_there
     let address = record["nodes"][0]["etcd"].as_str().unwrap();
     let again = cluster.run(&["up", "--detach", "--face", "etcd"]);
     let line = format!("\nexport ETCDCTL_ENDPOINTS=http://{address}\n");
-    for told in [&again, &cluster.run(&["status"])] {
-        assert!(told.stdout.ends_with(&line), "{}", told.stdout);
+    for reported in [&again, &cluster.run(&["status"])] {
+        assert!(reported.stdout.ends_with(&line), "{}", reported.stdout);
     }
-    let told = cluster.json(&["status"]);
-    assert_eq!(told["nodes"][0]["etcd"], format!("http://{address}"));
+    let reported = cluster.json(&["status"]);
+    assert_eq!(reported["nodes"][0]["etcd"], format!("http://{address}"));
     let asked = |path: &str| {
         let mut stream = std::net::TcpStream::connect(address).unwrap();
         write!(
@@ -466,9 +467,9 @@ fn a_kind_is_found_by_what_kubectl_accepts_and_everything_is_listed() {
     }
     assert_eq!(cluster.json(&["list", "all"])["items"].as_array().unwrap().len(), 3);
     let _watch = cluster.spawn(&["watch", "cm/hello", "-o", "json"], "watched");
-    cluster.until_told("watched", "bookmark");
+    cluster.until_printed("watched", "bookmark");
     assert_eq!(cluster.run(&["delete", "cm/hello"]).code, 0);
-    cluster.until_told("watched", "deleted");
+    cluster.until_printed("watched", "deleted");
 }
 
 /// What happens to the answer to the second apply request that passes a [`Relay`].
@@ -618,9 +619,9 @@ fn a_normal_start_logs_five_lines_and_a_failure_is_reported_with_what_to_do() {
     let is_down = |event: &Value| event["event"] == "node-down" && event["node"] == "node-2";
     assert_eq!(events.iter().filter(|event| is_down(event)).count(), 1, "{events:?}");
     let _follows = cluster.spawn(&["events", "-f"], "events");
-    cluster.until_told("events", "node-down       node-2");
+    cluster.until_printed("events", "node-down       node-2");
     assert_eq!(cluster.run(&["start", "node-2"]).code, 0);
-    cluster.until_told("events", "node-back       node-2");
+    cluster.until_printed("events", "node-back       node-2");
 }
 
 #[test]

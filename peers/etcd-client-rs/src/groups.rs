@@ -44,9 +44,9 @@ pub async fn locks(mut client: Client) -> Result<(), Error> {
     let mut observed = client.observe("seat").await?;
     let mut values = Vec::new();
     let mut next = async || -> Result<String, Error> {
-        let told = observed.message().await?;
-        Ok(told
-            .and_then(|told| Some(told.kv()?.value_str().ok()?.to_owned()))
+        let reported = observed.message().await?;
+        Ok(reported
+            .and_then(|reported| Some(reported.kv()?.value_str().ok()?.to_owned()))
             .unwrap_or_default())
     };
     values.push(next().await?);

@@ -82,8 +82,8 @@ pub async fn watch(mut client: Client) -> Result<(), Error> {
         .await?;
     let (mut created, mut canceled, mut last) = (0, 0, 0);
     while canceled < 2 {
-        let Some(told) = stream.message().await? else { break };
-        if told.created() {
+        let Some(reported) = stream.message().await? else { break };
+        if reported.created() {
             created += 1;
             if created == 2 {
                 client.put("other", "x", None).await?;
@@ -91,23 +91,23 @@ pub async fn watch(mut client: Client) -> Result<(), Error> {
             }
             continue;
         }
-        if told.canceled() {
+        if reported.canceled() {
             canceled += 1;
-            say(&json!({"what": "canceled", "watch": told.watch_id()}));
+            say(&json!({"what": "canceled", "watch": reported.watch_id()}));
             continue;
         }
-        if told.events().is_empty() {
-            let at = told.header().map_or(0, |header| header.revision());
+        if reported.events().is_empty() {
+            let at = reported.header().map_or(0, |header| header.revision());
             say(&json!({"what": "progress", "reached": at >= last}));
             stream.cancel(7).await?;
             stream.cancel(8).await?;
         }
-        for event in told.events() {
+        for event in reported.events() {
             let kv = event.kv().expect("every event has a key");
             last = last.max(kv.mod_revision());
             let deletes = event.event_type() == EventType::Delete;
             say(&json!({
-                "what": "event", "watch": told.watch_id(), "deletes": deletes,
+                "what": "event", "watch": reported.watch_id(), "deletes": deletes,
                 "key": kv.key_str()?, "value": kv.value_str()?, "previous": event.prev_kv().map(shown),
             }));
             if deletes {
@@ -127,8 +127,8 @@ pub async fn lease(mut client: Client) -> Result<(), Error> {
     let (mut keeper, mut kept) = client.lease_keep_alive(lease).await?;
     for _ in 0..2 {
         keeper.keep_alive().await?;
-        let told = kept.message().await?;
-        say(&json!({"what": "kept", "ttl": told.map(|told| told.ttl())}));
+        let reported = kept.message().await?;
+        say(&json!({"what": "kept", "ttl": reported.map(|reported| reported.ttl())}));
     }
     let options = etcd_client::LeaseTimeToLiveOptions::new().with_keys();
     let left = client.lease_time_to_live(lease, Some(options)).await?;

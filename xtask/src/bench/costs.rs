@@ -56,13 +56,13 @@ pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
         &LOAD[..],
     ]
     .concat();
-    let (told, recorded) = thread::scope(|scope| {
-        let told = scope.spawn(|| cluster.json(&load));
+    let (reported, recorded) = thread::scope(|scope| {
+        let reported = scope.spawn(|| cluster.json(&load));
         thread::sleep(SETTLES);
         let recorded = perf(&command.replace("LEADER", &leader), &["-q", "-o"], &sampled);
-        (told.join().expect("the load does not panic"), recorded)
+        (reported.join().expect("the load does not panic"), recorded)
     });
-    let told = told?;
+    let reported = reported?;
     recorded?;
     let stacks = perf("perf script --no-inline -F comm,ip,sym", &["-i"], &sampled)?;
     std::fs::remove_file(&sampled).with_context(|| format!("cannot remove {}", sampled.display()))?;
@@ -72,7 +72,7 @@ pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
         bail!("perf has no samples of the leader");
     }
     let command = format!("revoada {} & {command}", load.join(" "));
-    let per_write = samples as f64 / 499.0 / seconds as f64 / number(&told, &["ops_per_second"])? * 1e6;
+    let per_write = samples as f64 / 499.0 / seconds as f64 / number(&reported, &["ops_per_second"])? * 1e6;
     let whole = BenchmarkRow::new(
         "quorum-3m: processor time of the leader per put of 1 KiB, µs",
         PromisedBound::None,
@@ -112,8 +112,8 @@ fn perf(line: &str, file_option: &[&str], file: &Path) -> Result<String> {
         .output()
         .context("perf does not start: Debian's package linux-perf has it")?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("{line} ended with {}: {}", output.status, said.trim());
+        let printed = String::from_utf8_lossy(&output.stderr);
+        bail!("{line} ended with {}: {}", output.status, printed.trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

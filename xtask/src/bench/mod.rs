@@ -149,8 +149,8 @@ fn writes(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
     let many = bench.load(&cluster, "put", &LOAD)?;
     let reads = bench.load(&cluster, "get", &LOAD)?;
     let up = "revoada up --detach --topology quorum-3m --nodes 3";
-    let ops = |told: &Value| number(told, &["ops_per_second"]);
-    let latency = |told: &Value, which: &str| number(told, &["latency_ms", which]);
+    let ops = |reported: &Value| number(reported, &["ops_per_second"]);
+    let latency = |reported: &Value, which: &str| number(reported, &["latency_ms", which]);
     Ok(vec![
         BenchmarkRow::new(
             "quorum-3m: from `up` to the first committed write, s",
@@ -224,9 +224,9 @@ fn drills(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
         Ok((cluster.json(&arguments)?, format!("revoada {}", arguments.join(" "))))
     };
     let mut rows = Vec::new();
-    let (told, command) = drill("kill-leader")?;
+    let (reported, command) = drill("kill-leader")?;
     for (which, at_most) in [("p50", 400.0), ("p99", 700.0)] {
-        let gap = number(&told, &["write_gap_ms", which])?;
+        let gap = number(&reported, &["write_gap_ms", which])?;
         rows.push(BenchmarkRow::new(
             format!("kill-leader: write gap {which}, ms"),
             PromisedBound::AtMost(at_most),
@@ -237,26 +237,26 @@ fn drills(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
     rows.push(BenchmarkRow::new(
         "kill-leader: writes lost",
         PromisedBound::AtMost(0.0),
-        number(&told, &["writes_lost"])?,
+        number(&reported, &["writes_lost"])?,
         &command,
     ));
-    let (told, command) = drill("kill-control-plane")?;
+    let (reported, command) = drill("kill-control-plane")?;
     for (which, at_most) in [("p50", 1_500.0), ("p99", 3_000.0)] {
-        let whole = number(&told, &["redundancy_ms", which])?;
+        let whole = number(&reported, &["redundancy_ms", which])?;
         let name = format!("kill-control-plane: until all voters are caught up again, {which}, ms");
         rows.push(BenchmarkRow::new(name, PromisedBound::AtMost(at_most), whole, &command));
     }
     rows.push(BenchmarkRow::new(
         "kill-control-plane: writes lost",
         PromisedBound::AtMost(0.0),
-        number(&told, &["writes_lost"])?,
+        number(&reported, &["writes_lost"])?,
         &command,
     ));
-    let (told, command) = drill("kill-all")?;
+    let (reported, command) = drill("kill-all")?;
     rows.push(BenchmarkRow::new(
         "kill-all: writes lost",
         PromisedBound::AtMost(0.0),
-        number(&told, &["writes_lost"])?,
+        number(&reported, &["writes_lost"])?,
         &command,
     ));
     Ok(rows)
@@ -320,12 +320,12 @@ fn simulation(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
         .stderr(Stdio::inherit())
         .output()
         .context("cargo does not start")?;
-    let told: Value = serde_json::from_slice(&output.stdout)
+    let reported: Value = serde_json::from_slice(&output.stdout)
         .with_context(|| format!("the simulation ended with {} and printed no JSON", output.status))?;
     Ok(vec![BenchmarkRow::new(
         "simulated minutes of five nodes per second, on one core",
         PromisedBound::AtLeast(20.0),
-        number(&told, &["seeds"])? / number(&told, &["seconds"])?,
+        number(&reported, &["seeds"])? / number(&reported, &["seconds"])?,
         format!("cargo xtask sim {}", arguments.join(" ")),
     )])
 }
@@ -336,12 +336,12 @@ impl BenchmarkRun {
     }
 
     fn load(&self, cluster: &CommandLineCluster, op: &str, clients: &[&str]) -> Result<Value> {
-        let told = cluster.json(&self.arguments(op, clients))?;
-        let errors = number(&told, &["errors"])?;
+        let reported = cluster.json(&self.arguments(op, clients))?;
+        let errors = number(&reported, &["errors"])?;
         if errors > 0.0 {
             println!("bench {op}: {errors} errors");
         }
-        Ok(told)
+        Ok(reported)
     }
 
     fn row(

@@ -27,7 +27,7 @@ pub fn keep(rows: &[(&str, BenchmarkRow)], compared: &[RatioLine]) -> Result<Pat
     let file = cargo::root().join(RESULTS);
     let text = fs::read(&file).with_context(|| format!("cannot read {RESULTS}"))?;
     let mut results: Value = serde_json::from_slice(&text).with_context(|| format!("{RESULTS} is not JSON"))?;
-    let day = said_by("date", &["-u", "+%F"])?;
+    let day = output_of("date", &["-u", "+%F"])?;
     results["newest_run"] = newest_run(&day)?;
     let dated = |mut entry: Value| {
         entry["day"] = json!(day);
@@ -79,12 +79,12 @@ fn newest_run(day: &str) -> Result<Value> {
         "cores": cores.get(),
         "processor": models.next().map(|rest| rest.trim_start_matches([' ', '\t', ':'])),
         "kernel": format!("Linux {}", kernel.trim()),
-        "rustc": said_by("rustc", &["--version"])?,
-        "commit": said_by("git", &["rev-parse", "--short", "HEAD"]).ok(),
+        "rustc": output_of("rustc", &["--version"])?,
+        "commit": output_of("git", &["rev-parse", "--short", "HEAD"]).ok(),
     }))
 }
 
-fn said_by(program: &str, arguments: &[&str]) -> Result<String> {
+fn output_of(program: &str, arguments: &[&str]) -> Result<String> {
     let output = Command::new(program)
         .args(arguments)
         .current_dir(cargo::root())

@@ -76,8 +76,8 @@ fn dependencies(archive: &Path, beginning: &str) -> Result<Vec<String>> {
     if !output.status.success() {
         bail!("{} cannot be read", archive.display());
     }
-    let said = String::from_utf8_lossy(&output.stdout);
-    let names = said.split(',').filter_map(|one| one.split_whitespace().next());
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let names = printed.split(',').filter_map(|one| one.split_whitespace().next());
     Ok(names
         .filter(|name| name.starts_with(beginning))
         .map(str::to_owned)

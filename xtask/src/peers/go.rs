@@ -19,7 +19,7 @@ pub struct GoModule {
     /// The files that pin the versions of each program instead of `go.mod`, if there are several.
     pub pins: &'static [&'static str],
     /// The programs say their version, as those do that their makers build.
-    pub says: Option<GoVersionVariables>,
+    pub expected: Option<GoVersionVariables>,
 }
 
 /// Variables of a package in which the linker writes the version of a program.
@@ -39,7 +39,7 @@ impl GoModule {
             tests: None,
             fixtures: None,
             pins: &[],
-            says: None,
+            expected: None,
         }
     }
 
@@ -51,7 +51,7 @@ impl GoModule {
                 module.display()
             );
         }
-        let version = self.says.map(|says| says.flags(module)).transpose()?;
+        let version = self.expected.map(|expected| expected.flags(module)).transpose()?;
         let flags = format!("-w {}", version.unwrap_or_default());
         for (at, (name, package)) in names.iter().zip(self.packages).enumerate() {
             let mut words = match self.tests {

@@ -132,7 +132,7 @@ const PEERS: &[PeerRecipe] = &[
         ],
         made: PeerBuild::GoOrConda(
             go::GoModule {
-                says: Some(go::GoVersionVariables {
+                expected: Some(go::GoVersionVariables {
                     module: "k8s.io/kubernetes",
                     package: "k8s.io/component-base/version",
                 }),

@@ -156,7 +156,7 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
         TestRunLength::Usual => usual_steps(&mut report, &suites)?,
         TestRunLength::Long => long_steps(&mut report, &suites)?,
     }
-    report.not_run.extend(report::said(&suites.not_run)?);
+    report.not_run.extend(report::printed(&suites.not_run)?);
     report.print(began.elapsed(), cargo::in_ci());
     Ok(report.passed(cargo::in_ci()))
 }
@@ -334,20 +334,20 @@ fn real_peers(report: &mut TestRunReport, plan: &TestRunPlan) -> Result<Option<P
     let (mut folder, mut missing) = (None, Vec::new());
     needed_step(report, "peers", || {
         tools::install();
-        let mut said = Vec::new();
+        let mut printed = Vec::new();
         for name in names {
             match peers::build_versions(&[name], versions) {
                 Ok(bin) => {
                     folder = Some(bin);
-                    said.push(name.to_owned());
+                    printed.push(name.to_owned());
                 }
                 Err(error) => {
-                    said.push(format!("{name} not built: {error:#}"));
+                    printed.push(format!("{name} not built: {error:#}"));
                     missing.push(name);
                 }
             }
         }
-        Ok(Ok(said.join(", ")))
+        Ok(Ok(printed.join(", ")))
     })?;
     for name in missing {
         let reason = "it could not be made; see the step peers";
@@ -400,8 +400,8 @@ fn needed_step(
     let began = Instant::now();
     let outcome = run().with_context(|| format!("in the step {name}"))?;
     let took = began.elapsed();
-    let (Ok(said) | Err(said)) = &outcome;
-    println!("<== {name}: {said}, {:.1} s", took.as_secs_f64());
+    let (Ok(printed) | Err(printed)) = &outcome;
+    println!("<== {name}: {printed}, {:.1} s", took.as_secs_f64());
     report.steps.push(TestRunStep {
         name: name.to_owned(),
         outcome,

@@ -191,7 +191,7 @@ pub fn feed(outcomes: &mut TestOutcomes, line: &str) {
 mod tests {
     use super::*;
 
-    const SAID: &str = "\
+    const PRINTED: &str = "\
    Compiling x v0.1.0
      Running unittests src/lib.rs (target/debug/deps/revoada_core-0123456789abcdef)
 running 3 tests
@@ -209,7 +209,7 @@ test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
 
     fn read() -> TestOutcomes {
         let mut outcomes = TestOutcomes::default();
-        SAID.lines().for_each(|line| outcomes.read(line));
+        PRINTED.lines().for_each(|line| outcomes.read(line));
         outcomes
     }
 

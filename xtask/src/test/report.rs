@@ -114,9 +114,13 @@ impl TestRunReport {
         }
         println!("\nwhat ran                            took  result");
         for step in &self.steps {
-            let (Ok(said) | Err(said)) = &step.outcome;
+            let (Ok(printed) | Err(printed)) = &step.outcome;
             let mark = if step.outcome.is_ok() { "" } else { "FAILED: " };
-            println!("  {:<30} {:>6.1} s  {mark}{said}", step.name, step.took.as_secs_f64());
+            println!(
+                "  {:<30} {:>6.1} s  {mark}{printed}",
+                step.name,
+                step.took.as_secs_f64()
+            );
         }
         println!("  {:<30} {:>6.1} s", "all", took.as_secs_f64());
         println!("\nwhat did not run");
@@ -186,7 +190,7 @@ impl TestRunReport {
 }
 
 /// Reads the tests that reported themselves as not run in `file`, and removes the file.
-pub fn said(file: &Path) -> Result<Vec<NotRun>> {
+pub fn printed(file: &Path) -> Result<Vec<NotRun>> {
     let text = match fs::read_to_string(file) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -258,7 +262,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("said");
         fs::write(&file, "counts_syncs\tneeds strace\n").unwrap();
-        assert_eq!(said(&file).unwrap(), [NotRun::new("counts_syncs", "needs strace")]);
-        assert!(said(&file).unwrap().is_empty());
+        assert_eq!(printed(&file).unwrap(), [NotRun::new("counts_syncs", "needs strace")]);
+        assert!(printed(&file).unwrap().is_empty());
     }
 }

@@ -63,7 +63,7 @@ fn judged(file: &Value) -> DeclarationValidation {
 }
 
 /// Renders the findings, one per line: `error[code] path: message`.
-fn said(file: &Value) -> String {
+fn report(file: &Value) -> String {
     judged(file)
         .findings
         .iter()

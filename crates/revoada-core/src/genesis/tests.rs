@@ -178,21 +178,21 @@ fn a_cluster_file_names_the_feature_level_unless_it_is_the_first() {
         &format!("\"featureLevel\": {}", FeatureLevel::NEWEST),
         "\"featureLevel\": 9",
     );
-    let said = refused(&newer);
-    assert!(said.contains("feature level 9"), "{said}");
+    let refusal = refused(&newer);
+    assert!(refusal.contains("feature level 9"), "{refusal}");
 }
 
 /// Returns the error with its causes, as the command line prints it.
 fn refused(text: &str) -> String {
     let error = Genesis::parse(text.as_bytes()).expect_err("no genesis");
     assert_eq!(error.kind(), crate::error::ErrorKind::Invalid);
-    let mut said = error.to_string();
+    let mut refusal = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        said = format!("{said}: {error}");
+        refusal = format!("{refusal}: {error}");
         cause = error.source();
     }
-    said
+    refusal
 }
 
 #[test]
@@ -242,8 +242,8 @@ fn a_file_that_is_no_genesis_says_where() {
         ),
     ];
     for (from, to, expected) in cases {
-        let said = refused(&good.replacen(from, to, 1));
-        assert!(said.starts_with(expected), "{said}");
+        let refusal = refused(&good.replacen(from, to, 1));
+        assert!(refusal.starts_with(expected), "{refusal}");
     }
     assert!(refused("{").starts_with("the cluster file cannot be parsed: it is not valid JSON: EOF"));
     assert!(refused("[]").starts_with("the cluster file: it is a list of 0 items, not an object"));

@@ -167,14 +167,14 @@ fn a_node_that_the_others_go_on_without_ends_what_it_runs() {
 
 #[test]
 fn what_is_told_of_programs_comes_back_and_other_texts_are_nothing() {
-    let mut told = all(NotReady);
-    told[0].address = "127.0.0.1:6443".to_owned();
-    told[0].detail = "etcd is not ready".to_owned();
-    assert_eq!(from_text(&to_text(&told)), told);
+    let mut reported = all(NotReady);
+    reported[0].address = "127.0.0.1:6443".to_owned();
+    reported[0].detail = "etcd is not ready".to_owned();
+    assert_eq!(from_text(&to_text(&reported)), reported);
     assert_eq!(to_text(&[]), "");
     assert_eq!(from_text(""), []);
-    let newer = to_text(&told).replacen("not-ready", "dreaming", 1);
-    assert_eq!(from_text(&newer), told[1..]);
+    let newer = to_text(&reported).replacen("not-ready", "dreaming", 1);
+    assert_eq!(from_text(&newer), reported[1..]);
 }
 
 /// All components of a node; the named ones are outdated.

@@ -94,7 +94,7 @@ fn a_refused_transition_says_why_and_changes_nothing() {
     let mut nameless = admit(9, Role::Worker);
     nameless.name.clear();
     let before = roles.clone();
-    for (refused, kind, says) in [
+    for (refused, kind, expected) in [
         (
             admit(1, Role::Worker),
             ErrorKind::AlreadyExists,
@@ -175,10 +175,13 @@ fn a_refused_transition_says_why_and_changes_nothing() {
             "n1: evict cannot change the role from control-plane to nothing",
         ),
     ] {
-        let error = roles.apply(&refused, 2_000).expect_err(says);
+        let error = roles.apply(&refused, 2_000).expect_err(expected);
         assert_eq!(error.kind(), kind, "{error}");
-        assert!(error.to_string().contains(says), "{error} does not say {says:?}");
-        assert_eq!(roles, before, "{says}");
+        assert!(
+            error.to_string().contains(expected),
+            "{error} does not say {expected:?}"
+        );
+        assert_eq!(roles, before, "{expected}");
     }
 }
 

@@ -13,7 +13,7 @@ use revoada_etcd_api::v3lockpb::lock_client::LockClient;
 use revoada_faces::etcd::{CertificateName, EtcdApiService, EtcdOptions};
 use tonic::{Code, Request};
 
-use crate::support::{face_with, put, range, says};
+use crate::support::{assert_status, face_with, put, range};
 
 const EMPTY: &str = "etcdserver: user name is empty";
 const DENIED: &str = "etcdserver: permission denied";
@@ -87,7 +87,7 @@ async fn each_call_asks_for_a_user_for_root_or_for_a_permission_as_etcds_does() 
 
     let grant = pb::LeaseGrantRequest { id: 0, ttl: 60 };
     let refused = lease.lease_grant(by(&face, "", grant).await).await.unwrap_err();
-    says(&refused, Code::InvalidArgument, EMPTY);
+    assert_status(&refused, Code::InvalidArgument, EMPTY);
     let of_eve = lease
         .lease_grant(by(&face, "eve", grant).await)
         .await
@@ -118,7 +118,7 @@ async fn each_call_asks_for_a_user_for_root_or_for_a_permission_as_etcds_does() 
     let leases = lease
         .lease_leases(by(&face, "eve", pb::LeaseLeasesRequest {}).await)
         .await;
-    says(&leases.unwrap_err(), Code::PermissionDenied, DENIED);
+    assert_status(&leases.unwrap_err(), Code::PermissionDenied, DENIED);
     let theirs = pb::PutRequest {
         lease: of_root,
         ..put("foo", "2")
@@ -129,18 +129,18 @@ async fn each_call_asks_for_a_user_for_root_or_for_a_permission_as_etcds_does() 
         }],
         ..pb::TxnRequest::default()
     };
-    says(
+    assert_status(
         &kv.put(by(&face, "eve", theirs).await).await.unwrap_err(),
         Code::PermissionDenied,
         DENIED,
     );
-    says(
+    assert_status(
         &kv.txn(by(&face, "eve", in_txn).await).await.unwrap_err(),
         Code::PermissionDenied,
         DENIED,
     );
     let leases = lease.lease_leases(by(&face, "", pb::LeaseLeasesRequest {}).await).await;
-    says(&leases.unwrap_err(), Code::InvalidArgument, EMPTY);
+    assert_status(&leases.unwrap_err(), Code::InvalidArgument, EMPTY);
     assert_eq!(
         lease
             .lease_leases(by(&face, "root", pb::LeaseLeasesRequest {}).await)
@@ -156,7 +156,7 @@ async fn each_call_asks_for_a_user_for_root_or_for_a_permission_as_etcds_does() 
         revision: 3,
         physical: true,
     };
-    says(
+    assert_status(
         &kv.compact(by(&face, "eve", compact).await).await.unwrap_err(),
         Code::PermissionDenied,
         DENIED,
@@ -164,7 +164,7 @@ async fn each_call_asks_for_a_user_for_root_or_for_a_permission_as_etcds_does() 
     kv.compact(by(&face, "root", compact).await).await.unwrap();
 
     let status = maintenance.status(by(&face, "", pb::StatusRequest {}).await).await;
-    says(&status.unwrap_err(), Code::InvalidArgument, EMPTY);
+    assert_status(&status.unwrap_err(), Code::InvalidArgument, EMPTY);
     maintenance
         .status(by(&face, "eve", pb::StatusRequest {}).await)
         .await
@@ -177,11 +177,11 @@ async fn each_call_asks_for_a_user_for_root_or_for_a_permission_as_etcds_does() 
         ..list
     };
     let raised = maintenance.alarm(by(&face, "eve", raise).await).await;
-    says(&raised.unwrap_err(), Code::PermissionDenied, DENIED);
+    assert_status(&raised.unwrap_err(), Code::PermissionDenied, DENIED);
     let snapshot = maintenance
         .snapshot(by(&face, "eve", pb::SnapshotRequest {}).await)
         .await;
-    says(&snapshot.unwrap_err(), Code::PermissionDenied, DENIED);
+    assert_status(&snapshot.unwrap_err(), Code::PermissionDenied, DENIED);
 }
 
 #[tokio::test]
@@ -199,13 +199,13 @@ async fn a_certificates_name_logs_in_where_that_is_wanted_and_no_token_came() {
         let of_eve = kv.range(range("foo", "")).await;
         if wanted {
             of_eve.unwrap();
-            says(
+            assert_status(
                 &kv.range(range("bar", "")).await.unwrap_err(),
                 Code::PermissionDenied,
                 DENIED,
             );
         } else {
-            says(&of_eve.unwrap_err(), Code::InvalidArgument, EMPTY);
+            assert_status(&of_eve.unwrap_err(), Code::InvalidArgument, EMPTY);
         }
         kv.range(by(&plain, "root", range("bar", "")).await).await.unwrap();
     }
@@ -247,16 +247,16 @@ async fn a_lease_is_kept_alive_by_who_may_write_its_keys_and_by_nobody_else() {
     // The answer must not reveal whether such a lease exists.
     for id in [foo, 4_711] {
         let refused = kept_alive(&face, &nobody, id).await.unwrap_err();
-        says(&refused, Code::InvalidArgument, EMPTY);
+        assert_status(&refused, Code::InvalidArgument, EMPTY);
     }
     for token in ["wrong", ""] {
         let mut forged = Request::new(());
         forged.metadata_mut().insert("token", token.parse().unwrap());
         let refused = kept_alive(&face, &forged, foo).await.unwrap_err();
-        says(&refused, Code::Unauthenticated, "etcdserver: invalid auth token");
+        assert_status(&refused, Code::Unauthenticated, "etcdserver: invalid auth token");
     }
     let eve = by(&face, "eve", ()).await;
-    says(
+    assert_status(
         &kept_alive(&face, &eve, bar).await.unwrap_err(),
         Code::PermissionDenied,
         DENIED,
@@ -303,7 +303,7 @@ async fn a_lock_takes_nobodys_lease_from_them() {
     };
     let mut locks = LockClient::new(face.clone());
     let refused = locks.lock(by(&face, "eve", lock(lease)).await).await.unwrap_err();
-    says(&refused, Code::PermissionDenied, DENIED);
+    assert_status(&refused, Code::PermissionDenied, DENIED);
     let campaign = CampaignRequest {
         name: "foo".into(),
         lease,
@@ -311,7 +311,7 @@ async fn a_lock_takes_nobodys_lease_from_them() {
     };
     let mut elections = ElectionClient::new(face.clone());
     let refused = elections.campaign(by(&face, "eve", campaign).await).await.unwrap_err();
-    says(&refused, Code::PermissionDenied, DENIED);
+    assert_status(&refused, Code::PermissionDenied, DENIED);
     locks.lock(by(&face, "eve", lock(0)).await).await.unwrap();
 }
 
@@ -336,7 +336,7 @@ async fn a_password_longer_than_what_is_hashed_of_it_is_refused() {
         password: "x".repeat(length),
         ..pb::AuthUserAddRequest::default()
     };
-    says(&auth.user_add(user(73)).await.unwrap_err(), Code::Unknown, TEXT);
+    assert_status(&auth.user_add(user(73)).await.unwrap_err(), Code::Unknown, TEXT);
     auth.user_add(user(72)).await.unwrap();
     let change = pb::AuthUserChangePasswordRequest {
         name: "eve".to_owned(),
@@ -344,7 +344,7 @@ async fn a_password_longer_than_what_is_hashed_of_it_is_refused() {
         ..pb::AuthUserChangePasswordRequest::default()
     };
     let refused = auth.user_change_password(change).await.unwrap_err();
-    says(&refused, Code::Unknown, TEXT);
+    assert_status(&refused, Code::Unknown, TEXT);
 }
 
 #[tokio::test]

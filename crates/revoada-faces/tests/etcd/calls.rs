@@ -19,7 +19,7 @@ use revoada_etcd_api::v3lockpb::lock_client::LockClient;
 use revoada_etcd_api::v3lockpb::{LockRequest, UnlockRequest};
 use tonic::{Code, Status};
 
-use crate::support::{create, face, keys, next, put, range, says, watching};
+use crate::support::{assert_status, create, face, keys, next, put, range, watching};
 
 #[tokio::test]
 async fn a_put_is_read_with_its_numbers_and_every_answer_has_a_header() {
@@ -94,19 +94,19 @@ async fn ranges_are_ordered_cut_filtered_and_counted_as_asked() {
 async fn refusals_have_etcds_codes_and_texts() {
     let mut kv = KvClient::new(face());
     let status = kv.range(range("", "")).await.unwrap_err();
-    says(&status, Code::InvalidArgument, "etcdserver: key is not provided");
+    assert_status(&status, Code::InvalidArgument, "etcdserver: key is not provided");
     let ignoring = PutRequest {
         ignore_value: true,
         ..put("a", "x")
     };
     let status = kv.put(ignoring).await.unwrap_err();
-    says(&status, Code::InvalidArgument, "etcdserver: value is provided");
+    assert_status(&status, Code::InvalidArgument, "etcdserver: value is provided");
     let ignoring = PutRequest {
         ignore_value: true,
         ..put("a", "")
     };
     let status = kv.put(ignoring).await.unwrap_err();
-    says(&status, Code::InvalidArgument, "etcdserver: key not found");
+    assert_status(&status, Code::InvalidArgument, "etcdserver: key not found");
     let leased = PutRequest {
         lease: 5,
         ..put("a", "")
@@ -116,15 +116,15 @@ async fn refusals_have_etcds_codes_and_texts() {
         ..TxnRequest::default()
     };
     let status = kv.txn(of_no_kind).await.unwrap_err();
-    says(&status, Code::InvalidArgument, "etcdserver: key not found");
+    assert_status(&status, Code::InvalidArgument, "etcdserver: key not found");
     let status = kv.put(leased).await.unwrap_err();
-    says(&status, Code::NotFound, "etcdserver: requested lease not found");
+    assert_status(&status, Code::NotFound, "etcdserver: requested lease not found");
     let future = RangeRequest {
         revision: 9,
         ..range("a", "")
     };
     let status = kv.range(future).await.unwrap_err();
-    says(
+    assert_status(
         &status,
         Code::OutOfRange,
         "etcdserver: mvcc: required revision is a future revision",
@@ -138,7 +138,7 @@ async fn refusals_have_etcds_codes_and_texts() {
     };
     kv.compact(compact).await.unwrap();
     let status = kv.compact(compact).await.unwrap_err();
-    says(
+    assert_status(
         &status,
         Code::OutOfRange,
         "etcdserver: mvcc: required revision has been compacted",
@@ -148,7 +148,7 @@ async fn refusals_have_etcds_codes_and_texts() {
         ..range("a", "")
     };
     let status = kv.range(gone).await.unwrap_err();
-    says(
+    assert_status(
         &status,
         Code::OutOfRange,
         "etcdserver: mvcc: required revision has been compacted",
@@ -158,13 +158,13 @@ async fn refusals_have_etcds_codes_and_texts() {
         ..range("a", "")
     };
     let status = kv.range(unordered).await.unwrap_err();
-    says(&status, Code::InvalidArgument, "etcdserver: invalid sort option");
+    assert_status(&status, Code::InvalidArgument, "etcdserver: invalid sort option");
     let twice = TxnRequest {
         success: vec![op(put("k", "1")), op(put("k", "2"))],
         ..TxnRequest::default()
     };
     let status = kv.txn(twice).await.unwrap_err();
-    says(
+    assert_status(
         &status,
         Code::InvalidArgument,
         "etcdserver: duplicate key given in txn request",
@@ -185,7 +185,7 @@ async fn refusals_have_etcds_codes_and_texts() {
         ..TxnRequest::default()
     };
     let status = kv.txn(long).await.unwrap_err();
-    says(
+    assert_status(
         &status,
         Code::InvalidArgument,
         "etcdserver: too many operations in txn request",
@@ -433,7 +433,7 @@ async fn a_lease_is_granted_kept_alive_told_and_takes_its_keys_with_it() {
         ttl: 60,
     };
     let status = lease.lease_grant(again).await.unwrap_err();
-    says(&status, Code::FailedPrecondition, "etcdserver: lease already exists");
+    assert_status(&status, Code::FailedPrecondition, "etcdserver: lease already exists");
     let leased = PutRequest {
         lease: granted.id,
         ..put("a", "1")
@@ -443,9 +443,12 @@ async fn a_lease_is_granted_kept_alive_told_and_takes_its_keys_with_it() {
         id: granted.id,
         keys: true,
     };
-    let told = lease.lease_time_to_live(ask).await.unwrap().into_inner();
-    assert!(told.granted_ttl == 60 && (1..=60).contains(&told.ttl), "{told:?}");
-    assert_eq!(told.keys, [Bytes::from_static(b"a")]);
+    let received = lease.lease_time_to_live(ask).await.unwrap().into_inner();
+    assert!(
+        received.granted_ttl == 60 && (1..=60).contains(&received.ttl),
+        "{received:?}"
+    );
+    assert_eq!(received.keys, [Bytes::from_static(b"a")]);
     let asks = [granted.id, 4].map(|id| LeaseKeepAliveRequest { id });
     let answers = lease
         .lease_keep_alive(futures::stream::iter(asks))
@@ -464,7 +467,7 @@ async fn a_lease_is_granted_kept_alive_told_and_takes_its_keys_with_it() {
         .lease_revoke(LeaseRevokeRequest { id: granted.id })
         .await
         .unwrap_err();
-    says(&status, Code::NotFound, "etcdserver: requested lease not found");
+    assert_status(&status, Code::NotFound, "etcdserver: requested lease not found");
     let ask = LeaseTimeToLiveRequest {
         id: granted.id,
         keys: false,
@@ -561,7 +564,7 @@ async fn once_it_is_enabled_each_user_may_do_what_its_roles_may_and_nobody_else_
     let face = face();
     let (mut auth, mut kv) = (AuthClient::new(face.clone()), KvClient::new(face.clone()));
     let status = auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap_err();
-    says(
+    assert_status(
         &status,
         Code::FailedPrecondition,
         "etcdserver: root user does not exist",
@@ -599,15 +602,15 @@ async fn once_it_is_enabled_each_user_may_do_what_its_roles_may_and_nobody_else_
     auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
 
     let status = kv.put(put("door", "1")).await.unwrap_err();
-    says(&status, Code::InvalidArgument, "etcdserver: user name is empty");
+    assert_status(&status, Code::InvalidArgument, "etcdserver: user name is empty");
     let status = kv.put(with_token(put("door", "1"), "forged")).await.unwrap_err();
-    says(&status, Code::Unauthenticated, "etcdserver: invalid auth token");
+    assert_status(&status, Code::Unauthenticated, "etcdserver: invalid auth token");
     let login = |name: &str, password: &str| pb::AuthenticateRequest {
         name: name.to_owned(),
         password: password.to_owned(),
     };
     let status = auth.authenticate(login("eve", "root's")).await.unwrap_err();
-    says(
+    assert_status(
         &status,
         Code::InvalidArgument,
         "etcdserver: authentication failed, invalid user ID or password",
@@ -626,7 +629,7 @@ async fn once_it_is_enabled_each_user_may_do_what_its_roles_may_and_nobody_else_
         .token;
 
     kv.put(with_token(put("door", "1"), &eve)).await.unwrap();
-    let denied = |status: &Status| says(status, Code::PermissionDenied, "etcdserver: permission denied");
+    let denied = |status: &Status| assert_status(status, Code::PermissionDenied, "etcdserver: permission denied");
     denied(&kv.put(with_token(put("window", "1"), &eve)).await.unwrap_err());
     denied(&kv.range(with_token(range("door", "doors"), &eve)).await.unwrap_err());
     let both = TxnRequest {

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tonic::{Code, Status};
 
 use crate::auth::{by, cheap, with_users};
-use crate::support::{create, face_on, face_over, keys, next, put, range, says, watching};
+use crate::support::{assert_status, create, face_on, face_over, keys, next, put, range, watching};
 
 const NOT_REPLICATING: &str = "etcdserver: this node has no current copy of the users and their permissions: use a node \
                                that replicates, a voter or a standby in `revoada members`";
@@ -157,12 +157,12 @@ async fn a_node_that_does_not_replicate_refuses_every_change_while_authenticatio
     let before = cluster.view_at_hand();
     let node = lagging(&cluster).service();
     for refused in changes(&node, lease).await {
-        says(&refused.unwrap_err(), Code::Unavailable, NOT_REPLICATING);
+        assert_status(&refused.unwrap_err(), Code::Unavailable, NOT_REPLICATING);
     }
     // A valid token does not help: the node cannot tell which permissions its user has.
     let of_root = by(&member, "root", put("bar", "2")).await;
     let refused = KvClient::new(node.clone()).put(of_root).await.unwrap_err();
-    says(&refused, Code::Unavailable, NOT_REPLICATING);
+    assert_status(&refused, Code::Unavailable, NOT_REPLICATING);
     assert_eq!(cluster.view_at_hand(), before, "nothing was changed");
 }
 
@@ -211,7 +211,7 @@ async fn a_node_that_has_yet_to_catch_up_judges_by_the_present_users() {
         keyspace.replicates.store(true, Ordering::Relaxed);
         let mut kv = KvClient::new(face_on(keyspace.clone(), cheap()).service());
         let anonymous = kv.put(put("foo", "1")).await.unwrap_err();
-        says(&anonymous, Code::InvalidArgument, "etcdserver: user name is empty");
+        assert_status(&anonymous, Code::InvalidArgument, "etcdserver: user name is empty");
 
         *keyspace.state.lock().unwrap() = KeyspaceView::new();
         let is_allowed = request.get_ref().key == "foo";
@@ -219,7 +219,7 @@ async fn a_node_that_has_yet_to_catch_up_judges_by_the_present_users() {
             Ok(_) => assert!(is_allowed),
             Err(refused) => {
                 assert!(!is_allowed);
-                says(&refused, Code::PermissionDenied, "etcdserver: permission denied");
+                assert_status(&refused, Code::PermissionDenied, "etcdserver: permission denied");
             }
         }
 
@@ -231,7 +231,7 @@ async fn a_node_that_has_yet_to_catch_up_judges_by_the_present_users() {
         };
         assert!(keys(&kv.range(stale).await.unwrap().into_inner()).is_empty());
         let anonymous = kv.range(range("bar", "")).await.unwrap_err();
-        says(&anonymous, Code::InvalidArgument, "etcdserver: user name is empty");
+        assert_status(&anonymous, Code::InvalidArgument, "etcdserver: user name is empty");
     }
 }
 
@@ -247,5 +247,5 @@ async fn a_watch_from_before_a_node_has_caught_up_shows_nothing_to_a_stranger() 
     KvClient::new(member).put(event).await.unwrap();
     keyspace.catch_up();
     let ended = answers.next().await.unwrap().unwrap_err();
-    says(&ended, Code::Unavailable, "etcdserver: no leader");
+    assert_status(&ended, Code::Unavailable, "etcdserver: no leader");
 }

@@ -23,7 +23,7 @@ use revoada_store::{
 use tonic::{Code, Request};
 
 use crate::auth::{by, cheap, with_users};
-use crate::support::{face, face_of, face_over, put, range, says};
+use crate::support::{assert_status, face, face_of, face_over, put, range};
 
 const RESOURCE: &str = "kind: Secret\nmetadata: { name: api }\ndata: { password: c2VjcmV0 }\n";
 
@@ -127,7 +127,7 @@ async fn no_snapshot_holds_the_secret_that_signs_logins_and_a_restore_ends_them(
     }
     let mut kv = KvClient::new(face.clone());
     let refused = kv.range(before).await.unwrap_err();
-    says(&refused, Code::Unauthenticated, "etcdserver: invalid auth token");
+    assert_status(&refused, Code::Unauthenticated, "etcdserver: invalid auth token");
     // A keyspace in memory has no random numbers, so there is nothing to sign logins with.
     let login = pb::AuthenticateRequest {
         name: "eve".to_owned(),
@@ -149,7 +149,7 @@ async fn each_enabling_of_authentication_ends_the_logins_from_before() {
         .unwrap();
     auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
     let refused = kv.range(first).await.unwrap_err();
-    says(&refused, Code::Unauthenticated, "etcdserver: invalid auth token");
+    assert_status(&refused, Code::Unauthenticated, "etcdserver: invalid auth token");
     let second = by(&face, "eve", range("foo", "")).await;
     auth.auth_enable(by(&face, "root", pb::AuthEnableRequest {}).await)
         .await
@@ -165,7 +165,7 @@ async fn anonymous_clients_change_no_node_of_a_declared_cluster() {
     let mut cluster = ClusterClient::new(face.clone());
     let remove = pb::MemberRemoveRequest { id: 9 };
     let passed = "clients cannot change the addresses of this cluster's nodes; change them in the config of each node";
-    says(
+    assert_status(
         &cluster.member_remove(remove).await.unwrap_err(),
         Code::Unimplemented,
         passed,
@@ -193,12 +193,12 @@ async fn anonymous_clients_change_no_node_of_a_declared_cluster() {
     }
     with_users(&face).await;
     let refused = cluster.member_remove(by(&face, "eve", remove).await).await.unwrap_err();
-    says(&refused, Code::PermissionDenied, "etcdserver: permission denied");
+    assert_status(&refused, Code::PermissionDenied, "etcdserver: permission denied");
     let root = cluster
         .member_remove(by(&face, "root", remove).await)
         .await
         .unwrap_err();
-    says(&root, Code::Unimplemented, passed);
+    assert_status(&root, Code::Unimplemented, passed);
 }
 
 #[tokio::test]
@@ -230,15 +230,15 @@ async fn who_names_no_key_unlocks_and_resigns_nothing() {
     kv.put(put("key", "one")).await.unwrap();
     let empty = "etcdserver: key is not provided";
     let unlocked = LockClient::new(face.clone()).unlock(UnlockRequest::default()).await;
-    says(&unlocked.unwrap_err(), Code::InvalidArgument, empty);
+    assert_status(&unlocked.unwrap_err(), Code::InvalidArgument, empty);
     let leader = Some(LeaderKey::default());
     let mut elections = ElectionClient::new(face);
     let resigned = elections.resign(ResignRequest { leader: leader.clone() }).await;
-    says(&resigned.unwrap_err(), Code::InvalidArgument, empty);
+    assert_status(&resigned.unwrap_err(), Code::InvalidArgument, empty);
     let proclaimed = ProclaimRequest {
         leader,
         ..ProclaimRequest::default()
     };
     let proclaimed = elections.proclaim(proclaimed).await;
-    says(&proclaimed.unwrap_err(), Code::InvalidArgument, empty);
+    assert_status(&proclaimed.unwrap_err(), Code::InvalidArgument, empty);
 }

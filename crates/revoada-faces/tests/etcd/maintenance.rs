@@ -21,7 +21,7 @@ use revoada_store::{MemoryBackend, MemoryKeyspace, StoreBackend};
 use sha2::{Digest, Sha256};
 use tonic::Code;
 
-use crate::support::{face, face_over, face_with, put, range, says};
+use crate::support::{assert_status, face, face_over, face_with, put, range};
 
 fn maintenance(face: &EtcdApiService) -> MaintenanceClient<EtcdApiService> {
     MaintenanceClient::new(face.clone())
@@ -57,7 +57,7 @@ async fn a_full_keyspace_raises_an_alarm_that_refuses_puts_until_it_is_ended() {
     };
     assert!((5..10).contains(&puts), "{puts} puts of 4 KiB");
     let full = "etcdserver: mvcc: database space exceeded";
-    says(&status_of_full, Code::ResourceExhausted, full);
+    assert_status(&status_of_full, Code::ResourceExhausted, full);
     let raised = maintenance(&face)
         .alarm(alarm(AlarmAction::Get, 0, AlarmType::None))
         .await
@@ -66,11 +66,11 @@ async fn a_full_keyspace_raises_an_alarm_that_refuses_puts_until_it_is_ended() {
         .alarms;
     assert_eq!(raised.len(), 1);
     assert_eq!((raised[0].member_id, raised[0].alarm), (9, AlarmType::Nospace as i32));
-    let told = status(&face).await;
-    assert_eq!(told.errors, ["memberID:9 alarm:NOSPACE "]);
-    assert!(told.db_size > told.db_size_in_use && told.db_size_quota == 40_000);
+    let received = status(&face).await;
+    assert_eq!(received.errors, ["memberID:9 alarm:NOSPACE "]);
+    assert!(received.db_size > received.db_size_in_use && received.db_size_quota == 40_000);
     // Even a put that would fit is refused.
-    says(
+    assert_status(
         &kv.put(put("small", "a")).await.unwrap_err(),
         Code::ResourceExhausted,
         full,
@@ -78,7 +78,7 @@ async fn a_full_keyspace_raises_an_alarm_that_refuses_puts_until_it_is_ended() {
     let granted = LeaseClient::new(face.clone())
         .lease_grant(LeaseGrantRequest { id: 0, ttl: 60 })
         .await;
-    says(&granted.unwrap_err(), Code::ResourceExhausted, full);
+    assert_status(&granted.unwrap_err(), Code::ResourceExhausted, full);
     // Requests that free space are served.
     let delete = DeleteRangeRequest {
         key: Bytes::from_static(b"large"),
@@ -110,18 +110,18 @@ async fn a_cluster_that_is_called_corrupt_changes_nothing() {
         1
     );
     let corrupt = "etcdserver: corrupt cluster";
-    says(&kv.put(put("a", "2")).await.unwrap_err(), Code::DataLoss, corrupt);
+    assert_status(&kv.put(put("a", "2")).await.unwrap_err(), Code::DataLoss, corrupt);
     let delete = DeleteRangeRequest {
         key: Bytes::from_static(b"a"),
         ..DeleteRangeRequest::default()
     };
-    says(&kv.delete_range(delete).await.unwrap_err(), Code::DataLoss, corrupt);
+    assert_status(&kv.delete_range(delete).await.unwrap_err(), Code::DataLoss, corrupt);
     let lock = LockRequest {
         name: Bytes::from_static(b"a"),
         lease: 0,
     };
     let refused = LockClient::new(face.clone()).lock(lock).await.unwrap_err();
-    says(&refused, Code::DataLoss, corrupt);
+    assert_status(&refused, Code::DataLoss, corrupt);
     assert_eq!(kv.range(range("a", "")).await.unwrap().into_inner().count, 1);
     let nospace = alarm(AlarmAction::Get, 0, AlarmType::Nospace);
     assert!(
@@ -155,14 +155,14 @@ async fn digests_are_of_a_revision_that_can_be_read() {
     assert_ne!(newest.hash, hash(&other, 0).await.unwrap().into_inner().hash);
     assert_ne!(newest.hash, hash(&one, 3).await.unwrap().into_inner().hash);
     let future = "etcdserver: mvcc: required revision is a future revision";
-    says(&hash(&one, 5).await.unwrap_err(), Code::OutOfRange, future);
+    assert_status(&hash(&one, 5).await.unwrap_err(), Code::OutOfRange, future);
     let compact = CompactionRequest {
         revision: 3,
         physical: true,
     };
     KvClient::new(one.clone()).compact(compact).await.unwrap();
     let compacted = "etcdserver: mvcc: required revision has been compacted";
-    says(&hash(&one, 2).await.unwrap_err(), Code::OutOfRange, compacted);
+    assert_status(&hash(&one, 2).await.unwrap_err(), Code::OutOfRange, compacted);
     assert_eq!(hash(&one, 4).await.unwrap().into_inner().compact_revision, 3);
 }
 
@@ -216,14 +216,14 @@ async fn a_snapshot_is_what_etcdctl_takes_for_whole_and_what_we_restore() {
                 .iter()
                 .all(|kv| kv.value.len() == 40 && kv.mod_revision > taken_at)
         );
-        let told = LeaseTimeToLiveRequest { id: 77, keys: true };
-        let told = LeaseClient::new(other)
-            .lease_time_to_live(told)
+        let received = LeaseTimeToLiveRequest { id: 77, keys: true };
+        let received = LeaseClient::new(other)
+            .lease_time_to_live(received)
             .await
             .unwrap()
             .into_inner();
         assert_eq!(
-            (told.granted_ttl, told.keys),
+            (received.granted_ttl, received.keys),
             (600, vec![Bytes::from_static(b"leased")])
         );
     }
@@ -245,13 +245,13 @@ async fn a_downgrade_is_judged_as_etcd_judges_it_and_told_by_the_status() {
         async move { maintenance.downgrade(request).await }
     };
     let wrong = "etcdserver: wrong downgrade target version format";
-    says(
+    assert_status(
         &ask(DowngradeAction::Validate, "3").await.unwrap_err(),
         Code::InvalidArgument,
         wrong,
     );
     let invalid = "etcdserver: invalid downgrade target version";
-    says(
+    assert_status(
         &ask(DowngradeAction::Enable, "3.4.0").await.unwrap_err(),
         Code::InvalidArgument,
         invalid,
@@ -260,10 +260,10 @@ async fn a_downgrade_is_judged_as_etcd_judges_it_and_told_by_the_status() {
     assert_eq!(valid.version, "3.6");
     assert!(!status(&face).await.downgrade_info.unwrap().enabled);
     ask(DowngradeAction::Enable, "3.5.0").await.unwrap();
-    let told = status(&face).await.downgrade_info.unwrap();
-    assert_eq!((told.enabled, &told.target_version[..]), (true, "3.5.0"));
+    let received = status(&face).await.downgrade_info.unwrap();
+    assert_eq!((received.enabled, &received.target_version[..]), (true, "3.5.0"));
     let under_way = "etcdserver: cluster has a downgrade job in progress";
-    says(
+    assert_status(
         &ask(DowngradeAction::Validate, "3.5").await.unwrap_err(),
         Code::FailedPrecondition,
         under_way,
@@ -306,7 +306,7 @@ async fn who_leads_compacts_what_is_too_old() {
         }
     };
     let compacted = "etcdserver: mvcc: required revision has been compacted";
-    says(&status, Code::OutOfRange, compacted);
+    assert_status(&status, Code::OutOfRange, compacted);
     assert!(begun.elapsed() >= Duration::from_secs(10));
     house.abort();
 }
@@ -339,7 +339,7 @@ async fn a_full_keyspace_takes_puts_again_by_itself_where_nobody_would_end_its_a
         }
     };
     let full = "etcdserver: mvcc: database space exceeded";
-    says(&refused, Code::ResourceExhausted, full);
+    assert_status(&refused, Code::ResourceExhausted, full);
     let delete = DeleteRangeRequest {
         key: Bytes::from_static(b"0"),
         range_end: Bytes::from_static(b":"),

@@ -21,7 +21,7 @@ use revoada_faces::etcd::{EtcdApiService, EtcdOptions};
 use tonic::Code;
 use tower::ServiceExt as _;
 
-use crate::support::{Alone, face, face_of, put, range, says};
+use crate::support::{Alone, assert_status, face, face_of, put, range};
 
 async fn ask(face: &EtcdApiService, method: &str, path: &str) -> (StatusCode, String) {
     let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
@@ -89,7 +89,7 @@ async fn what_is_not_served_never_looks_as_if_it_was_done() {
     let call = Request::post("/etcdserverpb.Nothing/Do").header("content-type", "application/grpc");
     let refused = face.oneshot(call.body(Body::empty()).unwrap()).await.unwrap();
     let refused = tonic::Status::from_header_map(refused.headers()).unwrap();
-    says(&refused, Code::Unimplemented, "unknown service etcdserverpb.Nothing");
+    assert_status(&refused, Code::Unimplemented, "unknown service etcdserverpb.Nothing");
 }
 
 #[tokio::test]
@@ -145,12 +145,12 @@ async fn grpcs_own_health_is_told() {
     let server = HealthCheckRequest::default();
     let serving = ServingStatus::Serving as i32;
     assert_eq!(health.check(server.clone()).await.unwrap().into_inner().status, serving);
-    let mut told = health.watch(server).await.unwrap().into_inner();
-    assert_eq!(told.next().await.unwrap().unwrap().status, serving);
+    let mut received = health.watch(server).await.unwrap().into_inner();
+    assert_eq!(received.next().await.unwrap().unwrap().status, serving);
     let other = HealthCheckRequest {
         service: "etcdserverpb.KV".to_owned(),
     };
-    says(
+    assert_status(
         &health.check(other).await.unwrap_err(),
         Code::NotFound,
         "unknown service",

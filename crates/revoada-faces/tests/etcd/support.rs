@@ -133,7 +133,7 @@ pub fn keys(response: &pb::RangeResponse) -> Vec<&str> {
         .collect()
 }
 
-pub fn says(status: &Status, code: Code, text: &str) {
+pub fn assert_status(status: &Status, code: Code, text: &str) {
     assert_eq!((status.code(), status.message()), (code, text));
 }
 

@@ -18,7 +18,7 @@ use revoada_faces::etcd::{EtcdApiService, EtcdOptions};
 use revoada_store::MemoryKeyspace;
 use tonic::{Code, Request, Streaming};
 
-use crate::support::{Alone, create, face, face_of, face_over, face_with, next, put, range, says, watching};
+use crate::support::{Alone, assert_status, create, face, face_of, face_over, face_with, next, put, range, watching};
 
 type Asks = futures::channel::mpsc::UnboundedSender<WatchRequest>;
 
@@ -54,17 +54,17 @@ async fn puts(face: &EtcdApiService, key: &str, count: usize) {
 }
 
 /// Reads until each of `watches` watches has enough events, and returns them by revision.
-async fn told(answers: &mut Streaming<WatchResponse>, watches: usize, events: usize) -> BTreeMap<i64, Vec<i64>> {
-    let mut told: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
-    while told.len() < watches || told.values().any(|revisions| revisions.len() < events) {
+async fn received(answers: &mut Streaming<WatchResponse>, watches: usize, events: usize) -> BTreeMap<i64, Vec<i64>> {
+    let mut received: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
+    while received.len() < watches || received.values().any(|revisions| revisions.len() < events) {
         let answer = next(answers).await;
         let revisions = answer
             .events
             .iter()
             .map(|event| event.kv.as_ref().unwrap().mod_revision);
-        told.entry(answer.watch_id).or_default().extend(revisions);
+        received.entry(answer.watch_id).or_default().extend(revisions);
     }
-    told
+    received
 }
 
 #[tokio::test]
@@ -83,12 +83,12 @@ async fn a_thousand_watchers_of_one_key_and_of_a_thousand_are_each_told_all_of_i
     }
     let expected: Vec<i64> = (2..22).collect();
     for (_, answers) in &mut of_one {
-        for revisions in told(answers, 100, 20).await.into_values() {
+        for revisions in received(answers, 100, 20).await.into_values() {
             assert_eq!(revisions, expected);
         }
     }
     for (stream_number, (_, answers)) in of_many.iter_mut().enumerate() {
-        for (id, revisions) in told(answers, 100, 2).await {
+        for (id, revisions) in received(answers, 100, 2).await {
             let first = 22 + 2 * (stream_number as i64 * 100 + id);
             assert_eq!(revisions, [first, first + 1], "stream {stream_number}, watch {id}");
         }
@@ -107,13 +107,13 @@ async fn a_stream_that_does_not_read_falls_behind_and_misses_nothing() {
         kv.put(put("a", &large)).await.unwrap();
     }
     let expected: Vec<i64> = (2..702).collect();
-    for (id, revisions) in told(&mut answers, 20, 700).await {
+    for (id, revisions) in received(&mut answers, 20, 700).await {
         assert_eq!(revisions, expected, "watch {id}");
     }
     // It gets later events as before.
     puts(&face, "a", 1).await;
     assert_eq!(
-        told(&mut answers, 20, 1)
+        received(&mut answers, 20, 1)
             .await
             .into_values()
             .flatten()
@@ -128,19 +128,22 @@ async fn what_gathers_for_a_stream_is_one_answer_to_each_of_its_watches() {
     let (asks, mut answers) = stream(&face, vec![create("a", ""); 20]).await;
     settle(&asks, &mut answers).await;
     puts(&face, "a", 100).await;
-    let mut told = BTreeMap::from_iter((0..20).map(|id| (id, Vec::new())));
+    let mut received = BTreeMap::from_iter((0..20).map(|id| (id, Vec::new())));
     let mut count = 0;
-    while told.values().any(|revisions| revisions.len() < 100) {
+    while received.values().any(|revisions| revisions.len() < 100) {
         let answer = next(&mut answers).await;
         let revisions = answer
             .events
             .iter()
             .map(|event| event.kv.as_ref().unwrap().mod_revision);
-        told.get_mut(&answer.watch_id).unwrap().extend(revisions);
+        received.get_mut(&answer.watch_id).unwrap().extend(revisions);
         count += 1;
     }
     let expected: Vec<i64> = (2..102).collect();
-    assert!(told.values().all(|revisions| *revisions == expected), "{told:?}");
+    assert!(
+        received.values().all(|revisions| *revisions == expected),
+        "{received:?}"
+    );
     // The first of them may have been on its way already.
     assert!(count <= 3 * 20, "{count} answers");
 }
@@ -162,7 +165,7 @@ async fn progress_never_overtakes_what_was_not_told() {
                 assert!(revision > 300 + round * 310, "round {round}: {revision}");
                 assert_eq!(reached.len(), 20);
                 assert!(
-                    reached.values().all(|told| *told == revision),
+                    reached.values().all(|received| *received == revision),
                     "{revision}: {reached:?}"
                 );
                 break;
@@ -228,16 +231,16 @@ async fn a_watch_from_a_revision_to_come_is_told_from_there() {
     };
     let (_asks, mut answers) = stream(&face, vec![later, create("a", "")]).await;
     puts(&face, "a", 5).await;
-    let mut told: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
-    while told.values().map(Vec::len).sum::<usize>() < 7 {
+    let mut received: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
+    while received.values().map(Vec::len).sum::<usize>() < 7 {
         let answer = next(&mut answers).await;
         let revisions = answer
             .events
             .iter()
             .map(|event| event.kv.as_ref().unwrap().mod_revision);
-        told.entry(answer.watch_id).or_default().extend(revisions);
+        received.entry(answer.watch_id).or_default().extend(revisions);
     }
-    assert_eq!(told, BTreeMap::from([(0, vec![5, 6]), (1, vec![2, 3, 4, 5, 6])]));
+    assert_eq!(received, BTreeMap::from([(0, vec![5, 6]), (1, vec![2, 3, 4, 5, 6])]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -268,7 +271,7 @@ async fn a_client_that_asks_nothing_more_is_told_its_watches_all_the_same() {
     let (asks, mut answers) = stream(&face, vec![create("a", "")]).await;
     drop(asks);
     puts(&face, "a", 3).await;
-    assert_eq!(told(&mut answers, 1, 3).await, BTreeMap::from([(0, vec![2, 3, 4])]));
+    assert_eq!(received(&mut answers, 1, 3).await, BTreeMap::from([(0, vec![2, 3, 4])]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -309,9 +312,9 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
     assert!(next(&mut answers).await.created);
     group.leaderless.store(true, Ordering::Relaxed);
     let status = answers.next().await.unwrap().unwrap_err();
-    says(&status, Code::Unavailable, "etcdserver: no leader");
+    assert_status(&status, Code::Unavailable, "etcdserver: no leader");
     let status = open().await.unwrap_err();
-    says(&status, Code::Unavailable, "etcdserver: no leader");
+    assert_status(&status, Code::Unavailable, "etcdserver: no leader");
     // So does every other call; who does not ask for it is told what is known here.
     let stale = || pb::RangeRequest {
         serializable: true,
@@ -321,7 +324,7 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
     request.metadata_mut().insert("hasleader", "true".parse().unwrap());
     let mut kv = KvClient::new(face.clone());
     let status = kv.range(request).await.unwrap_err();
-    says(&status, Code::Unavailable, "etcdserver: no leader");
+    assert_status(&status, Code::Unavailable, "etcdserver: no leader");
     kv.range(stale()).await.unwrap();
 }
 

@@ -163,13 +163,13 @@ mod tests {
             let error = read(&format!("quota: {quota}\n")).unwrap_err();
             assert!(error.contains("such as 8GiB"), "{error}");
         }
-        for (compaction, said) in [
+        for (compaction, expected) in [
             ("older_than: often", "1h"),
             ("older_than: 0s", "must not be zero"),
             ("newer_than: 1h", "older_than"),
         ] {
             let error = read(&format!("auto_compaction: {{ {compaction} }}\n")).unwrap_err();
-            assert!(error.contains(said), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

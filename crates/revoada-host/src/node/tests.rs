@@ -259,11 +259,11 @@ async fn a_node_alone_boots_serves_stops_and_boots_again() {
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..2 {
         let stop = CancellationToken::new();
-        let (told, started) = tokio::sync::oneshot::channel();
-        let mut told = Some(told);
+        let (reported, started) = tokio::sync::oneshot::channel();
+        let mut reported = Some(reported);
         let node = ClusterNode::prepare(options(dir.path())).unwrap();
         let node = tokio::spawn(node.run(stop.clone(), move |running| {
-            assert!(told.take().unwrap().send(running).is_ok());
+            assert!(reported.take().unwrap().send(running).is_ok());
         }));
         let running = timeout(SOON, started).await.unwrap().unwrap();
         answers(dir.path(), "running").await;
@@ -574,10 +574,10 @@ async fn a_recovered_node_that_cannot_open_the_keys_of_kubernetes_says_so_in_the
     };
     timeout(SOON, forgotten).await.expect("the keys are forgotten");
     let history = left.running.admin.history().await.unwrap();
-    let told = history
+    let reported = history
         .items
         .iter()
         .filter(|item| item.reason.contains("keys of Kubernetes"));
-    assert_eq!(told.count(), 2, "{history:?}");
+    assert_eq!(reported.count(), 2, "{history:?}");
     stop(vec![left]).await;
 }

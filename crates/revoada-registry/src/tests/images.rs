@@ -100,7 +100,10 @@ async fn a_bad_manifest_is_refused_and_leaves_no_tag() {
     for (manifest, reason) in [
         (json!([2]), "not a JSON object"),
         (with("schemaVersion", json!(1)), "schemaVersion is 1"),
-        (with("mediaType", json!("text/html")), "is not an OCI or Docker manifest"),
+        (
+            with("mediaType", json!("text/html")),
+            "is not an OCI or Docker manifest",
+        ),
         (with("mediaType", json!(OCI_INDEX)), "an index has no config"),
         (with("manifests", json!([])), "only an index"),
         (with("config", json!(null)), "no config"),

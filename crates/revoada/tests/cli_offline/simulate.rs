@@ -72,7 +72,7 @@ fn what_cannot_be_simulated_is_refused_before_anything_runs() {
     let reboots = folder.write("reboots.yaml", "reboots: {every: 1m, downtime: 30s}\n");
     let nowhere = folder.path("nowhere.yaml").display().to_string();
     let unwritable = folder.path("no/such/folder/x.svg").display().to_string();
-    let refused = |arguments: &[&str], code: i32, says: &str| {
+    let refused = |arguments: &[&str], code: i32, expected: &str| {
         let mut all = vec!["simulate"];
         all.extend(arguments);
         let ran = folder.run(&all);
@@ -82,7 +82,7 @@ fn what_cannot_be_simulated_is_refused_before_anything_runs() {
             "{arguments:?}: {}",
             ran.stderr
         );
-        assert!(ran.stderr.contains(says), "{arguments:?}: {}", ran.stderr);
+        assert!(ran.stderr.contains(expected), "{arguments:?}: {}", ran.stderr);
     };
     refused(&[], 2, "FILE");
     refused(&[&nowhere], 2, "nowhere.yaml");
@@ -116,7 +116,7 @@ fn the_picture_replaces_nothing_but_a_file_that_is_not_read() {
     std::os::unix::fs::symlink(&file, &link).unwrap();
     let fifo = folder.path("fifo").display().to_string();
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
-    let refused = |svg: &str, says: &str| {
+    let refused = |svg: &str, expected: &str| {
         let arguments = [
             "simulate",
             &file,
@@ -131,7 +131,7 @@ fn the_picture_replaces_nothing_but_a_file_that_is_not_read() {
         ];
         let ran = folder.run(&arguments);
         assert_eq!((ran.code, ran.stdout.as_str()), (2, ""), "{svg}: {}", ran.stderr);
-        assert!(ran.stderr.contains(says), "{svg}: {}", ran.stderr);
+        assert!(ran.stderr.contains(expected), "{svg}: {}", ran.stderr);
     };
     refused(&fifo, "not a regular file");
     for svg in [&file, &other, &rates, &link] {

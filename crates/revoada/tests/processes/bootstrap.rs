@@ -11,12 +11,12 @@ async fn a_majority_of_founders_forms_the_cluster_says_what_that_means_and_takes
         cluster.nodes[node].start();
     }
     cluster.apply_patiently(0, "early", "kept").await;
-    let said = |node: usize| {
+    let message = |node: usize| {
         cluster.nodes[node]
             .log_text()
             .contains("without all of its initial members")
     };
-    assert!(said(0) || said(1), "{}", cluster.nodes[0].log_text());
+    assert!(message(0) || message(1), "{}", cluster.nodes[0].log_text());
 
     cluster.nodes[2].start();
     let client = cluster.nodes[0].client();

@@ -284,10 +284,10 @@ async fn resources_are_moved_with_a_plan_and_a_comparison_at_the_end() {
     // An etcd that only its own clients write to has nothing for another backend, which is no success.
     let nothing = revoada(dir.path(), &["migrate", "--from", &to, "--to", "all.snap", "--yes"]).await;
     assert_eq!(nothing.status.code(), Some(1), "{nothing:?}");
-    let said = String::from_utf8_lossy(&nothing.stderr);
+    let message = String::from_utf8_lossy(&nothing.stderr);
     assert!(
-        said.contains("was applied through revoada") && said.contains("without --to"),
-        "{said}"
+        message.contains("was applied through revoada") && message.contains("without --to"),
+        "{message}"
     );
 
     let planned = revoada(dir.path(), &["migrate", "--from", "folder:old", "--to", &to, "--plan"]).await;
@@ -392,8 +392,8 @@ async fn a_migration_that_was_interrupted_goes_on_where_it_was() {
         .await
         .unwrap();
     assert!(!ended.status.success(), "{ended:?}");
-    let said = String::from_utf8_lossy(&ended.stderr);
-    assert!(said.contains("run the same command again"), "{said}");
+    let message = String::from_utf8_lossy(&ended.stderr);
+    assert!(message.contains("run the same command again"), "{message}");
 
     let plan = json(&revoada(dir.path(), &[&words[..], &["--plan"]].concat()).await);
     let (left, there) = (plan["new"].as_array().unwrap().len(), plan["same"].as_u64().unwrap());

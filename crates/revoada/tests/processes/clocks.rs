@@ -109,9 +109,9 @@ async fn nothing_is_lost(cluster: &TestCluster, leader: usize, status: &ClusterS
         let other = (leader + 1) % cluster.nodes.len();
         let health = cluster.nodes[other].client().health().await;
         let health = health.map_err(|error| error.to_string())?;
-        let is_told = |check: &HealthCheck| check.name == "clocks" && !check.ok && check.detail.contains(name);
-        let told = health.checks.iter().any(is_told);
-        told.then_some(()).ok_or_else(|| format!("{health:?}"))
+        let is_reported = |check: &HealthCheck| check.name == "clocks" && !check.ok && check.detail.contains(name);
+        let reported = health.checks.iter().any(is_reported);
+        reported.then_some(()).ok_or_else(|| format!("{health:?}"))
     })
     .await;
     // A transition by the leader whose clock stands an hour earlier than at the one before.

@@ -91,23 +91,23 @@ async fn a_node_that_cannot_start_with_a_change_keeps_the_others_from_restarting
     let log = second.folder.join("audit.log");
     fs::write(&log, "this is no audit log\n").unwrap();
     let output = first.run(&["apply", "-f", "-", "--yes"], &audited);
-    let told = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{told}");
+    let reported = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{reported}");
     assert!(
-        told.contains(&format!("{refuser} cannot start")) && told.contains("with the same file again"),
-        "{told}"
+        reported.contains(&format!("{refuser} cannot start")) && reported.contains("with the same file again"),
+        "{reported}"
     );
     until("the third node hears of it", PATIENCE, async || {
         let shown = third.does(&["status"], "");
-        let has_heard = shown.contains(&format!("{refuser} cannot start with the changed declaration"));
-        has_heard.then_some(()).ok_or(shown)
+        let has_received = shown.contains(&format!("{refuser} cannot start with the changed declaration"));
+        has_received.then_some(()).ok_or(shown)
     })
     .await;
     let health = third.run(&["health"], "");
-    let told = String::from_utf8(health.stdout).unwrap();
+    let reported = String::from_utf8(health.stdout).unwrap();
     assert!(
-        health.status.code() == Some(1) && told.contains(&format!("{refuser} runs with the former declaration")),
-        "{told}"
+        health.status.code() == Some(1) && reported.contains(&format!("{refuser} runs with the former declaration")),
+        "{reported}"
     );
     assert!(!first.folder.join("audit.log").exists(), "the leader has not restarted");
 

@@ -72,8 +72,8 @@ async fn with_failing_syncs_on_a_majority_nothing_is_acknowledged_and_the_nodes_
     let (faulty, sound) = with_faults(&mut cluster, "fail-sync=30").await;
     let load = Load::start(&cluster.sockets(), 2, "before");
     for node in faulty {
-        let said = cluster.nodes[node].excuse("the log has stopped").await;
-        assert!(said.contains("this node has failed"), "{said}");
+        let message = cluster.nodes[node].excuse("the log has stopped").await;
+        assert!(message.contains("this node has failed"), "{message}");
     }
     let written = load.stop().await;
     let (acknowledged, kinds) = attempts(&cluster, &[sound, sound, faulty[0], faulty[1]], "during").await;
@@ -134,7 +134,7 @@ async fn a_node_whose_disk_is_full_leaves_once_and_serves_again_within_ten_secon
     let client = cluster.nodes[0].client();
     let large = "x".repeat(500_000);
     let mut sent = 0;
-    let said = until("the disk is full", PATIENCE * 2, async || {
+    let message = until("the disk is full", PATIENCE * 2, async || {
         let name = format!("large-{}", sent % 4);
         sent += 1;
         // Whether it is acknowledged does not matter here: it fills the disk.
@@ -145,10 +145,10 @@ async fn a_node_whose_disk_is_full_leaves_once_and_serves_again_within_ten_secon
         }
     })
     .await;
-    assert!(said.contains("the log has stopped"), "{said}");
+    assert!(message.contains("the log has stopped"), "{message}");
     assert!(
-        said.contains("No space left") && said.contains("retries every 5s"),
-        "{said}"
+        message.contains("No space left") && message.contains("retries every 5s"),
+        "{message}"
     );
     let load = Load::start(
         &[
@@ -191,12 +191,12 @@ async fn a_node_on_a_read_only_folder_ends_with_an_error_that_names_it() {
     cluster.apply_patiently(0, "kept", "as it was").await;
     cluster.nodes[0].kill();
     disk.remount("ro");
-    let (ended, said) = cluster.nodes[0].start_again();
+    let (ended, message) = cluster.nodes[0].start_again();
     assert!(!ended.success());
     let folder = cluster.nodes[0].config.folder.display().to_string();
     assert!(
-        said.contains(&folder) && said.to_lowercase().contains("read-only"),
-        "{said}"
+        message.contains(&folder) && message.to_lowercase().contains("read-only"),
+        "{message}"
     );
     disk.remount("rw");
     cluster.nodes[0].start();
@@ -233,9 +233,9 @@ async fn a_disk_that_stands_still_or_is_slow_is_waited_for_and_a_full_one_is_nam
     cluster.nodes[0].kill();
     disk.fill();
     cluster.nodes[0].start();
-    let said = cluster.nodes[0].excuse("No space left").await;
+    let message = cluster.nodes[0].excuse("No space left").await;
     let folder = cluster.nodes[0].config.folder.display().to_string();
-    assert!(said.contains(&folder), "{said}");
+    assert!(message.contains(&folder), "{message}");
     cluster.nodes[0].kill();
     disk.free();
     cluster.nodes[0].start();

@@ -78,9 +78,9 @@ async fn dies_at(cluster: &mut TestCluster, victim: usize, point: Point) {
     })
     .await;
     assert_eq!(ended.signal(), Some(9), "{what}: {ended}");
-    let said = format!("killed at the failpoint {name}");
+    let message = format!("killed at the failpoint {name}");
     assert!(
-        cluster.nodes[victim].log_text().contains(&said),
+        cluster.nodes[victim].log_text().contains(&message),
         "{what}: it does not say so"
     );
     cluster.nodes[victim].arm("");
@@ -385,8 +385,8 @@ async fn left_alone_with_a_write(cluster: &mut TestCluster, content: &str) -> (u
             cluster.nodes[follower].kill();
         }
         // Its own log has it before anybody can answer.
-        let said = cluster.apply(leader, "alone", content).await;
-        let error = said.expect_err("one of three acknowledged a write");
+        let message = cluster.apply(leader, "alone", content).await;
+        let error = message.expect_err("one of three acknowledged a write");
         if error.kind() == ErrorKind::OutcomeUnknown {
             return (leader, followers);
         }

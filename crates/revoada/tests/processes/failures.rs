@@ -33,8 +33,8 @@ async fn health_reports_each_node_that_is_down_or_quarantined_with_its_time_and_
         .unwrap();
     let report = until("both are reported", PATIENCE, async || {
         let report = client.health().await.map_err(|error| error.to_string())?;
-        let is_told = |name: &String| report.checks.iter().any(|check| check.name == *name && !check.ok);
-        match is_told(&down) && is_told(&quarantined) {
+        let is_reported = |name: &String| report.checks.iter().any(|check| check.name == *name && !check.ok);
+        match is_reported(&down) && is_reported(&quarantined) {
             true => Ok(report),
             false => Err(format!("{report:?}")),
         }

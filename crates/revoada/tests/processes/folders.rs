@@ -58,12 +58,12 @@ fn overwrite(file: &PathBuf, offset: u64, bytes: &[u8]) -> Vec<u8> {
 #[tokio::test]
 async fn a_second_process_on_one_folder_is_refused_and_the_first_goes_on() {
     let cluster = TestCluster::start("solo", 1).await;
-    let (ended, said) = cluster.nodes[0].start_again();
+    let (ended, message) = cluster.nodes[0].start_again();
     assert!(!ended.success());
     let owner = format!("is in use by the process {}", cluster.nodes[0].pid());
     assert!(
-        said.contains(&owner) && said.contains(&cluster.nodes[0].config.folder.display().to_string()),
-        "{said}"
+        message.contains(&owner) && message.contains(&cluster.nodes[0].config.folder.display().to_string()),
+        "{message}"
     );
     cluster.apply_patiently(0, "still", "served").await;
 }
@@ -77,9 +77,9 @@ async fn a_folder_of_another_cluster_is_refused_and_left_alone() {
         other.nodes[0].config.genesis.clone(),
     );
     cluster.nodes[0].start();
-    let said = cluster.nodes[0].gives_up("belongs to cluster").await;
-    assert!(said.contains(&cluster.genesis.digest().to_string()), "{said}");
-    assert!(said.contains(&other.genesis.digest().to_string()), "{said}");
+    let message = cluster.nodes[0].gives_up("belongs to cluster").await;
+    assert!(message.contains(&cluster.genesis.digest().to_string()), "{message}");
+    assert!(message.contains(&other.genesis.digest().to_string()), "{message}");
     cluster.nodes[0].kill();
     cluster.nodes[0].config.genesis = own;
     assert_whole(&mut cluster).await;
@@ -105,8 +105,8 @@ async fn a_log_of_a_newer_format_is_refused_and_left_alone() {
     let file = segment(&cluster.nodes[0]);
     let before = overwrite(&file, VERSION_OFFSET, &99_u32.to_le_bytes());
     cluster.nodes[0].start();
-    let said = cluster.nodes[0].gives_up("has log format 99").await;
-    assert!(said.contains(&file.display().to_string()), "{said}");
+    let message = cluster.nodes[0].gives_up("has log format 99").await;
+    assert!(message.contains(&file.display().to_string()), "{message}");
     cluster.nodes[0].kill();
     overwrite(&file, VERSION_OFFSET, &before);
     assert_whole(&mut cluster).await;
@@ -125,8 +125,8 @@ async fn a_log_with_a_flipped_bit_is_refused_by_file_and_offset_and_left_alone()
         .0;
     let before = overwrite(&file, offset as u64, &[bytes[offset] ^ 1]);
     cluster.nodes[0].start();
-    let said = cluster.nodes[0].gives_up("is damaged at byte").await;
-    assert!(said.contains(&file.display().to_string()), "{said}");
+    let message = cluster.nodes[0].gives_up("is damaged at byte").await;
+    assert!(message.contains(&file.display().to_string()), "{message}");
     cluster.nodes[0].kill();
     overwrite(&file, offset as u64, &before);
     assert_whole(&mut cluster).await;
@@ -149,8 +149,8 @@ async fn a_port_in_use_is_named_on_the_control_socket_until_it_is_free() {
     let address = cluster.nodes[0].config.listen;
     let taken = TcpListener::bind(address).unwrap();
     cluster.nodes[0].start();
-    let said = cluster.nodes[0].excuse("in use").await;
-    assert!(said.contains(&address.to_string()), "{said}");
+    let message = cluster.nodes[0].excuse("in use").await;
+    assert!(message.contains(&address.to_string()), "{message}");
     drop(taken);
     cluster.settled().await;
 }
@@ -162,11 +162,11 @@ async fn an_unknown_field_of_a_configuration_is_named() {
     let mut config = serde_json::to_value(&node.config).unwrap();
     config["quorum"] = 3.into();
     fs::write(&node.config_file, config.to_string()).unwrap();
-    let (ended, said) = node.start_again();
+    let (ended, message) = node.start_again();
     assert!(!ended.success());
     assert!(
-        said.contains("quorum") && said.contains(&node.config_file.display().to_string()),
-        "{said}"
+        message.contains("quorum") && message.contains(&node.config_file.display().to_string()),
+        "{message}"
     );
 }
 
@@ -176,6 +176,6 @@ async fn a_key_that_others_may_read_is_refused() {
     let key = cluster.nodes[0].config.folder.join("node.key");
     fs::set_permissions(&key, fs::Permissions::from_mode(0o644)).unwrap();
     cluster.nodes[0].start();
-    let said = cluster.nodes[0].gives_up("may be read by others").await;
-    assert!(said.contains(&key.display().to_string()), "{said}");
+    let message = cluster.nodes[0].gives_up("may be read by others").await;
+    assert!(message.contains(&key.display().to_string()), "{message}");
 }

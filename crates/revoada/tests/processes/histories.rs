@@ -37,7 +37,7 @@ fn made_up(chance: &mut Chance, operations: usize) -> Vec<ClientOperation> {
     let mut free_at = [0; CLIENTS];
     let mut seen: [(Option<String>, u64); CLIENTS] = Default::default();
     let (mut register, mut now) = ((None, 0), 0);
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for number in 0..operations {
         now += 10;
         let client = chance.below(CLIENTS as u64) as usize;
@@ -74,7 +74,7 @@ fn made_up(chance: &mut Chance, operations: usize) -> Vec<ClientOperation> {
         if outcome == ClientOperationOutcome::Done {
             seen[client] = register.clone();
         }
-        told.push(ClientOperation {
+        reported.push(ClientOperation {
             client,
             operation: kind,
             key: "k".to_owned(),
@@ -92,27 +92,27 @@ fn made_up(chance: &mut Chance, operations: usize) -> Vec<ClientOperation> {
             },
         });
     }
-    told
+    reported
 }
 
 /// Falsifies one answer in a history.
-fn falsify(chance: &mut Chance, told: &mut [ClientOperation]) {
-    let reads: Vec<usize> = (0..told.len())
-        .filter(|at| told[*at].operation == ClientOperationKind::Get)
+fn falsify(chance: &mut Chance, reported: &mut [ClientOperation]) {
+    let reads: Vec<usize> = (0..reported.len())
+        .filter(|at| reported[*at].operation == ClientOperationKind::Get)
         .collect();
     let at = reads[chance.below(reads.len() as u64) as usize];
     match chance.below(3) {
-        0 => (told[at].value, told[at].revision) = (None, 0),
+        0 => (reported[at].value, reported[at].revision) = (None, 0),
         1 => {
             let other = reads[chance.below(reads.len() as u64) as usize];
-            (told[at].value, told[at].revision) = (told[other].value.clone(), told[other].revision);
+            (reported[at].value, reported[at].revision) = (reported[other].value.clone(), reported[other].revision);
         }
         _ => {
-            let writes: Vec<usize> = (0..told.len())
-                .filter(|at| told[*at].operation != ClientOperationKind::Get)
+            let writes: Vec<usize> = (0..reported.len())
+                .filter(|at| reported[*at].operation != ClientOperationKind::Get)
                 .collect();
             let lost = writes[chance.below(writes.len() as u64) as usize];
-            told[lost].outcome = ClientOperationOutcome::Failed;
+            reported[lost].outcome = ClientOperationOutcome::Failed;
         }
     }
 }
@@ -123,17 +123,17 @@ fn what_porcupine_finds_is_found_by_ours_and_nothing_is_found_in_true_histories(
     let (mut found, mut by_ours_alone) = (0, 0);
     for seed in 0..HISTORIES {
         let mut chance = Chance::new(seed);
-        let mut told = made_up(&mut chance, 40);
-        assert_eq!(client_history::check(&told), Ok(()), "seed {seed}");
-        match judged_by_porcupine(&told) {
+        let mut reported = made_up(&mut chance, 40);
+        assert_eq!(client_history::check(&reported), Ok(()), "seed {seed}");
+        match judged_by_porcupine(&reported) {
             Ok(verdict) => assert!(verdict, "seed {seed}: porcupine finds no order for a true history"),
             Err(missing) => return not_run("the agreement of two checkers", &missing),
         }
-        falsify(&mut chance, &mut told);
+        falsify(&mut chance, &mut reported);
         // What a condition met that did not hold was not told, and ours looks no further where it may have been a write
         // that nobody saw. Of everything else it knows the revisions too: it may find more, and never less.
-        told.retain(|operation| operation.outcome != ClientOperationOutcome::Mismatch);
-        let (ours, porcupine) = (by_ours(&told), judged_by_porcupine(&told).unwrap());
+        reported.retain(|operation| operation.outcome != ClientOperationOutcome::Mismatch);
+        let (ours, porcupine) = (by_ours(&reported), judged_by_porcupine(&reported).unwrap());
         assert!(porcupine || !ours, "seed {seed}: porcupine alone found what is wrong");
         found += u64::from(!porcupine);
         by_ours_alone += u64::from(porcupine && !ours);

@@ -53,10 +53,10 @@ async fn a_cluster_grows_by_one_command_on_each_machine_and_shrinks_again() {
         }
     })
     .await;
-    let told = first.refuses(&["status"], "");
-    assert!(told.contains("was removed from its cluster"), "{told}");
+    let reported = first.refuses(&["status"], "");
+    assert!(reported.contains("was removed from its cluster"), "{reported}");
     let hinted = format!("`revoada join --dir {}`", first.folder.display());
-    assert!(told.contains(&hinted), "{told}");
+    assert!(reported.contains(&hinted), "{reported}");
     // As the hint has it, without addresses: the machine keeps its own.
     assert_eq!(
         first.does(&["-o", "table", "join"], &second.token(&[])),
@@ -189,9 +189,9 @@ async fn each_obstacle_has_a_message_with_its_remedy() {
     let site = Site::new();
     let (first, second) = (site.first("lab"), site.machine("b"));
     let joins_with = |token: &str| second.refuses(&["join"], token);
-    let expect = |told: String, parts: &[&str]| {
+    let expect = |reported: String, parts: &[&str]| {
         for part in parts {
-            assert!(told.contains(part), "{part:?} is missing in: {told}");
+            assert!(reported.contains(part), "{part:?} is missing in: {reported}");
         }
     };
     let token = first.token(&[]);
@@ -216,9 +216,9 @@ async fn each_obstacle_has_a_message_with_its_remedy() {
 
     let token = first.token(&[]);
     let closed = free_address(site.host).unwrap().to_string();
-    let told = second.refuses(&["join", "--advertise", &closed], &token);
+    let reported = second.refuses(&["join", "--advertise", &closed], &token);
     expect(
-        told,
+        reported,
         &[
             "node-1 cannot reach this machine at",
             &closed,
@@ -226,8 +226,8 @@ async fn each_obstacle_has_a_message_with_its_remedy() {
             "--advertise",
         ],
     );
-    let told = second.refuses(&["join", "--to", &closed], "");
-    expect(told, &["reaches no node", &closed]);
+    let reported = second.refuses(&["join", "--to", &closed], "");
+    expect(reported, &["reaches no node", &closed]);
     // The obstacles have not used the token up.
     second.does(&["join"], &token);
     let third = site.machine("c");
@@ -271,10 +271,10 @@ async fn a_machine_without_a_token_waits_until_an_operator_admits_its_key() {
     .await;
     first.does(&["admit", &key], "");
     let output = waiting.wait_with_output().unwrap();
-    let told = String::from_utf8(output.stderr).unwrap();
+    let reported = String::from_utf8(output.stderr).unwrap();
     assert!(
-        output.status.success() && told.contains(&format!("revoada admit {key}")),
-        "{told}"
+        output.status.success() && reported.contains(&format!("revoada admit {key}")),
+        "{reported}"
     );
     first.sees(&["node-1", "node-2"]).await;
 }

@@ -83,10 +83,10 @@ async fn replace(cluster: &mut TestCluster, victim: usize) {
             let demoted = items
                 .iter()
                 .find(|item| item.transition == TransitionKind::Demote && item.node == name);
-            let told = [promoted, demoted]
+            let reported = [promoted, demoted]
                 .iter()
                 .all(|item| item.is_some_and(|item| !item.witnesses.is_empty()));
-            if told { Ok(()) } else { Err(format!("{items:?}")) }
+            if reported { Ok(()) } else { Err(format!("{items:?}")) }
         },
     )
     .await;

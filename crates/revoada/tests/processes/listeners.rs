@@ -28,14 +28,14 @@ fn noise(length: usize) -> Vec<u8> {
 async fn send_and_be_hung_up(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: &[u8]) -> Vec<u8> {
     // The node may hang up before it has read everything.
     drop(stream.write_all(bytes).await);
-    let mut said = Vec::new();
-    let ended = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut said)).await;
+    let mut message = Vec::new();
+    let ended = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut message)).await;
     assert!(
         ended.is_ok(),
         "the node keeps a connection of garbage open; it said {:?}",
-        String::from_utf8_lossy(&said)
+        String::from_utf8_lossy(&message)
     );
-    said
+    message
 }
 
 async fn garbage_for_nodes(address: SocketAddr) {
@@ -86,12 +86,12 @@ async fn garbage_for_the_control_socket(socket: &Path) {
 async fn garbage_for_programs(address: SocketAddr) {
     for round in 0..5 {
         send_and_be_hung_up(TcpStream::connect(address).await.unwrap(), &noise(1 << (round * 4))).await;
-        let said = send_and_be_hung_up(
+        let message = send_and_be_hung_up(
             TcpStream::connect(address).await.unwrap(),
             b"GET /v1/status HTTP/1.1\r\nhost: x\r\n\r\n",
         );
-        let said = String::from_utf8_lossy(&said.await).into_owned();
-        assert!(!said.contains("HTTP/1.1 200"), "plain HTTP was answered: {said}");
+        let message = String::from_utf8_lossy(&message.await).into_owned();
+        assert!(!message.contains("HTTP/1.1 200"), "plain HTTP was answered: {message}");
     }
 }
 

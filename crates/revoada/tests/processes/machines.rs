@@ -255,9 +255,9 @@ async fn goes_as_shown(shell: &Shell, page: &str, test: &str) {
         }
         until(&command, PATIENCE, async || {
             let output = shell.output(&command);
-            let said = String::from_utf8_lossy(&output.stdout);
-            let said: Vec<&str> = said.lines().filter(|line| !line.is_empty()).collect();
-            (said == shown).then_some(()).ok_or_else(|| format!("{output:?}"))
+            let message = String::from_utf8_lossy(&output.stdout);
+            let message: Vec<&str> = message.lines().filter(|line| !line.is_empty()).collect();
+            (message == shown).then_some(()).ok_or_else(|| format!("{output:?}"))
         })
         .await;
     }

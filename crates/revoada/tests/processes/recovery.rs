@@ -68,10 +68,10 @@ async fn without_its_majority_a_cluster_writes_again_only_after_an_operator_has_
         PATIENCE,
         async || {
             let items = client.history().await.unwrap().items;
-            let told = items.iter().filter(|item| {
+            let reported = items.iter().filter(|item| {
                 item.transition == TransitionKind::Demote && item.reason.contains("both other machines burnt down")
             });
-            if told.count() == 2 {
+            if reported.count() == 2 {
                 Ok(())
             } else {
                 Err(format!("{items:?}"))

@@ -26,8 +26,8 @@ async fn refused(cluster: &TestCluster, but: usize, words: &[&str]) {
         &format!("a node refuses with the words {words:?}"),
         PATIENCE,
         async || {
-            let said = |line: &str| words.iter().all(|word| line.contains(word));
-            if others.iter().any(|(_, node)| node.log_text().lines().any(said)) {
+            let message = |line: &str| words.iter().all(|word| line.contains(word));
+            if others.iter().any(|(_, node)| node.log_text().lines().any(message)) {
                 Ok(())
             } else {
                 Err("it is not logged".into())
@@ -222,8 +222,8 @@ async fn a_node_with_the_key_of_another_does_not_start() {
     let key = |node: usize| cluster.nodes[node].config.folder.join("node.key");
     fs::copy(key(0), key(1)).unwrap();
     cluster.nodes[1].start();
-    let said = cluster.nodes[1].gives_up("has no initial member node-2").await;
-    assert!(said.contains("this key is node-1's"), "{said}");
+    let message = cluster.nodes[1].gives_up("has no initial member node-2").await;
+    assert!(message.contains("this key is node-1's"), "{message}");
 }
 
 #[tokio::test]

@@ -238,9 +238,9 @@ fn read_lightly(side: &mut ComparedSide, size: &ComparisonSize, consistency: &st
     let words = ["read", "--clients=256", consistency, &format!("--total={total}")];
     let leader = side.pid(side.leader()?)?;
     let before = process::cpu_us(leader)?;
-    let told = client(side, &words)?;
+    let reported = client(side, &words)?;
     let leader_us = (process::cpu_us(leader)? - before) / total as f64;
-    Ok((vec![number(&told, &["per_second"])?, leader_us], shown(&words)))
+    Ok((vec![number(&reported, &["per_second"])?, leader_us], shown(&words)))
 }
 
 /// Puts as fast as possible, and measures the events that 1,000 watches receive.
@@ -273,8 +273,8 @@ fn lag(side: &mut ComparedSide, size: &ComparisonSize, keys: &str) -> Result<(Fi
         "--puts",
         &puts,
     ];
-    let told = client(side, &words)?;
-    let sample = vec![number(&told, &["p99_ms"])?, number(&told, &["p50_ms"])?];
+    let reported = client(side, &words)?;
+    let sample = vec![number(&reported, &["p99_ms"])?, number(&reported, &["p50_ms"])?];
     Ok((sample, shown(&words)))
 }
 
@@ -300,11 +300,11 @@ fn client(side: &ComparedSide, words: &[&str]) -> Result<Value> {
         .output()
         .context("etcd-clients does not start")?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("{} on {}: {}", words.join(" "), side.name, said.trim());
+        let printed = String::from_utf8_lossy(&output.stderr);
+        bail!("{} on {}: {}", words.join(" "), side.name, printed.trim());
     }
-    let said = String::from_utf8_lossy(&output.stdout);
-    let last = said.lines().last().unwrap_or_default();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let last = printed.lines().last().unwrap_or_default();
     serde_json::from_str(last).with_context(|| format!("etcd-clients printed {last:?}"))
 }
 

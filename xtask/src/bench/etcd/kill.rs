@@ -56,8 +56,8 @@ fn follow(writer: &mut Child) -> Result<Receiver<u64>> {
     let (acked, received) = channel();
     thread::spawn(move || {
         for line in lines.map_while(Result::ok) {
-            let told: Value = serde_json::from_str(&line).unwrap_or_default();
-            let at = told["at_us"].as_u64().filter(|_| told["what"] == "acked");
+            let reported: Value = serde_json::from_str(&line).unwrap_or_default();
+            let at = reported["at_us"].as_u64().filter(|_| reported["what"] == "acked");
             if at.is_some_and(|at| acked.send(at).is_err()) {
                 return;
             }

@@ -32,7 +32,7 @@ pub fn benchmark(side: &ComparedSide, words: &[String], total: usize) -> Result<
         .output()
         .context("benchmark does not start")?;
     let took_us = process::cpu_us(pid)? - before;
-    let (said, stderr) = (
+    let (printed, stderr) = (
         String::from_utf8_lossy(&output.stdout),
         String::from_utf8_lossy(&output.stderr),
     );
@@ -45,13 +45,13 @@ pub fn benchmark(side: &ComparedSide, words: &[String], total: usize) -> Result<
             stderr.trim()
         );
     }
-    if let Some((_, errors)) = said.split_once("Error distribution:") {
+    if let Some((_, errors)) = printed.split_once("Error distribution:") {
         bail!("{command} had errors on {}: {}", side.name, errors.trim());
     }
     if side.leader()? != leader {
         bail!("{command}: {} changed its leader meanwhile", side.name);
     }
-    let (per_second, p50_ms, p99_ms) = read(&said).with_context(|| format!("of {command}"))?;
+    let (per_second, p50_ms, p99_ms) = read(&printed).with_context(|| format!("of {command}"))?;
     Ok(LoadResult {
         per_second,
         p50_ms,
@@ -63,12 +63,12 @@ pub fn benchmark(side: &ComparedSide, words: &[String], total: usize) -> Result<
 
 /// Reads the summaries that `benchmark` prints. Where it prints two (reads and writes), rates add up, and the later
 /// one's latency counts; the summary of how watches were created is not one of them.
-fn read(said: &str) -> Result<(f64, f64, f64)> {
-    let told = said
+fn read(printed: &str) -> Result<(f64, f64, f64)> {
+    let reported = printed
         .split_once("Watch events received summary:")
-        .map_or(said, |(_, rest)| rest);
+        .map_or(printed, |(_, rest)| rest);
     let all = |mark: &str| -> Result<Vec<f64>> {
-        let found = told.split(mark).skip(1).map(|rest| {
+        let found = reported.split(mark).skip(1).map(|rest| {
             let number = rest.split_whitespace().next().unwrap_or_default();
             number
                 .trim_end_matches('.')

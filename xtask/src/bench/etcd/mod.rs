@@ -140,7 +140,7 @@ pub fn run(plan: &EtcdComparisonPlan) -> Result<bool> {
     let binary = cargo::measured_binary(&target)?;
     let (compared, broken) = compare(plan, &binary, &target.join("xtask"))?;
     if plan.json {
-        println!("{}", told(&compared, &broken));
+        println!("{}", reported(&compared, &broken));
     } else if !broken.is_empty() {
         println!("not measured: {}", broken.join(", "));
     }
@@ -238,7 +238,7 @@ fn measure(
     })
 }
 
-fn told(compared: &[MeasuredCase], broken: &[&str]) -> Value {
+fn reported(compared: &[MeasuredCase], broken: &[&str]) -> Value {
     let lines = compared.iter().flat_map(MeasuredCase::lines).map(|line| line.entry());
     json!({ "lines": lines.collect::<Vec<_>>(), "not_measured": broken })
 }

@@ -176,14 +176,14 @@ impl ComparedSide {
             .args(["compaction", "--physical", &revision.to_string()])
             .output()
             .context("etcdctl does not start")?;
-        let said = String::from_utf8_lossy(&output.stderr);
+        let printed = String::from_utf8_lossy(&output.stderr);
         // Nothing was written since the last time.
-        if !output.status.success() && !said.contains("has been compacted") {
+        if !output.status.success() && !printed.contains("has been compacted") {
             bail!(
                 "{}: compaction ended with {}: {}",
                 self.name,
                 output.status,
-                said.trim()
+                printed.trim()
             );
         }
         Ok(())
@@ -203,7 +203,7 @@ impl ComparedSide {
     /// is not open yet.
     fn wait(&self) -> Result<()> {
         let began = Instant::now();
-        let mut said = String::new();
+        let mut printed = String::new();
         while began.elapsed() < READY_WITHIN {
             let put = self
                 .tool("etcdctl")
@@ -220,13 +220,13 @@ impl ComparedSide {
             if put.status.success() {
                 return self.leader().map(drop);
             }
-            said = String::from_utf8_lossy(&put.stderr).into_owned();
+            printed = String::from_utf8_lossy(&put.stderr).into_owned();
         }
         bail!(
             "{} took no write within {} s: {}",
             self.name,
             READY_WITHIN.as_secs(),
-            said.trim()
+            printed.trim()
         )
     }
 }

@@ -29,10 +29,10 @@ fn two_servers(first: &BareMachine, second: &BareMachine, deb: &Path) -> Result<
     let [init, join] = docs::commands_of("docs/machines.md", "two_servers")?;
     first.receive(deb)?;
     let began = Instant::now();
-    let told = typed(first, &install, "")?;
+    let reported = typed(first, &install, "")?;
     ensure!(
-        told.contains("`revoada init`"),
-        "dpkg does not tell what comes next: {told}"
+        reported.contains("`revoada init`"),
+        "dpkg does not tell what comes next: {reported}"
     );
     ensure!(!is_active(first)?, "the node runs before it has a configuration");
     let (invite, init) = init.split_last().context("the block has no commands")?;
@@ -72,10 +72,10 @@ fn typed(machine: &BareMachine, commands: &[String], input: &str) -> Result<Stri
 fn upgrade(machine: &BareMachine, package: &str, restart: &[String]) -> Result<()> {
     let process = || machine.does(&["systemctl", "show", "--value", "-p", "MainPID", "revoada"], "");
     let before = process()?;
-    let told = machine.does(&["dpkg", "-i", package], "")?;
+    let reported = machine.does(&["dpkg", "-i", package], "")?;
     ensure!(
-        told.contains("systemctl restart revoada"),
-        "dpkg does not name the restart: {told}"
+        reported.contains("systemctl restart revoada"),
+        "dpkg does not name the restart: {reported}"
     );
     ensure!(before == process()?, "an upgrade of the package restarts the node");
     typed(machine, restart, "")?;
@@ -84,16 +84,19 @@ fn upgrade(machine: &BareMachine, package: &str, restart: &[String]) -> Result<(
 
 /// The data stays when the package is removed, and the next installation continues with it.
 fn remove(machine: &BareMachine, package: &str) -> Result<()> {
-    let told = machine.does(&["dpkg", "--purge", "revoada"], "")?;
+    let reported = machine.does(&["dpkg", "--purge", "revoada"], "")?;
     ensure!(
-        told.contains("stay in /var/lib/revoada"),
-        "dpkg does not say where the data is: {told}"
+        reported.contains("stay in /var/lib/revoada"),
+        "dpkg does not say where the data is: {reported}"
     );
     ensure!(!is_active(machine)?, "the node runs without its package");
     machine.does(&["test", "-e", "/var/lib/revoada/node.key"], "")?;
     machine.does(&["dpkg", "-i", package], "")?;
-    let told = machine.does(&["revoada", "join"], "")?;
-    ensure!(told.contains("joined as node-2"), "the machine is another node: {told}");
+    let reported = machine.does(&["revoada", "join"], "")?;
+    ensure!(
+        reported.contains("joined as node-2"),
+        "the machine is another node: {reported}"
+    );
     wait_for_nodes(machine, 2)
 }
 
@@ -117,7 +120,7 @@ fn wait_for_nodes(machine: &BareMachine, count: usize) -> Result<()> {
             Instant::now() < deadline,
             "{alive} of {count} nodes are alive: {}{}",
             output.printed,
-            output.told
+            output.reported
         );
         thread::sleep(PAUSE);
     }

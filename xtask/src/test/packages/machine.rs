@@ -183,7 +183,7 @@ impl BareMachine {
         Ok(MachineOutput {
             is_success: output.status.success(),
             printed: String::from_utf8_lossy(&output.stdout).into_owned(),
-            told: String::from_utf8_lossy(&output.stderr).into_owned(),
+            reported: String::from_utf8_lossy(&output.stderr).into_owned(),
         })
     }
 
@@ -191,7 +191,7 @@ impl BareMachine {
     pub fn does(&self, command: &[&str], input: &str) -> Result<String> {
         let output = self.run(command, input)?;
         if !output.is_success {
-            bail!("{} failed: {}{}", command.join(" "), output.printed, output.told);
+            bail!("{} failed: {}{}", command.join(" "), output.printed, output.reported);
         }
         Ok(output.printed)
     }
@@ -214,7 +214,7 @@ pub struct MachineOutput {
     /// Its stdout.
     pub printed: String,
     /// Its stderr.
-    pub told: String,
+    pub reported: String,
 }
 
 impl Drop for BareMachine {

@@ -254,7 +254,7 @@ fn each_change_causes_exactly_its_findings() {
 
 #[test]
 fn addresses_and_flags_of_a_kubernetes_work_on_every_node() {
-    for (said, path) in [
+    for (report, path) in [
         (json!({"podCIDR": "10.200.0.0/16", "serviceCIDR": "172.20.0.0/16"}), ""),
         (json!({"podCIDR": "10.96.0.0/12"}), "face.podCIDR"),
         (json!({"serviceCIDR": "10.244.9.0/24"}), "face.serviceCIDR"),
@@ -279,11 +279,11 @@ fn addresses_and_flags_of_a_kubernetes_work_on_every_node() {
         ),
         (json!({"flags": {"kubelet": {"v": "4"}}}), "face.flags.kubelet"),
     ] {
-        let mut face = said.clone();
+        let mut face = report.clone();
         face["kind"] = json!("kubernetes");
         let findings = judged(&with(&[("face", face)])).findings;
         let paths: Vec<_> = findings.iter().map(|finding| finding.path.as_str()).collect();
-        assert_eq!(paths.join(" "), path, "{said} {findings:?}");
+        assert_eq!(paths.join(" "), path, "{report} {findings:?}");
     }
 }
 
@@ -299,11 +299,12 @@ fn every_cadence_interval_and_timeout_is_refused_at_zero() {
         "strategy.reconciliation",
     ];
     for path in zero {
-        let said = judged(&with(&[(path, json!("0s"))])).findings;
+        let report = judged(&with(&[(path, json!("0s"))])).findings;
         assert!(
-            said.iter()
+            report
+                .iter()
                 .any(|f| f.code == FindingCode::CadenceZero && f.path == path),
-            "{path}: {said:?}"
+            "{path}: {report:?}"
         );
     }
     assert_eq!(
@@ -405,7 +406,7 @@ fn all_findings_come_at_once_and_in_the_order_of_the_file() {
         ("backend.kind", json!("folder")),
     ]);
     assert_eq!(
-        said(&file),
+        report(&file),
         "\
 error[consensus-size-even] strategy.consensus.size: 2 voters tolerate 0 failures, as many as 1 would
 error[unknown-field] strategy.consensus.quorum: the consensus of a strategy has no field \"quorum\"
@@ -436,10 +437,10 @@ error[missing-field] backend.path: `path` is missing"
 #[test]
 fn a_password_in_an_endpoint_is_not_repeated() {
     let backend = json!({"kind": "etcd", "endpoints": ["http://root:secret@a:2379"]});
-    let said = said(&with(&[("backend", backend)]));
+    let report = report(&with(&[("backend", backend)]));
     assert!(
-        said.contains("backend.endpoints[0]") && !said.contains("secret"),
-        "{said}"
+        report.contains("backend.endpoints[0]") && !report.contains("secret"),
+        "{report}"
     );
 }
 

@@ -94,8 +94,8 @@ fn what_is_no_document_is_an_error_and_no_finding() {
         (&deep_conditions, Hcl, "it is not valid HCL: "),
     ];
     for (text, format, expected) in cases {
-        let said = refused(text.as_bytes(), format);
-        assert!(said.starts_with(expected), "{:.40}: {said}", text);
+        let refusal = refused(text.as_bytes(), format);
+        assert!(refusal.starts_with(expected), "{:.40}: {refusal}", text);
     }
     // Every other construct of HCL that nests.
     for open in [
@@ -110,8 +110,8 @@ fn what_is_no_document_is_an_error_and_no_finding() {
         "-(",
         "(b ? ",
     ] {
-        let said = refused(format!("a = {}", open.repeat(20_000)).as_bytes(), Hcl);
-        assert!(said.starts_with("it is not valid HCL: "), "{open}: {said}");
+        let refusal = refused(format!("a = {}", open.repeat(20_000)).as_bytes(), Hcl);
+        assert!(refusal.starts_with("it is not valid HCL: "), "{open}: {refusal}");
     }
     let latin = refused(b"name: caf\xe9", Yaml);
     assert!(latin.starts_with("it is not UTF-8 at byte 9"), "{latin}");
@@ -130,9 +130,9 @@ fn a_document_that_is_no_object_is_a_finding_about_all_of_it() {
         let findings = check(text.as_bytes(), Some(DeclarationFormat::Yaml))
             .expect("YAML")
             .findings;
-        let said: Vec<String> = findings.iter().map(ToString::to_string).collect();
+        let refusal: Vec<String> = findings.iter().map(ToString::to_string).collect();
         assert_eq!(
-            said,
+            refusal,
             [format!(
                 "error[wrong-type] .: it is {what}, not an object that is a cluster"
             )]
@@ -205,9 +205,9 @@ fn json_words_for_numbers_that_are_not_finite_are_findings_that_name_their_field
         let findings = check(text.as_bytes(), Some(DeclarationFormat::Json))
             .expect("read")
             .findings;
-        let said: Vec<_> = findings.iter().map(|f| format!("{} {}", f.code, f.path)).collect();
+        let refusal: Vec<_> = findings.iter().map(|f| format!("{} {}", f.code, f.path)).collect();
         assert_eq!(
-            said,
+            refusal,
             [
                 "number-out-of-range strategy.consensus.size",
                 "number-out-of-range strategy.membership.gossipCadence",

@@ -2,7 +2,7 @@
 //!
 //! The events of serde-saphyr's underlying parser are converted directly, because only the text of a scalar preserves
 //! every number, and because every refusal can then name its line. Input is read as `kubectl` reads it, and what is
-//! stored by the rules of its time ([`YamlRules`]); `yaml_alike.rs` makes texts that have one meaning by both. Stored
+//! stored by the rules of its time ([`YamlRules`]); `yaml_unambiguous.rs` makes texts that have one meaning by both. Stored
 //! documents differ in this from input:
 //! - `yes`, `on` and `1_000` are strings, as in YAML 1.2; an integer with a leading zero is octal by both (`0644` is
 //!   420), and refused where `kubectl` takes it for decimal (`089`, more than 64 bits);

@@ -155,14 +155,14 @@ fn commit(index: u64) -> AppendEntriesRequest<Tokio> {
 
 #[tokio::test]
 async fn news_of_a_commit_goes_with_entries_that_follow_closely_and_alone_where_none_do() {
-    let (heard, mut hears) = tokio::sync::mpsc::unbounded_channel();
+    let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
     let follower = Follower::serve(move |mut connection| {
-        let heard = heard.clone();
+        let sender = sender.clone();
         async move {
             while let Some(Ok(frame)) = connection.frames.next().await {
                 let asked = LinkMessage::decode(frame).unwrap();
                 let request: AppendEntriesRequest<Tokio> = cbor4ii::serde::from_slice(&asked.body).unwrap();
-                heard.send((request.entries.len(), request.leader_commit)).unwrap();
+                sender.send((request.entries.len(), request.leader_commit)).unwrap();
                 let answer: StreamAppendResult<Tokio> = Ok(Some(log_id(1, 1)));
                 let body = cbor4ii::serde::to_vec(Vec::new(), &answer).unwrap().into();
                 let answer = LinkMessage { body, ..asked };
@@ -181,22 +181,22 @@ async fn news_of_a_commit_goes_with_entries_that_follow_closely_and_alone_where_
     let written = (2..=100).flat_map(move |index| [with(index, index - 1), commit(index)]);
     let input = futures::stream::iter(written).chain(futures::stream::pending());
     let mut answers = client.stream_append(input, option()).await.unwrap();
-    let mut told = Vec::new();
-    while told
+    let mut reported = Vec::new();
+    while reported
         .last()
         .is_none_or(|(_, committed)| *committed != Some(log_id(1, 100)))
     {
         tokio::select! {
             answer = answers.next() => assert!(matches!(answer, Some(Ok(Ok(_)))), "{answer:?}"),
-            heard = timeout(SOON, hears.recv()) => told.extend(heard.unwrap()),
+            received = timeout(SOON, receiver.recv()) => reported.extend(received.unwrap()),
         }
     }
     // The first entries follow none, and none follow the last.
-    assert_eq!(told[..2], [(1, Some(log_id(1, 1))), (0, Some(log_id(1, 2)))]);
-    assert_eq!(told.last(), Some(&(0, Some(log_id(1, 100)))));
-    assert!(told.is_sorted_by_key(|(_, committed)| *committed), "{told:?}");
-    assert_eq!(told.iter().filter(|(entries, _)| *entries == 1).count(), 99);
+    assert_eq!(reported[..2], [(1, Some(log_id(1, 1))), (0, Some(log_id(1, 2)))]);
+    assert_eq!(reported.last(), Some(&(0, Some(log_id(1, 100)))));
+    assert!(reported.is_sorted_by_key(|(_, committed)| *committed), "{reported:?}");
+    assert_eq!(reported.iter().filter(|(entries, _)| *entries == 1).count(), 99);
     // On a busy machine some of the others may not have followed closely.
-    let alone = told.iter().filter(|(entries, _)| *entries == 0).count();
-    assert!(alone < 50, "{told:?}");
+    let alone = reported.iter().filter(|(entries, _)| *entries == 0).count();
+    assert!(alone < 50, "{reported:?}");
 }

@@ -217,7 +217,7 @@ fn a_full_queue_refuses_and_says_when_there_is_room() {
     assert!(matches!(refused(&error), LogRequestRefused::Busy { pending_bytes } if *pending_bytes >= 100));
     assert_eq!(engine.bounds().last_index, Some(4));
     let room = Arc::new(AtomicBool::new(false));
-    let (sender, told) = channel();
+    let (sender, receiver) = channel();
     let flag = Arc::clone(&room);
     engine.when_writable(move || {
         flag.store(true, Ordering::SeqCst);
@@ -225,7 +225,7 @@ fn a_full_queue_refuses_and_says_when_there_is_room() {
     });
     assert!(!room.load(Ordering::SeqCst));
     faults.release();
-    told.recv().unwrap();
+    receiver.recv().unwrap();
     answer.wait().unwrap();
     append(&engine, 5..6, "a").unwrap();
 }
@@ -286,7 +286,7 @@ fn the_last_handle_may_go_inside_a_callback() {
     let folder = tempfile::tempdir().unwrap();
     let (engine, _) = open(folder.path(), RaftLogOptions::default());
     let held = engine.clone();
-    let (sender, told) = channel();
+    let (sender, receiver) = channel();
     let (go, may_go) = channel::<()>();
     engine.append(entries(0..1, "a"), move |result| {
         may_go.recv().unwrap();
@@ -295,7 +295,7 @@ fn the_last_handle_may_go_inside_a_callback() {
     });
     drop(engine);
     go.send(()).unwrap();
-    told.recv().unwrap().unwrap();
+    receiver.recv().unwrap().unwrap();
     // The writer frees the folder by itself, a moment later.
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {

@@ -162,8 +162,8 @@ async fn nodes_mirror_public_and_private_images_and_serve_them_while_upstream_is
             "{error}"
         );
     }
-    let said = format!("serving the newest known {open}/team/app:1, which is {}", new.digest());
-    assert!(cluster.nodes[2].log_text().contains(&said));
+    let message = format!("serving the newest known {open}/team/app:1, which is {}", new.digest());
+    assert!(cluster.nodes[2].log_text().contains(&message));
     for log in cluster.nodes.iter().map(|node| node.log_text()) {
         assert!(!log.contains("-password") && !log.contains(&STANDARD.encode(RIGHT)));
     }

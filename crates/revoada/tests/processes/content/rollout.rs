@@ -345,8 +345,8 @@ async fn an_untrusted_node_follows_and_its_task_runs_on() {
     let task = crate::jobs::untrusted::run_task(&site, &first).await;
 
     let new = desk.release("new", ":");
-    let told = first.does(&["upgrade", "--to", &new, "--trial", "1s"], "");
-    assert!(told.contains("runs on 2 of 2 nodes"), "{told}");
+    let reported = first.does(&["upgrade", "--to", &new, "--trial", "1s"], "");
+    assert!(reported.contains("runs on 2 of 2 nodes"), "{reported}");
     assert!(runs(&first.folder, &new) && runs(&other.folder, &new));
     assert!(crate::jobs::rig::is_alive(&task));
     other.does(&["leave", "--yes"], "");

@@ -104,8 +104,11 @@ impl ShellHost {
     /// Runs commands that fail with this text.
     fn refuses(&self, script: &str, text: &str) {
         let output = self.run(script);
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && told.contains(text), "{script}: {told}");
+        let reported = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && reported.contains(text),
+            "{script}: {reported}"
+        );
     }
 
     /// Makes an image of busybox with the file `/version`, and pushes it.

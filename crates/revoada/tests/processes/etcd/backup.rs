@@ -59,8 +59,8 @@ impl Ctl {
     }
 
     pub fn json(&self, words: &[&str]) -> Value {
-        let said = self.run(&[words, &["--write-out=json"]].concat());
-        serde_json::from_str(&said).unwrap_or_else(|error| panic!("etcdctl {words:?}: {error}: {said}"))
+        let message = self.run(&[words, &["--write-out=json"]].concat());
+        serde_json::from_str(&message).unwrap_or_else(|error| panic!("etcdctl {words:?}: {error}: {message}"))
     }
 
     pub fn revision(&self) -> u64 {
@@ -204,7 +204,7 @@ async fn ran(mut command: Command) -> Output {
 }
 
 /// Runs a command that must succeed, and returns the JSON that it prints.
-async fn told(cluster: &TestCluster, words: &[&str]) -> Value {
+async fn json_of(cluster: &TestCluster, words: &[&str]) -> Value {
     let output = ran(revoada(cluster, &[words, &["-o", "json"]].concat())).await;
     assert!(output.status.success(), "revoada {words:?}: {output:?}");
     serde_json::from_slice(&output.stdout).unwrap()
@@ -237,7 +237,7 @@ async fn no_client_of_etcd_sees_a_revision_go_back_when_a_backup_is_restored() {
     let lease = granted.split(' ').nth(1).unwrap().to_owned();
     ctl.run(&["put", "kept", "as it was"]);
     ctl.run(&["put", "leased", "x", "--lease", &lease]);
-    let backup = told(&cluster, &["backup", "--to", to, "--writer", "drill"]).await;
+    let backup = json_of(&cluster, &["backup", "--to", to, "--writer", "drill"]).await;
     let file = backup["file"].as_str().unwrap().to_owned();
     assert_eq!(files(backups.path()).len(), 1, "{backup}");
     assert!(
@@ -284,7 +284,7 @@ async fn no_client_of_etcd_sees_a_revision_go_back_when_a_backup_is_restored() {
             })
         })
         .collect();
-    let restored = told(&cluster, &["snapshot", "restore", &file, "--yes"]).await;
+    let restored = json_of(&cluster, &["snapshot", "restore", &file, "--yes"]).await;
     let after = restored["revision"].as_u64().unwrap();
     assert!(after > before, "{after} is not above {before}");
     let kept = until("every node has it", PATIENCE, async || {
@@ -311,12 +311,12 @@ async fn no_client_of_etcd_sees_a_revision_go_back_when_a_backup_is_restored() {
     // The watch ends with the message that it cannot resume, and then starts again from the current state.
     let ended = tokio::task::spawn_blocking(move || {
         let ended = watching.wait().unwrap();
-        let mut said = String::new();
-        drop(watching.stderr.take().unwrap().read_to_string(&mut said));
-        (ended, said)
+        let mut message = String::new();
+        drop(watching.stderr.take().unwrap().read_to_string(&mut message));
+        (ended, message)
     });
-    let (_, said) = tokio::time::timeout(PATIENCE, ended).await.unwrap().unwrap();
-    assert!(said.contains("compacted"), "{said}");
+    let (_, message) = tokio::time::timeout(PATIENCE, ended).await.unwrap().unwrap();
+    assert!(message.contains("compacted"), "{message}");
     ctl.run(&["put", "next", "x"]);
     assert_eq!(ctl.revision(), after + 1);
 }
@@ -352,9 +352,9 @@ async fn a_snapshot_that_etcd_made_begins_a_new_cluster_with_the_same_revisions(
     source.run(&["snapshot", "save", saved]);
 
     let mut cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
-    let plan = told(&cluster, &["migrate", "--from", saved, "--plan"]).await;
+    let plan = json_of(&cluster, &["migrate", "--from", saved, "--plan"]).await;
     assert_eq!((&plan["keys"], &plan["leases"]), (&48.into(), &1.into()), "{plan}");
-    let migrated = told(&cluster, &["migrate", "--from", saved, "--yes"]).await;
+    let migrated = json_of(&cluster, &["migrate", "--from", saved, "--yes"]).await;
     assert_eq!(migrated["revision"], source.revision(), "{migrated}");
     let here = Ctl::of(cluster.etcd_endpoints()).unwrap();
     assert_eq!(here.keys(), source.keys(), "keys, values, leases and every number");
@@ -426,9 +426,9 @@ async fn a_migration_whose_etcd_is_killed_in_the_middle_goes_on_where_it_was() {
     let mut migrating = revoada(&cluster, &["migrate", "--from", &from, "--yes"]);
     let mut migrating = migrating.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let count = |ctl: &Ctl| -> usize {
-        let said = ctl.run(&["get", "", "--prefix", "--count-only", "--write-out=fields"]);
-        let count = said.lines().find_map(|line| line.strip_prefix("\"Count\" : "));
-        count.unwrap_or_else(|| panic!("{said}")).parse().unwrap()
+        let message = ctl.run(&["get", "", "--prefix", "--count-only", "--write-out=fields"]);
+        let count = message.lines().find_map(|line| line.strip_prefix("\"Count\" : "));
+        count.unwrap_or_else(|| panic!("{message}")).parse().unwrap()
     };
     until("it is in the middle", PATIENCE, async || {
         let copied = count(&here);
@@ -454,9 +454,9 @@ async fn a_migration_whose_etcd_is_killed_in_the_middle_goes_on_where_it_was() {
     source.run(&["put", "leased", "y", "--lease", &lease]);
     source.run(&["put", "key/00120", "changed since"]);
     assert_eq!(source.run(&["del", "key/00000", "key/00100"]), "100\n");
-    let went_on = told(&cluster, &["migrate", "--from", &from, "--plan"]).await;
+    let went_on = json_of(&cluster, &["migrate", "--from", &from, "--plan"]).await;
     assert_eq!(went_on["resumes"], true, "{went_on}");
-    told(&cluster, &["migrate", "--from", &from, "--yes"]).await;
+    json_of(&cluster, &["migrate", "--from", &from, "--yes"]).await;
 
     let (mut here_now, there) = (here.contents(), source.contents());
     assert!(here_now.remove("b3RoZXJz").is_some(), "what others have here stays");
@@ -530,7 +530,7 @@ async fn a_migration_trusts_the_certificate_of_an_etcd_with_auto_tls() {
     .await;
 
     let from = format!("etcd://{}", etcd.address());
-    told(
+    json_of(
         &cluster,
         &["migrate", "--yes", "--from", &from, "--cacert", certificate],
     )
@@ -609,7 +609,7 @@ async fn a_backup_without_a_quorum_or_a_folder_says_so_and_loses_nothing() {
     let backups = tempfile::tempdir().unwrap();
     let to = backups.path().to_str().unwrap();
     for _ in 0..3 {
-        told(&cluster, &["backup", "--to", to, "--keep", "1"]).await;
+        json_of(&cluster, &["backup", "--to", to, "--keep", "1"]).await;
     }
     let kept = files(backups.path());
     assert_eq!(kept.len(), 1, "{kept:?}");
@@ -617,17 +617,17 @@ async fn a_backup_without_a_quorum_or_a_folder_says_so_and_loses_nothing() {
     for again in [&["--every", "1h"][..], &[]] {
         let words = [&["backup", "--to", nowhere.to_str().unwrap()], again].concat();
         let refused = ran(revoada(&cluster, &words)).await;
-        let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert_eq!(refused.status.code(), Some(3), "{said}");
-        assert!(said.contains("nowhere") && said.contains("hint:"), "{said}");
+        let message = String::from_utf8_lossy(&refused.stderr).into_owned();
+        assert_eq!(refused.status.code(), Some(3), "{message}");
+        assert!(message.contains("nowhere") && message.contains("hint:"), "{message}");
     }
     for node in &mut cluster.nodes[1..] {
         node.kill();
     }
     until("it has no quorum", PATIENCE, async || {
         let refused = ran(revoada(&cluster, &["backup", "--to", to, "--keep", "1"])).await;
-        let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-        (refused.status.code() == Some(3)).then_some(()).ok_or(said)
+        let message = String::from_utf8_lossy(&refused.stderr).into_owned();
+        (refused.status.code() == Some(3)).then_some(()).ok_or(message)
     })
     .await;
     let left = files(backups.path());
@@ -646,11 +646,11 @@ async fn a_backup_without_a_quorum_or_a_folder_says_so_and_loses_nothing() {
     for node in &mut cluster.nodes[1..] {
         node.start();
     }
-    let mut told = BufReader::new(going.stdout.take().unwrap());
+    let mut json_of = BufReader::new(going.stdout.take().unwrap());
     let first = tokio::task::spawn_blocking(move || {
         let mut line = String::new();
-        told.read_line(&mut line).unwrap();
-        (line, told)
+        json_of.read_line(&mut line).unwrap();
+        (line, json_of)
     });
     let (line, _told) = tokio::time::timeout(PATIENCE, first)
         .await
@@ -699,9 +699,12 @@ rm "$TO/filled"; ls -A "$TO"; exit $code"#;
         .env("TO", backups.path())
         .stdin(Stdio::null());
     let output = ran(command).await;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let message = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(said.contains("No space left") && said.contains("hint:"), "{said}");
+    assert!(
+        message.contains("No space left") && message.contains("hint:"),
+        "{message}"
+    );
     let left = String::from_utf8(output.stdout).unwrap();
     let left: Vec<_> = left.lines().collect();
     assert!(left.len() == 1 && left[0].ends_with(".snap"), "{left:?}");

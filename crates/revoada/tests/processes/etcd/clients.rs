@@ -19,7 +19,7 @@ struct Scenario {
     name: String,
     process: Child,
     lines: Lines<BufReader<ChildStdout>>,
-    told: Vec<Value>,
+    reported: Vec<Value>,
 }
 
 impl Scenario {
@@ -37,16 +37,16 @@ impl Scenario {
             name: words.join(" "),
             process,
             lines,
-            told: Vec::new(),
+            reported: Vec::new(),
         }
     }
 
     /// The next line; none when the program has ended.
     async fn next(&mut self) -> Option<&Value> {
         let line = tokio::time::timeout(PATIENCE, self.lines.next_line()).await;
-        let line = line.unwrap_or_else(|_| panic!("{} is silent; last: {:?}", self.name, self.told.last()));
-        self.told.push(serde_json::from_str(&line.unwrap()?).unwrap());
-        self.told.last()
+        let line = line.unwrap_or_else(|_| panic!("{} is silent; last: {:?}", self.name, self.reported.last()));
+        self.reported.push(serde_json::from_str(&line.unwrap()?).unwrap());
+        self.reported.last()
     }
 
     /// Waits for so many more lines of a kind.
@@ -65,7 +65,7 @@ impl Scenario {
         while self.next().await.is_some() {}
         let status = self.process.wait().await.unwrap();
         assert!(status.success(), "{} ended with {status}", self.name);
-        self.told
+        self.reported
     }
 }
 
@@ -76,8 +76,8 @@ async fn run(cluster: &TestCluster, program: &std::path::Path, words: &[&str]) -
     scenario.end().await
 }
 
-fn of<'a>(told: &'a [Value], what: &str) -> Vec<&'a Value> {
-    told.iter().filter(|line| line["what"] == what).collect()
+fn of<'a>(reported: &'a [Value], what: &str) -> Vec<&'a Value> {
+    reported.iter().filter(|line| line["what"] == what).collect()
 }
 
 fn numbers(lines: &[&Value], field: &str) -> Vec<u64> {
@@ -96,8 +96,8 @@ async fn recipes_of_etcds_own_packages_work() {
     };
     let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
 
-    let told = run(&cluster, &program, &["mutex", "--sessions", "5", "--turns", "6"]).await;
-    let turns: Vec<_> = told.iter().filter(|line| line["what"] != "counted").collect();
+    let reported = run(&cluster, &program, &["mutex", "--sessions", "5", "--turns", "6"]).await;
+    let turns: Vec<_> = reported.iter().filter(|line| line["what"] != "counted").collect();
     for turn in turns.chunks(2) {
         assert_eq!(
             (&turn[0]["what"], &turn[1]["what"]),
@@ -106,28 +106,31 @@ async fn recipes_of_etcds_own_packages_work() {
         assert_eq!(turn[0]["session"], turn[1]["session"], "two had the mutex: {turn:?}");
         assert_eq!(turn[1]["owns"], true);
     }
-    assert!(ascends(&numbers(&of(&told, "locked"), "revision")), "{told:?}");
-    assert_eq!(of(&told, "counted")[0]["count"], 30, "a step was lost");
+    assert!(ascends(&numbers(&of(&reported, "locked"), "revision")), "{reported:?}");
+    assert_eq!(of(&reported, "counted")[0]["count"], 30, "a step was lost");
 
-    let told = run(&cluster, &program, &["election", "--candidates", "4"]).await;
-    let leads = of(&told, "leads");
+    let reported = run(&cluster, &program, &["election", "--candidates", "4"]).await;
+    let leads = of(&reported, "leads");
     let candidates: BTreeSet<u64> = numbers(&leads, "candidate").into_iter().collect();
-    assert_eq!(candidates.len(), 4, "{told:?}");
-    for resigned in of(&told, "resigns") {
+    assert_eq!(candidates.len(), 4, "{reported:?}");
+    for resigned in of(&reported, "resigns") {
         assert_eq!(resigned["leader"], format!("{}-proclaims", resigned["candidate"]));
     }
-    let observed: Vec<_> = of(&told, "observed").iter().map(|line| line["value"].clone()).collect();
+    let observed: Vec<_> = of(&reported, "observed")
+        .iter()
+        .map(|line| line["value"].clone())
+        .collect();
     let expected: Vec<Value> = leads
         .iter()
         .flat_map(|line| ["elected", "proclaims"].map(|what| format!("{}-{what}", line["candidate"]).into()))
         .collect();
     assert_eq!(observed, expected);
 
-    let told = run(&cluster, &program, &["stm", "--accounts", "5", "--transfers", "20"]).await;
-    assert_eq!(told.len(), 4 * 20 + 1);
+    let reported = run(&cluster, &program, &["stm", "--accounts", "5", "--transfers", "20"]).await;
+    assert_eq!(reported.len(), 4 * 20 + 1);
     assert!(
-        told.iter().all(|audit| audit["sum"] == 500),
-        "an amount was lost: {told:?}"
+        reported.iter().all(|audit| audit["sum"] == 500),
+        "an amount was lost: {reported:?}"
     );
 }
 
@@ -139,27 +142,27 @@ async fn wrappers_of_etcds_own_packages_work() {
     };
     let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
 
-    let told = run(&cluster, &program, &["namespace"]).await;
-    let inside = of(&told, "inside")[0];
+    let reported = run(&cluster, &program, &["namespace"]).await;
+    let inside = of(&reported, "inside")[0];
     assert_eq!(
         (&inside["succeeded"], &inside["keys"]),
         (&true.into(), &serde_json::json!(["a", "b"]))
     );
-    let events: Vec<_> = of(&told, "event").iter().map(|line| line["key"].clone()).collect();
+    let events: Vec<_> = of(&reported, "event").iter().map(|line| line["key"].clone()).collect();
     assert_eq!(events, ["a", "b"]);
-    let above = of(&told, "above")[0];
+    let above = of(&reported, "above")[0];
     assert_eq!(above["keys"], serde_json::json!(["tenant/a", "tenant/b"]));
     assert_eq!(above["attached"], serde_json::json!(["a"]));
 
-    let told = run(&cluster, &program, &["ordering", "--reads", "150"]).await;
-    let revisions = numbers(&told.iter().collect::<Vec<_>>(), "revision");
+    let reported = run(&cluster, &program, &["ordering", "--reads", "150"]).await;
+    let revisions = numbers(&reported.iter().collect::<Vec<_>>(), "revision");
     assert!(revisions.is_sorted(), "a read went back: {revisions:?}");
-    let members: BTreeSet<_> = told.iter().map(|line| line["member"].as_str().unwrap()).collect();
+    let members: BTreeSet<_> = reported.iter().map(|line| line["member"].as_str().unwrap()).collect();
     assert!(members.len() > 1, "only {members:?} was read from");
 
-    let told = run(&cluster, &program, &["mirror", "--keys", "1200"]).await;
-    assert_eq!(of(&told, "base")[0]["keys"], 1200);
-    let mirrored = of(&told, "mirrored")[0];
+    let reported = run(&cluster, &program, &["mirror", "--keys", "1200"]).await;
+    assert_eq!(of(&reported, "base")[0]["keys"], 1200);
+    let mirrored = of(&reported, "mirrored")[0];
     assert_eq!(
         (&mirrored["keys"], &mirrored["differs"]),
         (&1200.into(), &serde_json::json!([]))
@@ -188,25 +191,29 @@ async fn watches_and_leases_of_etcds_own_client_live_through_the_death_of_leader
     // Two more renewals: the leaders since then have received them.
     lease.more("kept", 2).await;
 
-    let told = lease.end().await;
-    assert!(of(&told, "lost").is_empty(), "the lease was lost: {told:?}");
-    let left = of(&told, "left")[0];
+    let reported = lease.end().await;
+    assert!(of(&reported, "lost").is_empty(), "the lease was lost: {reported:?}");
+    let left = of(&reported, "left")[0];
     assert_eq!((&left["granted"], &left["keys"]), (&10.into(), &1.into()));
-    assert_eq!(of(&told, "ran-out").len(), 1, "a lease that nobody keeps alive ends");
+    assert_eq!(
+        of(&reported, "ran-out").len(),
+        1,
+        "a lease that nobody keeps alive ends"
+    );
 
-    let told = watch.end().await;
-    assert_eq!(judge_watches(&told), Ok(()));
-    let acked = of(&told, "acked").len();
+    let reported = watch.end().await;
+    assert_eq!(judge_watches(&reported), Ok(()));
+    let acked = of(&reported, "acked").len();
     assert!(acked >= 400, "only {acked} writes were acknowledged");
 }
 
 /// Checks what etcd guarantees for watches: ordered, unique, reliable, resumable; and that events have the previous
 /// value.
-fn judge_watches(told: &[Value]) -> Result<(), String> {
+fn judge_watches(reported: &[Value]) -> Result<(), String> {
     let revision = |line: &Value| line["revision"].as_u64().unwrap();
-    let acked = of(told, "acked");
+    let acked = of(reported, "acked");
     for watch in ["kept", "renewed"] {
-        let events: Vec<&Value> = told.iter().filter(|line| line["watch"] == watch).collect();
+        let events: Vec<&Value> = reported.iter().filter(|line| line["watch"] == watch).collect();
         if !ascends(&numbers(&events, "revision")) {
             return Err(format!("{watch}: an event came twice, or late"));
         }

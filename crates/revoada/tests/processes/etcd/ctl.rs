@@ -76,14 +76,14 @@ impl Etcdctl {
         let output = output
             .unwrap_or_else(|_| panic!("etcdctl {words:?} does not end"))
             .unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+        let message = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8_lossy(&message).into_owned())
     }
 
     pub async fn with(&self, words: &[&str], input: &str) -> String {
-        let (succeeded, said) = self.try_with(words, input).await;
-        assert!(succeeded, "etcdctl {words:?}: {said}");
-        said
+        let (succeeded, message) = self.try_with(words, input).await;
+        assert!(succeeded, "etcdctl {words:?}: {message}");
+        message
     }
 
     pub async fn run(&self, words: &[&str]) -> String {
@@ -91,14 +91,14 @@ impl Etcdctl {
     }
 
     pub async fn json(&self, words: &[&str]) -> Value {
-        let said = self.run(&[words, &["--write-out=json"]].concat()).await;
-        serde_json::from_str(&said).unwrap_or_else(|error| panic!("etcdctl {words:?}: {error}: {said}"))
+        let message = self.run(&[words, &["--write-out=json"]].concat()).await;
+        serde_json::from_str(&message).unwrap_or_else(|error| panic!("etcdctl {words:?}: {error}: {message}"))
     }
 
     /// Runs a command that has to fail, and say this.
     pub async fn refused(&self, words: &[&str], why: &str) {
-        let (succeeded, said) = self.try_with(words, "").await;
-        assert!(!succeeded && said.contains(why), "etcdctl {words:?}: {said}");
+        let (succeeded, message) = self.try_with(words, "").await;
+        assert!(!succeeded && message.contains(why), "etcdctl {words:?}: {message}");
     }
 
     /// Enables authentication, waits until every endpoint asks for it, and goes on as root.
@@ -115,7 +115,7 @@ impl Etcdctl {
             endpoint.clone_into(&mut self.endpoints);
             until("an endpoint asks for a login", PATIENCE, async || {
                 match self.try_with(&["get", "a"], "").await {
-                    (true, said) => Err(said),
+                    (true, message) => Err(message),
                     (false, _) => Ok(()),
                 }
             })

@@ -133,7 +133,7 @@ async fn etcdctl_asks_members_and_their_state() {
             .as_array()
             .unwrap()
             .iter()
-            .map(|told| told["HashKV"]["hash"].clone())
+            .map(|reported| reported["HashKV"]["hash"].clone())
             .collect();
         (hashes.len() == 3 && hashes.windows(2).all(|pair| pair[0] == pair[1]))
             .then_some(())
@@ -145,7 +145,7 @@ async fn etcdctl_asks_members_and_their_state() {
         .as_array()
         .unwrap()
         .iter()
-        .map(|told| &told["Status"]["leader"])
+        .map(|reported| &reported["Status"]["leader"])
         .collect();
     assert!(
         leaders.len() == 3 && leaders.windows(2).all(|pair| pair[0] == pair[1]),
@@ -153,7 +153,11 @@ async fn etcdctl_asks_members_and_their_state() {
     );
     let health = ctl.json(&["endpoint", "health"]).await;
     assert!(
-        health.as_array().unwrap().iter().all(|told| told["health"] == true),
+        health
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|reported| reported["health"] == true),
         "{health}"
     );
 }
@@ -167,8 +171,11 @@ async fn etcdctl_checks_the_performance_of_a_cluster() {
         Err(missing) => return not_run("etcdctl check perf", &missing),
     };
     // Whether it passes depends on the machine; that it was not given errors does not.
-    let (_, said) = ctl.try_with(&["check", "perf", "--load=s"], "").await;
-    assert!(said.contains("Throughput") && !said.contains("error"), "{said}");
+    let (_, message) = ctl.try_with(&["check", "perf", "--load=s"], "").await;
+    assert!(
+        message.contains("Throughput") && !message.contains("error"),
+        "{message}"
+    );
 }
 
 #[tokio::test]
@@ -191,8 +198,8 @@ async fn etcdctl_asks_for_passwords_where_they_are_wanted() {
         ctl.run(words).await;
     }
     let status = until("every node has heard of it", PATIENCE, async || {
-        let (succeeded, said) = ctl.try_with(&["get", "a"], "").await;
-        if succeeded { Err(said) } else { Ok(said) }
+        let (succeeded, message) = ctl.try_with(&["get", "a"], "").await;
+        if succeeded { Err(message) } else { Ok(message) }
     })
     .await;
     assert!(status.contains("user name is empty"), "{status}");

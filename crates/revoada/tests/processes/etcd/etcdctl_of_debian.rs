@@ -85,15 +85,15 @@ async fn etcdctl_of_debian_asks_members_their_state_snapshots_and_passwords() {
         "{health}"
     );
     until("all members are at one revision", PATIENCE, async || {
-        let told = ctl.json(&["endpoint", "hashkv"]).await;
-        let hashes: Vec<_> = told
+        let reported = ctl.json(&["endpoint", "hashkv"]).await;
+        let hashes: Vec<_> = reported
             .as_array()
             .unwrap()
             .iter()
             .map(|one| &one["HashKV"]["hash"])
             .collect();
         let same = hashes.len() == 3 && hashes[0].is_u64() && hashes.iter().all(|hash| *hash == hashes[0]);
-        if same { Ok(()) } else { Err(told.to_string()) }
+        if same { Ok(()) } else { Err(reported.to_string()) }
     })
     .await;
 
@@ -119,7 +119,7 @@ async fn etcdctl_of_debian_asks_members_their_state_snapshots_and_passwords() {
     }
     until("every node has heard of it", PATIENCE, async || {
         match ctl.try_with(&["get", "a"], "").await {
-            (true, said) => Err(said),
+            (true, message) => Err(message),
             (false, _) => Ok(()),
         }
     })

@@ -115,11 +115,11 @@ async fn alerts_and_dashboards_of_etcd_find_their_figures() {
     // A key that is none: refused.
     node.kv().put(put("", "x")).await.unwrap_err();
 
-    let told = scraped(doors[leader].address).await.unwrap();
+    let reported = scraped(doors[leader].address).await.unwrap();
     let of = |name: &str| {
-        *told
+        *reported
             .get(name)
-            .unwrap_or_else(|| panic!("{name} is not told: {told:#?}"))
+            .unwrap_or_else(|| panic!("{name} is not told: {reported:#?}"))
     };
     assert_eq!([of("etcd_server_has_leader"), of("etcd_server_is_leader")], [1.0, 1.0]);
     assert_eq!(of("etcd_server_version{server_version=\"3.6.16\"}"), 1.0);

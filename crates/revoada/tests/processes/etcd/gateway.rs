@@ -28,8 +28,8 @@ async fn patroni_and_etcd3gw_work_with_the_gateway() {
         .kill_on_drop(true);
     let output = tokio::time::timeout(PATIENCE, command.output()).await;
     let output = output.expect("the clients end").unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && output.stdout == b"done\n", "{said}");
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && output.stdout == b"done\n", "{message}");
 }
 
 /// Returns the head of the response to a page of this origin.

@@ -90,15 +90,15 @@ impl Members {
     }
 
     /// Counts how many times a member has logged that it is ready.
-    fn said_ready(&self, member: usize) -> usize {
+    fn ready_lines(&self, member: usize) -> usize {
         let log = std::fs::read_to_string(self.log(member)).unwrap_or_default();
         log.lines().filter(|line| line.contains(READY)).count()
     }
 
     pub async fn ready(&self, member: usize, times: usize) {
         until(&format!("member {member} is ready"), PATIENCE, async || {
-            match self.said_ready(member) {
-                said if said >= times => Ok(()),
+            match self.ready_lines(member) {
+                message if message >= times => Ok(()),
                 _ => Err(std::fs::read_to_string(self.log(member)).unwrap_or_default()),
             }
         })
@@ -113,26 +113,26 @@ impl Members {
             .args(words)
             .output()
             .unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+        let message = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8_lossy(&message).into_owned())
     }
 
     pub fn ctl(&self, member: usize, words: &[&str]) -> String {
-        let (succeeded, said) = self.try_ctl(member, words);
-        assert!(succeeded, "etcdctl {words:?}: {said}");
-        said
+        let (succeeded, message) = self.try_ctl(member, words);
+        assert!(succeeded, "etcdctl {words:?}: {message}");
+        message
     }
 
     pub fn json(&self, member: usize, words: &[&str]) -> Value {
-        let said = self.ctl(member, &[words, &["--write-out=json"]].concat());
-        serde_json::from_str(&said).unwrap_or_else(|error| panic!("etcdctl {words:?}: {error}: {said}"))
+        let message = self.ctl(member, &[words, &["--write-out=json"]].concat());
+        serde_json::from_str(&message).unwrap_or_else(|error| panic!("etcdctl {words:?}: {error}: {message}"))
     }
 
     /// The status that a member answers, if it answers.
     fn status(&self, member: usize) -> Result<Value, String> {
-        let (succeeded, said) = self.try_ctl(member, &["endpoint", "status", "--write-out=json"]);
-        let all: Value = serde_json::from_str(&said).map_err(|error| format!("{error}: {said}"))?;
-        succeeded.then(|| all[0]["Status"].clone()).ok_or(said)
+        let (succeeded, message) = self.try_ctl(member, &["endpoint", "status", "--write-out=json"]);
+        let all: Value = serde_json::from_str(&message).map_err(|error| format!("{error}: {message}"))?;
+        succeeded.then(|| all[0]["Status"].clone()).ok_or(message)
     }
 
     async fn leader(&self, among: &[usize]) -> usize {
@@ -165,8 +165,8 @@ impl Members {
         let words = [&["member", "add", &name, &url], learner].concat();
         until("a member is added", PATIENCE, async || match self.try_ctl(by, &words) {
             (true, _) => Ok(()),
-            (false, said) if said.contains("unhealthy cluster") => Err(said),
-            (false, said) => panic!("etcdctl {words:?}: {said}"),
+            (false, message) if message.contains("unhealthy cluster") => Err(message),
+            (false, message) => panic!("etcdctl {words:?}: {message}"),
         })
         .await;
     }
@@ -292,13 +292,16 @@ async fn a_member_is_added_votes_and_is_removed_for_good() {
     until("the learner is promoted", PATIENCE, async || {
         match members.try_ctl(0, &["member", "promote", &learner]) {
             (true, _) => Ok(()),
-            (false, said) if said.contains("in sync with leader") => Err(said),
-            (false, said) => panic!("{said}"),
+            (false, message) if message.contains("in sync with leader") => Err(message),
+            (false, message) => panic!("{message}"),
         }
     })
     .await;
-    let (again, said) = members.try_ctl(0, &["member", "promote", &learner]);
-    assert!(!again && said.contains("can only promote a learner member"), "{said}");
+    let (again, message) = members.try_ctl(0, &["member", "promote", &learner]);
+    assert!(
+        !again && message.contains("can only promote a learner member"),
+        "{message}"
+    );
     // All three vote: the group goes on without the first one.
     until("three vote", PATIENCE, async || {
         let statuses: Vec<Value> = (0..3).filter_map(|member| members.status(member).ok()).collect();
@@ -315,8 +318,8 @@ async fn a_member_is_added_votes_and_is_removed_for_good() {
     until("the member is removed", PATIENCE, async || {
         match members.try_ctl(0, &["member", "remove", &removed]) {
             (true, _) => Ok(()),
-            (false, said) if said.contains("unhealthy cluster") => Err(said),
-            (false, said) => panic!("{said}"),
+            (false, message) if message.contains("unhealthy cluster") => Err(message),
+            (false, message) => panic!("{message}"),
         }
     })
     .await;
@@ -331,8 +334,8 @@ async fn a_member_is_added_votes_and_is_removed_for_good() {
     members.start(1, &[0, 1], "existing");
     assert!(members.ended(1).await.success());
     put_and_get(&members, 0, "d", 2);
-    let (found, said) = members.try_ctl(0, &["member", "remove", &removed]);
-    assert!(!found && said.contains("member not found"), "{said}");
+    let (found, message) = members.try_ctl(0, &["member", "remove", &removed]);
+    assert!(!found && message.contains("member not found"), "{message}");
 }
 
 #[tokio::test]
@@ -538,12 +541,15 @@ async fn a_member_that_was_added_ends_where_no_other_answers() {
 fn the_program_answers_as_etcd_does_before_it_starts() {
     let run = |arguments: &[&str]| {
         let output = as_etcd().args(arguments).output().unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.code(), String::from_utf8_lossy(&said).into_owned())
+        let message = [output.stdout, output.stderr].concat();
+        (output.status.code(), String::from_utf8_lossy(&message).into_owned())
     };
-    let (code, said) = run(&["--version"]);
-    assert!(code == Some(0) && said.starts_with("etcd Version: 3.6."), "{said}");
-    for (arguments, code, says) in [
+    let (code, message) = run(&["--version"]);
+    assert!(
+        code == Some(0) && message.starts_with("etcd Version: 3.6."),
+        "{message}"
+    );
+    for (arguments, code, expected) in [
         (&["--nonsense"][..], 2, "flag provided but not defined: -nonsense"),
         (&["serve"], 1, "is not a valid flag"),
         (&["--discovery-srv=example.org"], 1, "--discovery-srv is not supported"),
@@ -558,16 +564,19 @@ fn the_program_answers_as_etcd_does_before_it_starts() {
         (&["--max-request-bytes=33554433"], 1, "at most 33554432 bytes (32 MiB)"),
         (&["--help"], 0, "--initial-cluster-token"),
     ] {
-        let (found, said) = run(arguments);
+        let (found, message) = run(arguments);
         assert!(
-            found == Some(code) && said.contains(says),
-            "{arguments:?}: {found:?} {said}"
+            found == Some(code) && message.contains(expected),
+            "{arguments:?}: {found:?} {message}"
         );
     }
     // A folder of etcd's own is left alone.
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("member")).unwrap();
-    let (code, said) = run(&["--data-dir", &Path::new(dir.path()).to_string_lossy()]);
-    assert!(code == Some(1) && said.contains("belongs to etcd itself"), "{said}");
+    let (code, message) = run(&["--data-dir", &Path::new(dir.path()).to_string_lossy()]);
+    assert!(
+        code == Some(1) && message.contains("belongs to etcd itself"),
+        "{message}"
+    );
     assert!(!dir.path().join("node.key").exists(), "something was written into it");
 }

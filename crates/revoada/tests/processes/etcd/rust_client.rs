@@ -17,12 +17,18 @@ async fn run(cluster: &TestCluster, program: &Path, scenario: &str) -> Vec<Value
     command.args([&cluster.etcd_endpoints(), scenario]).kill_on_drop(true);
     let output = tokio::time::timeout(PATIENCE, command.output()).await;
     let output = output.unwrap_or_else(|_| panic!("{scenario} does not end")).unwrap();
-    let (told, said) = (
+    let (reported, message) = (
         String::from_utf8_lossy(&output.stdout),
         String::from_utf8_lossy(&output.stderr),
     );
-    assert!(output.status.success(), "{scenario}: {said}; before that: {told}");
-    told.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    assert!(
+        output.status.success(),
+        "{scenario}: {message}; before that: {reported}"
+    );
+    reported
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect()
 }
 
 #[tokio::test]
@@ -50,9 +56,10 @@ async fn everything_that_the_rust_crate_etcd_client_asks_is_answered() {
     );
 
     // The two watches of one stream are not ordered among each other.
-    let told = run(&cluster, &program, "watch").await;
+    let reported = run(&cluster, &program, "watch").await;
     let of = |watch: u64| {
-        told.iter()
+        reported
+            .iter()
             .filter(|line| line["watch"] == watch)
             .cloned()
             .collect::<Vec<_>>()
@@ -74,7 +81,10 @@ async fn everything_that_the_rust_crate_etcd_client_asks_is_answered() {
         ]
     );
     assert_eq!(of(8), [event(8, "other", "x", Value::Null), canceled(8)]);
-    assert!(told.contains(&json!({"what": "progress", "reached": true})), "{told:?}");
+    assert!(
+        reported.contains(&json!({"what": "progress", "reached": true})),
+        "{reported:?}"
+    );
 
     assert_eq!(
         run(&cluster, &program, "lease").await,
@@ -96,8 +106,8 @@ async fn everything_that_the_rust_crate_etcd_client_asks_is_answered() {
         ]
     );
 
-    let told = run(&cluster, &program, "cluster").await;
-    let urls: BTreeSet<&str> = told[0]["urls"]
+    let reported = run(&cluster, &program, "cluster").await;
+    let urls: BTreeSet<&str> = reported[0]["urls"]
         .as_array()
         .unwrap()
         .iter()
@@ -105,11 +115,14 @@ async fn everything_that_the_rust_crate_etcd_client_asks_is_answered() {
         .collect();
     let endpoints = cluster.etcd_endpoints();
     assert_eq!(urls, endpoints.split(',').collect());
-    assert!(told[0]["added"].is_string(), "a topology decides who votes: {told:?}");
+    assert!(
+        reported[0]["added"].is_string(),
+        "a topology decides who votes: {reported:?}"
+    );
 
-    let told = run(&cluster, &program, "maintenance").await;
-    let statuses: Vec<&Value> = told.iter().filter(|line| line["what"] == "status").collect();
-    assert_eq!(statuses.len(), 3, "{told:?}");
+    let reported = run(&cluster, &program, "maintenance").await;
+    let statuses: Vec<&Value> = reported.iter().filter(|line| line["what"] == "status").collect();
+    assert_eq!(statuses.len(), 3, "{reported:?}");
     for status in &statuses {
         assert_eq!(
             (&status["version"], &status["hashed"]),
@@ -117,11 +130,11 @@ async fn everything_that_the_rust_crate_etcd_client_asks_is_answered() {
         );
         assert_eq!(status["leader"], statuses[0]["leader"]);
     }
-    let snapshot = told.iter().find(|line| line["what"] == "snapshot").unwrap();
+    let snapshot = reported.iter().find(|line| line["what"] == "snapshot").unwrap();
     let (bytes, alarms) = (snapshot["bytes"].as_u64().unwrap(), &snapshot["alarms"]);
     // What is hashed stands behind it.
     assert!(bytes % 512 == 32 && bytes > 512 && *alarms == 0, "{snapshot}");
-    assert!(told.iter().any(|line| line["what"] == "moved"), "{told:?}");
+    assert!(reported.iter().any(|line| line["what"] == "moved"), "{reported:?}");
 
     assert_eq!(
         run(&cluster, &program, "auth").await,

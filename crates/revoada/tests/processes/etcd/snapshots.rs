@@ -10,15 +10,15 @@ use crate::support::{TestCluster, not_run, peer, program};
 
 async fn revoada(words: &[&str]) -> (bool, String) {
     let output = Command::new(program()).args(words).output().await.unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+    let message = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&message).into_owned())
 }
 
 /// Asserts that a file is a whole snapshot, and gives what is said of it.
 pub async fn assert_whole(file: &Path) -> Value {
-    let (succeeded, said) = revoada(&["snapshot", "inspect", file.to_str().unwrap(), "-o", "json"]).await;
-    assert!(succeeded, "{said}");
-    serde_json::from_str(&said).unwrap()
+    let (succeeded, message) = revoada(&["snapshot", "inspect", file.to_str().unwrap(), "-o", "json"]).await;
+    assert!(succeeded, "{message}");
+    serde_json::from_str(&message).unwrap()
 }
 
 #[tokio::test]
@@ -37,8 +37,8 @@ async fn etcdctl_saves_no_resource_and_a_restore_of_its_file_deletes_none() {
     )
     .unwrap();
     let asked = async |words: &[&str]| revoada(&[&["--endpoint", &socket], words].concat()).await;
-    let (applied, said) = asked(&["apply", "-f", &manifest]).await;
-    assert!(applied, "{said}");
+    let (applied, message) = asked(&["apply", "-f", &manifest]).await;
+    assert!(applied, "{message}");
     ctl.run(&["put", "key", "shown"]).await;
 
     ctl.run(&["snapshot", "save", &file]).await;
@@ -46,10 +46,10 @@ async fn etcdctl_saves_no_resource_and_a_restore_of_its_file_deletes_none() {
     let has = |text: &[u8]| saved.windows(text.len()).any(|window| window == text);
     assert!(has(b"shown") && !has(b"hidden"));
 
-    let (restored, said) = asked(&["snapshot", "restore", &file, "--yes"]).await;
-    assert!(restored, "{said}");
-    let (found, said) = asked(&["get", "Secret", "api"]).await;
-    assert!(found && said.contains("hidden"), "{said}");
+    let (restored, message) = asked(&["snapshot", "restore", &file, "--yes"]).await;
+    assert!(restored, "{message}");
+    let (found, message) = asked(&["get", "Secret", "api"]).await;
+    assert!(found && message.contains("hidden"), "{message}");
     assert_eq!(ctl.run(&["get", "key"]).await, "key\nshown\n");
 }
 
@@ -92,8 +92,8 @@ async fn what_etcdctl_saved_is_whole_and_is_restored_into_another_cluster() {
         .as_u64()
         .unwrap();
     let socket = target.sockets()[0].display().to_string();
-    let (restored, said) = revoada(&["--endpoint", &socket, "snapshot", "restore", name, "--yes"]).await;
-    assert!(restored, "{said}");
+    let (restored, message) = revoada(&["--endpoint", &socket, "snapshot", "restore", name, "--yes"]).await;
+    assert!(restored, "{message}");
     let all = ["get", "--prefix", "saved/"];
     assert_eq!(to.run(&all).await, from.run(&all).await);
     let after = to.json(&["get", "saved/00"]).await["header"]["revision"]

@@ -132,8 +132,8 @@ async fn services_of_a_compose_file_find_each_other_across_nodes_and_a_deploymen
         "applying the file again starts the failed service",
         PATIENCE,
         async || {
-            let said = printed(&rig.command(0, &["apply", "-f", "compose.yaml"]).output().unwrap());
-            said.contains("late[0] had failed").then_some(()).ok_or(said)
+            let message = printed(&rig.command(0, &["apply", "-f", "compose.yaml"]).output().unwrap());
+            message.contains("late[0] had failed").then_some(()).ok_or(message)
         },
     )
     .await;

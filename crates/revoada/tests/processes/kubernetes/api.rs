@@ -43,7 +43,7 @@ pub struct Api {
 
 /// The events of a watch so far, and the reason for its end.
 pub struct Watched {
-    told: Arc<Mutex<(Vec<Value>, Option<String>)>>,
+    reported: Arc<Mutex<(Vec<Value>, Option<String>)>>,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -132,13 +132,13 @@ impl Api {
     pub async fn create(&self, path: &str, object: &Value) {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let said = match self.call("POST", path, Some(object)).await {
+            let message = match self.call("POST", path, Some(object)).await {
                 // An attempt whose outcome was unknown may have been it.
                 Ok((StatusCode::CREATED | StatusCode::CONFLICT, _)) => return,
                 Ok((status, text)) => format!("{status}: {text}"),
                 Err(error) => error,
             };
-            assert!(Instant::now() < deadline, "{path} takes no {object}: {said}");
+            assert!(Instant::now() < deadline, "{path} takes no {object}: {message}");
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     }
@@ -181,9 +181,9 @@ impl Api {
         if answer.status() != StatusCode::OK {
             return Err(format!("{path}: {}", answer.status()));
         }
-        let told = Arc::new(Mutex::default());
-        let task = tokio::spawn(follow(connection, answer, told.clone()));
-        Ok(Watched { told, task })
+        let reported = Arc::new(Mutex::default());
+        let task = tokio::spawn(follow(connection, answer, reported.clone()));
+        Ok(Watched { reported, task })
     }
 
     /// Makes one request, and returns the status and the body of its answer.
@@ -255,7 +255,7 @@ impl Api {
 async fn follow(
     connection: SendRequest<Full<Bytes>>,
     answer: Response<Incoming>,
-    told: Arc<Mutex<(Vec<Value>, Option<String>)>>,
+    reported: Arc<Mutex<(Vec<Value>, Option<String>)>>,
 ) {
     let mut body = answer.into_body();
     let mut rest = Vec::new();
@@ -268,26 +268,26 @@ async fn follow(
         while let Some(at) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=at).collect();
             let event: Value = serde_json::from_slice(&line).unwrap();
-            told.lock().0.push(event);
+            reported.lock().0.push(event);
         }
     };
-    told.lock().1 = Some(end);
+    reported.lock().1 = Some(end);
     drop(connection);
 }
 
 impl Watched {
     pub fn events(&self) -> Vec<Value> {
-        self.told.lock().0.clone()
+        self.reported.lock().0.clone()
     }
 
     /// Returns the number of events so far.
     pub fn count(&self) -> usize {
-        self.told.lock().0.len()
+        self.reported.lock().0.len()
     }
 
     /// Returns the reason for which the watch ended, if it did.
     pub fn end(&self) -> Option<String> {
-        self.told.lock().1.clone()
+        self.reported.lock().1.clone()
     }
 }
 

@@ -48,9 +48,9 @@ async fn what_is_wrong_with_a_program_is_told_and_the_cluster_goes_on() {
     let first = cluster.nodes[0].name().to_owned();
     let seen = until("everything that is wrong is told", PATIENCE, async || {
         let (_, status) = cluster.look_from_leader().await?;
-        let of = |name: &str, says: &str| -> Option<ProgramSeen> {
+        let of = |name: &str, expected: &str| -> Option<ProgramSeen> {
             let programs = status.nodes.iter().flat_map(|node| &node.programs);
-            let mut programs = programs.filter(|seen| seen.name == name && seen.detail.contains(says));
+            let mut programs = programs.filter(|seen| seen.name == name && seen.detail.contains(expected));
             programs.next().cloned()
         };
         let node = status.nodes.iter().find(|node| node.name == first).unwrap();
@@ -68,9 +68,9 @@ async fn what_is_wrong_with_a_program_is_told_and_the_cluster_goes_on() {
             of(KUBE_SCHEDULER, "kube-scheduler`); next attempt in 4s")
                 .filter(|seen| seen.detail.contains("no such flag: --profiling")),
         ];
-        let told = all.iter().flatten().cloned().collect::<Vec<_>>();
-        if told.len() == all.len() {
-            Ok(told)
+        let reported = all.iter().flatten().cloned().collect::<Vec<_>>();
+        if reported.len() == all.len() {
+            Ok(reported)
         } else {
             Err(format!("{:?}", status.nodes))
         }
@@ -87,10 +87,10 @@ async fn what_is_wrong_with_a_program_is_told_and_the_cluster_goes_on() {
     );
     let health: HealthReport = cluster.nodes[leader].client().health().await.unwrap();
     let check = |name: &str| health.checks.iter().find(|check| check.name == name).unwrap();
-    let told = &check("programs").detail;
+    let reported = &check("programs").detail;
     assert!(
-        !check("programs").ok && seen.iter().all(|seen| told.contains(&seen.detail[..20])),
-        "{told}"
+        !check("programs").ok && seen.iter().all(|seen| reported.contains(&seen.detail[..20])),
+        "{reported}"
     );
     // The cluster itself has lost nothing.
     assert!(check("redundancy").ok && check("state").ok, "{health:?}");
@@ -114,12 +114,12 @@ async fn what_is_wrong_with_a_program_is_told_and_the_cluster_goes_on() {
     let authority = cluster.nodes[0].config.folder.join("kubernetes/keys/ca.crt");
     let before = fs::read(&authority).unwrap();
     fs::write(&authority, "of somebody else").unwrap();
-    told_of(&cluster, "changed-keys", "ca.crt was changed by somebody else").await;
+    until_reported(&cluster, "changed-keys", "ca.crt was changed by somebody else").await;
     assert_eq!(fs::read(&authority).unwrap(), before);
 
     // A component that a worker lacks is reported before it is needed.
     fs::remove_file(programs.path().join(KUBE_SCHEDULER)).unwrap();
-    told_of(
+    until_reported(
         &cluster,
         KUBE_SCHEDULER,
         "this node could not join the control plane: program-missing",
@@ -128,18 +128,18 @@ async fn what_is_wrong_with_a_program_is_told_and_the_cluster_goes_on() {
 }
 
 /// Waits until some node reports this about a component, and `health` repeats it.
-async fn told_of(cluster: &TestCluster, part: &str, says: &str) {
-    until(says, PATIENCE, async || {
+async fn until_reported(cluster: &TestCluster, part: &str, expected: &str) {
+    until(expected, PATIENCE, async || {
         let (leader, status) = cluster.look_from_leader().await?;
         let mut programs = status.nodes.iter().flat_map(|node| &node.programs);
-        let is_told = programs.any(|seen| seen.name == part && seen.detail.contains(says));
+        let is_reported = programs.any(|seen| seen.name == part && seen.detail.contains(expected));
         let health = cluster.nodes[leader].client().health().await;
         let health = health.map_err(|error| error.to_string())?;
         let is_repeated = health
             .checks
             .iter()
-            .any(|check| !check.ok && check.detail.contains(says));
-        (is_told && is_repeated)
+            .any(|check| !check.ok && check.detail.contains(expected));
+        (is_reported && is_repeated)
             .then_some(())
             .ok_or_else(|| format!("{health:?}"))
     })

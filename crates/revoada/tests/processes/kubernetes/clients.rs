@@ -22,12 +22,12 @@ const POD: &str = "
         readinessProbe: {httpGet: {path: /index.html, port: 8080}, periodSeconds: 1}
 ";
 
-fn deployment(name: &str, replicas: &str, said: &str) -> String {
+fn deployment(name: &str, replicas: &str, message: &str) -> String {
     let head = format!(
         "apiVersion: apps/v1\nkind: Deployment\nmetadata: {{name: {name}}}\nspec:\n  replicas: {replicas}\n  \
          selector: {{matchLabels: {{app: {name}}}}}"
     );
-    head + &POD.replace("NAME", name).replace("SAID", said)
+    head + &POD.replace("NAME", name).replace("SAID", message)
 }
 
 /// The steps that every version runs in the shell of a machine: `$K` is a kubectl.

@@ -96,7 +96,7 @@ fn is_whole(node: &NodeStatus) -> bool {
 /// The living nodes of the control plane, if all of them have their programs, and nobody else runs any.
 pub fn control_plane(status: &ClusterStatus) -> Result<BTreeSet<String>, String> {
     let (here, others): (Vec<_>, Vec<_>) = status.nodes.iter().partition(|node| node.role == Role::ControlPlane);
-    let told = || {
+    let reported = || {
         let programs = status.nodes.iter().map(|node| (&node.name, node.role, &node.programs));
         format!("{:?}", programs.collect::<Vec<_>>())
     };
@@ -105,7 +105,7 @@ pub fn control_plane(status: &ClusterStatus) -> Result<BTreeSet<String>, String>
     let settled = here.len() == 3 && here.iter().all(|node| is_whole(node)) && !others.iter().any(runs_any);
     settled
         .then(|| here.iter().map(|node| node.name.clone()).collect())
-        .ok_or_else(told)
+        .ok_or_else(reported)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -160,10 +160,10 @@ async fn a_pod_never_runs_twice_while_thirty_machines_are_lost() {
         Err(missing) => return not_run("a Pod that must not run twice", &missing),
     };
     let began = Instant::now();
-    let told = |what: &str| println!("{:6.1} s  {what}", began.elapsed().as_secs_f32());
+    let reported = |what: &str| println!("{:6.1} s  {what}", began.elapsed().as_secs_f32());
     let mut world = World::boot(&peers).await;
     World::nodes(&world.api_at(0)).await;
-    told("five nodes are ready");
+    reported("five nodes are ready");
     let witness = Witness::new();
     let api = world.api_at(0);
     // The API servers ask only once the leader has told them to.
@@ -186,7 +186,7 @@ async fn a_pod_never_runs_twice_while_thirty_machines_are_lost() {
         let loses_power = failure % 2 == 0;
         let lost = Instant::now();
         let how = if loses_power { "lost power" } else { "was cut off" };
-        told(&format!("{name} {how}"));
+        reported(&format!("{name} {how}"));
         if loses_power {
             world.machines.power_off(victim, &mut world.cluster.nodes[victim]);
         } else {
@@ -201,7 +201,7 @@ async fn a_pod_never_runs_twice_while_thirty_machines_are_lost() {
         })
         .await;
         let moves = witness.moves();
-        told(&format!("the Pod runs elsewhere after {moved:?}"));
+        reported(&format!("the Pod runs elsewhere after {moved:?}"));
         assert_eq!(moves.len(), failure + 1, "it ran twice: {moves:?}");
         waits.push(moved);
 
@@ -218,7 +218,7 @@ async fn a_pod_never_runs_twice_while_thirty_machines_are_lost() {
             (!is_out).then_some(()).ok_or(format!("{taints:?}"))
         })
         .await;
-        told(&format!("{name} takes Pods again"));
+        reported(&format!("{name} takes Pods again"));
         whole_again(&world, &name).await;
         victim = fenced(&world, &api).await;
         assert_eq!(
@@ -230,7 +230,7 @@ async fn a_pod_never_runs_twice_while_thirty_machines_are_lost() {
     }
     waits.sort();
     let (median, longest) = (waits[waits.len() / 2], waits[waits.len() - 1]);
-    told(&format!(
+    reported(&format!(
         "the Pod ran elsewhere after {median:?} (median), at most {longest:?}"
     ));
     assert!(

@@ -64,8 +64,8 @@ async fn a_full_kubernetes_says_so_and_takes_writes_again_once_there_is_room() {
             Err(refused) => return Err(refused),
         }
         match room(&cluster).await? {
-            Some(said) if said.contains("refuses writes") && said.contains("kubernetes.quota") => Ok(()),
-            said => Err(format!("{written} are written: {said:?}")),
+            Some(message) if message.contains("refuses writes") && message.contains("kubernetes.quota") => Ok(()),
+            message => Err(format!("{written} are written: {message:?}")),
         }
     })
     .await;

@@ -95,8 +95,8 @@ async fn kubelets_are_replaced_one_after_the_other_and_in_another_version_withou
 
     provide(folder.path(), &PROGRAMS, &peers, "1.37.0");
     let waits = |seen: &ProgramSeen| {
-        let is_told = seen.next == "1.37.0" && seen.detail.contains("kubectl drain");
-        seen.state == ProgramState::Ready && seen.version == "1.36.1" && is_told
+        let is_reported = seen.next == "1.37.0" && seen.detail.contains("kubectl drain");
+        seen.state == ProgramState::Ready && seen.version == "1.36.1" && is_reported
     };
     kubelets(
         cluster,

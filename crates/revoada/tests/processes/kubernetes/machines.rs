@@ -147,12 +147,12 @@ pub async fn ready_nodes(api: &Api) -> Result<BTreeMap<String, bool>, String> {
         conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")
     };
     let ready = nodes["items"].as_array().unwrap().iter().filter(is_ready);
-    let told = ready.map(|node| {
+    let reported = ready.map(|node| {
         let labels = &node["metadata"]["labels"];
         let name = node["metadata"]["name"].as_str().unwrap().to_owned();
         (name, labels["node-role.kubernetes.io/control-plane"].is_string())
     });
-    Ok(told.collect())
+    Ok(reported.collect())
 }
 
 /// The containers of a node: their ids, and how often they were started again.
@@ -163,12 +163,12 @@ pub async fn containers(api: &Api, node: &str) -> Result<BTreeSet<(String, u64)>
         ))
         .await?;
     let pods = pods["items"].as_array().unwrap().iter();
-    let told = pods.map(|pod| {
+    let reported = pods.map(|pod| {
         let container = &pod["status"]["containerStatuses"][0];
         let id = container["containerID"].as_str().unwrap_or_default().to_owned();
         (id, container["restartCount"].as_u64().unwrap_or_default())
     });
-    Ok(told.collect())
+    Ok(reported.collect())
 }
 
 /// The nodes whose API server is ready.
@@ -194,15 +194,15 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
         Err(missing) => return not_run("a Kubernetes on machines of their own", &missing),
     };
     let began = Instant::now();
-    let told = |what: &str| println!("{:6.1} s  {what}", began.elapsed().as_secs_f32());
+    let reported = |what: &str| println!("{:6.1} s  {what}", began.elapsed().as_secs_f32());
     let mut world = World::boot_with(&peers, &peers, 1).await;
-    told("the machines have booted, and their cluster has its shape");
+    reported("the machines have booted, and their cluster has its shape");
     let (leader, _) = world.cluster.look_from_leader().await.unwrap();
     let (_, workers) = world.cluster.followers_and_workers().await;
     let (api, client) = (world.api_at(workers[0]), world.api_at(workers[0]));
     let nodes = World::nodes(&api).await;
     let World { machines, cluster, .. } = &mut world;
-    told("five nodes are ready");
+    reported("five nodes are ready");
     api.create("/api/v1/namespaces", &namespace("load")).await;
     api.create("/apis/apps/v1/namespaces/load/deployments", &deployment())
         .await;
@@ -214,9 +214,9 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
             .ok_or(status.to_string())
     })
     .await;
-    told("the Deployment runs");
+    reported("the Deployment runs");
     traffic::start(&api, MACHINES).await;
-    told("a Pod on each machine is answered by a Service that it knows by name");
+    reported("a Pod on each machine is answered by a Service that it knows by name");
     let mut before = BTreeMap::new();
     for name in nodes.keys() {
         let found = containers(&api, name).await.unwrap();
@@ -246,7 +246,7 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
     .await;
     assert_eq!(kubelet(), its_kubelet, "another kubelet runs");
     assert_eq!(containers(&api, &name).await.unwrap(), before[&name], "Pods of {name}");
-    told("a node was killed and started again");
+    reported("a node was killed and started again");
 
     // A client on a worker writes by the one address while the leader's machine loses power.
     let (written, enough) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
@@ -287,7 +287,7 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
     more("twenty are written behind").await;
     enough.store(true, Ordering::Relaxed);
     let longest = writing.await.unwrap();
-    told(&format!(
+    reported(&format!(
         "{victim} lost power: three API servers after {again:?}, the longest wait for an answer was {longest:?}"
     ));
     let expected: BTreeSet<String> = (0..written.load(Ordering::Relaxed)).map(map_name).collect();
@@ -332,7 +332,7 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
         (ready == PODS).then_some(()).ok_or(format!("{ready} Pods are ready"))
     })
     .await;
-    told(&format!(
+    reported(&format!(
         "the Pods of {victim} run elsewhere, {:?} after it lost power",
         off.elapsed()
     ));
@@ -354,21 +354,21 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
         is_back.then_some(()).ok_or(format!("{node:?} {now:?}"))
     })
     .await;
-    told("the machine is back as a worker");
+    reported("the machine is back as a worker");
 
     // A container runtime that hangs takes connections still.
     let complains = async |complains: bool| {
         until("the kubelet's node tells of its runtime", PATIENCE, async || {
             let (_, status) = cluster.look_from_leader().await?;
             let node = status.nodes.iter().find(|node| node.name == victim).unwrap();
-            let told = node
+            let reported = node
                 .programs
                 .iter()
                 .map(|seen| seen.detail.as_str())
                 .collect::<String>();
-            (told.contains("no container runtime answers") == complains)
+            (reported.contains("no container runtime answers") == complains)
                 .then_some(())
-                .ok_or(told)
+                .ok_or(reported)
         })
         .await;
     };
@@ -376,7 +376,7 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
     complains(true).await;
     machines.freeze_runtime(leader, false);
     complains(false).await;
-    told("a container runtime that hung was named");
+    reported("a container runtime that hung was named");
 
     // A node of the control plane is emptied before it is drained, one Pod after the other as the budget wants it, and filled again
     // when it is restored.
@@ -411,9 +411,9 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
     let mut command = tokio::process::Command::new(program());
     let refused = command.args(["--endpoint", &socket, "drain", successor]).output();
     let refused = refused.await.unwrap();
-    let said = String::from_utf8_lossy(&refused.stderr);
+    let message = String::from_utf8_lossy(&refused.stderr);
     assert!(
-        refused.status.code() == Some(6) && said.contains("load/alone"),
+        refused.status.code() == Some(6) && message.contains("load/alone"),
         "{refused:?}"
     );
     assert_eq!(is_open().await, Ok(true), "after a refusal");
@@ -434,7 +434,7 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
             hands_over(cluster, successor).await;
         }
     }
-    told("it was drained and restored");
+    reported("it was drained and restored");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -29,7 +29,7 @@ const BEAT: Duration = Duration::from_millis(100);
 struct Clients {
     written: Arc<AtomicUsize>,
     longest: Arc<Mutex<Duration>>,
-    told: Arc<Mutex<Vec<Value>>>,
+    reported: Arc<Mutex<Vec<Value>>>,
     enough: Arc<AtomicBool>,
     tasks: [tokio::task::JoinHandle<()>; 2],
 }
@@ -38,15 +38,15 @@ impl Clients {
     async fn start(writer: Api, watcher: Api) -> Self {
         let revision = watcher.revision_of(MAPS).await.unwrap();
         let (written, longest) = (Arc::<AtomicUsize>::default(), Arc::<Mutex<Duration>>::default());
-        let (told, enough) = (Arc::<Mutex<Vec<Value>>>::default(), Arc::<AtomicBool>::default());
+        let (reported, enough) = (Arc::<Mutex<Vec<Value>>>::default(), Arc::<AtomicBool>::default());
         let tasks = [
             tokio::spawn(write(writer, written.clone(), longest.clone(), enough.clone())),
-            tokio::spawn(watch(watcher, revision, told.clone())),
+            tokio::spawn(watch(watcher, revision, reported.clone())),
         ];
         Self {
             written,
             longest,
-            told,
+            reported,
             enough,
             tasks,
         }
@@ -65,7 +65,7 @@ impl Clients {
     async fn end(self) -> usize {
         let Self {
             written,
-            told,
+            reported,
             enough,
             tasks,
             ..
@@ -74,7 +74,10 @@ impl Clients {
         let [writing, watching] = tasks;
         writing.await.unwrap();
         let expected: BTreeSet<String> = (0..written.load(Ordering::Relaxed)).map(map_name).collect();
-        until("everything is told", PATIENCE, async || judge(&told.lock(), &expected)).await;
+        until("everything is told", PATIENCE, async || {
+            judge(&reported.lock(), &expected)
+        })
+        .await;
         watching.abort();
         expected.len()
     }
@@ -95,7 +98,7 @@ async fn write(api: Api, written: Arc<AtomicUsize>, longest: Arc<Mutex<Duration>
 }
 
 /// Resumes after its last event, as Kubernetes' own clients do.
-async fn watch(api: Api, mut revision: String, told: Arc<Mutex<Vec<Value>>>) {
+async fn watch(api: Api, mut revision: String, reported: Arc<Mutex<Vec<Value>>>) {
     loop {
         let Ok(watched) = api.watch_from(MAPS, &revision).await else {
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -112,7 +115,7 @@ async fn watch(api: Api, mut revision: String, told: Arc<Mutex<Vec<Value>>>) {
                     .unwrap()
                     .clone_into(&mut revision);
             }
-            told.lock().extend(events);
+            reported.lock().extend(events);
             if has_ended {
                 break;
             }

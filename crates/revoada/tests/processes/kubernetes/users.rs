@@ -210,7 +210,7 @@ async fn is_locked_out(api: &Api, watch: &Watched) {
     until("the watch ends and the client is refused", REVOKED, async || {
         watch.end().ok_or("it is open")?;
         match api.get(MAPS).await {
-            Err(said) if said.contains("403") || said.contains("AccessDenied") => Ok(()),
+            Err(message) if message.contains("403") || message.contains("AccessDenied") => Ok(()),
             other => Err(format!("{other:?}")),
         }
     })
@@ -300,7 +300,7 @@ async fn kubernetes_answers_users_as_the_native_api_does_until_they_are_removed(
         by_token
             .watch_from(MAPS, &revision)
             .await
-            .is_err_and(|said| said.contains("403"))
+            .is_err_and(|message| message.contains("403"))
     );
 
     let mut watching = Vec::new();
@@ -330,7 +330,7 @@ async fn kubernetes_answers_users_as_the_native_api_does_until_they_are_removed(
     // The API server has cached this token, and no proxy knows whose connection it is.
     until("the revoked token is refused", REVOKED / 2, async || {
         match by_token.get(MAPS).await {
-            Err(said) if said.contains("403") || said.contains("401") => Ok(()),
+            Err(message) if message.contains("403") || message.contains("401") => Ok(()),
             other => Err(format!("{other:?}")),
         }
     })

@@ -238,7 +238,7 @@ fn report(
         Err(error) => eprintln!("no picture: {}: {error}", file.display()),
     }
     if plan.json {
-        let told = serde_json::json!({
+        let reported = serde_json::json!({
             "seconds": seconds,
             "operations": operations,
             "faults": account.survived,
@@ -246,7 +246,7 @@ fn report(
             "judges": account.judges,
             "longest_gap_ms": gap_ms,
         });
-        tell(plan, &format!("{told}\n"));
+        tell(plan, &format!("{reported}\n"));
     } else {
         let rate = operations as f64 / seconds;
         let kinds = account.survived.iter();
@@ -276,8 +276,8 @@ fn tell(plan: &Plan, text: &str) {
         return;
     }
     let out = std::io::stdin().as_fd().try_clone_to_owned().map(File::from);
-    let told = out.and_then(|mut out| out.write_all(text.as_bytes()));
-    told.unwrap_or_else(|error| panic!("nobody can be told: {error}\n{text}"));
+    let reported = out.and_then(|mut out| out.write_all(text.as_bytes()));
+    reported.unwrap_or_else(|error| panic!("nobody can be told: {error}\n{text}"));
 }
 
 /// Runs `work`, and returns the text of a panic as an error.

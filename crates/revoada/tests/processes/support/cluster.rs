@@ -246,8 +246,12 @@ impl NodeProcess {
             async || match client.status().await {
                 Ok(status) => Err(format!("it serves: {status:?}")),
                 Err(error) => {
-                    let said = [vec![error.to_string()], error.causes()].concat().join(": ");
-                    if said.contains(containing) { Ok(said) } else { Err(said) }
+                    let message = [vec![error.to_string()], error.causes()].concat().join(": ");
+                    if message.contains(containing) {
+                        Ok(message)
+                    } else {
+                        Err(message)
+                    }
                 }
             },
         )
@@ -582,9 +586,10 @@ impl TestCluster {
         // Blocks may be added between the two questions, so the heads are asked for first.
         let mut heads = Vec::new();
         for other in self.nodes.iter().filter(|node| node.is_running()) {
-            let said = other.client().chain_heads().await.unwrap();
+            let message = other.client().chain_heads().await.unwrap();
             heads.extend(
-                said.items
+                message
+                    .items
                     .into_iter()
                     .filter(|head| head.node == other.name())
                     .filter_map(|head| head.head),

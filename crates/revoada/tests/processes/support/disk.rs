@@ -82,11 +82,11 @@ impl OwnDisk {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut said = String::new();
+        let mut message = String::new();
         BufReader::new(holder.stdout.take().unwrap())
-            .read_line(&mut said)
+            .read_line(&mut message)
             .unwrap();
-        assert_eq!(said, "ready\n", "a file system cannot be mounted");
+        assert_eq!(message, "ready\n", "a file system cannot be mounted");
         let enter = ["nsenter", "-m", "-t", &holder.id().to_string()].map(str::to_owned);
         node.launcher.splice(0..0, enter);
         node.config.control = Some(control);

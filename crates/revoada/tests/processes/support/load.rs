@@ -74,7 +74,7 @@ async fn write(
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicUsize>,
 ) -> BTreeMap<String, u64> {
-    let mut told = BTreeMap::new();
+    let mut reported = BTreeMap::new();
     let mut newest = 0;
     let mut number = 0;
     let mut caller = Caller::new(sockets, writer, WAITS);
@@ -90,12 +90,12 @@ async fn write(
                 "{name} has revision {revision}, and {newest} was handed out before it"
             );
             newest = revision;
-            told.insert(name, revision);
+            reported.insert(name, revision);
             acknowledged.fetch_add(1, Ordering::SeqCst);
             caller.keep(client);
         }
     }
-    told
+    reported
 }
 
 fn content_of(name: &str) -> String {

@@ -114,12 +114,12 @@ impl Machines {
         let (switch, cable) = (format!("{prefix}-net"), format!("{prefix}{}", name(machine)));
         let state = if is_cut { "down" } else { "up" };
         let words = ["-n", &switch, "link", "set", &cable, state];
-        told(&Command::new("ip").args(words).output().unwrap(), &words);
+        reported(&Command::new("ip").args(words).output().unwrap(), &words);
     }
 
     /// Runs a command in a machine that must succeed, and returns its output.
     pub fn run(&self, machine: usize, words: &[&str]) -> String {
-        told(&self.command(machine, words).output().unwrap(), words)
+        reported(&self.command(machine, words).output().unwrap(), words)
     }
 
     /// Lets the container runtime of a machine stand still, or go on.
@@ -174,7 +174,7 @@ impl Machines {
             printf '[{"Config":"config.json","RepoTags":["registry.k8s.io/pause:3.10.1","localhost/bb:1"],"Layers":["layer.tar"]}]' >manifest.json
             tar -cf ../image.tar manifest.json config.json layer.tar"#;
         let words = ["-ec", script];
-        told(
+        reported(
             &Command::new("sh")
                 .args(words)
                 .current_dir(&self.folder)
@@ -232,15 +232,15 @@ fn name(machine: usize) -> String {
     format!("m{machine}")
 }
 
-fn told(output: &Output, words: &[&str]) -> String {
-    let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+fn reported(output: &Output, words: &[&str]) -> String {
+    let message = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     let failed = String::from_utf8_lossy(&output.stderr);
     assert!(
         output.status.success(),
-        "{words:?}: {}: {said}\n{failed}",
+        "{words:?}: {}: {message}\n{failed}",
         output.status
     );
-    said
+    message
 }
 
 const CONTAINERD: &str = r#"

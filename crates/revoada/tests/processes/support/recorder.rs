@@ -81,7 +81,7 @@ impl Recorder {
                 values: 0,
                 known: HashMap::new(),
                 counts: counts.clone(),
-                told: Vec::new(),
+                reported: Vec::new(),
             };
             tokio::spawn(client.run(sockets.to_vec(), stop.clone(), pace))
         };
@@ -179,7 +179,7 @@ struct Client {
     /// The last known value and revision of each key.
     known: HashMap<String, (Option<String>, u64)>,
     counts: Arc<Counts>,
-    told: Vec<ClientOperation>,
+    reported: Vec<ClientOperation>,
 }
 
 impl Client {
@@ -197,7 +197,7 @@ impl Client {
                 tokio::time::sleep(pace).await;
             }
         }
-        self.told
+        self.reported
     }
 
     /// Chooses the next operation.
@@ -267,7 +267,7 @@ impl Client {
             self.known.remove(&operation.key);
         }
         let goes_on = goes_on || operation.outcome == ClientOperationOutcome::Mismatch;
-        self.told.push(operation);
+        self.reported.push(operation);
         goes_on
     }
 }

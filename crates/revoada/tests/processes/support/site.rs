@@ -96,8 +96,8 @@ impl Machine {
     /// Runs a command that succeeds, and returns its output.
     pub fn does(&self, arguments: &[&str], input: &str) -> String {
         let output = self.run(arguments, input);
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{arguments:?}: {told}");
+        let reported = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{arguments:?}: {reported}");
         String::from_utf8(output.stdout).unwrap()
     }
 

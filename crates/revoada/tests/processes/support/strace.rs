@@ -42,13 +42,13 @@ impl Strace {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut says = BufReader::new(tracer.stderr.take().unwrap());
-        let mut said = String::new();
-        says.read_line(&mut said).unwrap();
-        assert!(said.contains("attached"), "{said}");
+        let mut expected = BufReader::new(tracer.stderr.take().unwrap());
+        let mut message = String::new();
+        expected.read_line(&mut message).unwrap();
+        assert!(message.contains("attached"), "{message}");
         Self {
             tracer,
-            _says: says,
+            _says: expected,
             file,
         }
     }

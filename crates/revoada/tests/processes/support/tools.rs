@@ -48,12 +48,12 @@ pub fn judged_by_porcupine(operations: &[ClientOperation]) -> Result<bool, Strin
         .unwrap();
     fs::write(file.path(), client_history::render(operations).unwrap()).unwrap();
     let output = Command::new(&checker).arg(file.path()).output().unwrap();
-    let said: serde_json::Value = serde_json::from_slice(&output.stdout)
+    let message: serde_json::Value = serde_json::from_slice(&output.stdout)
         .unwrap_or_else(|error| panic!("{} said no verdict: {error}: {output:?}", checker.display()));
-    match said["verdict"].as_str() {
+    match message["verdict"].as_str() {
         Some("linearizable") => Ok(true),
         Some("violated") => Ok(false),
-        _ => panic!("{} came to no verdict: {said}", checker.display()),
+        _ => panic!("{} came to no verdict: {message}", checker.display()),
     }
 }
 

@@ -54,10 +54,10 @@ async fn a_node_without_an_https_listener_says_how_to_get_one() {
         .arg(&cluster.nodes[0].config.folder)
         .output()
         .unwrap();
-    let told = String::from_utf8_lossy(&output.stderr);
+    let reported = String::from_utf8_lossy(&output.stderr);
     assert!(
-        !output.status.success() && told.contains("add `http: { listen: IP:PORT }`"),
-        "{told}"
+        !output.status.success() && reported.contains("add `http: { listen: IP:PORT }`"),
+        "{reported}"
     );
 }
 

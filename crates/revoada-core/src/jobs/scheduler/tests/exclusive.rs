@@ -28,7 +28,7 @@ struct LeasedTask {
     name: String,
     /// The time on the machine's clock at which the newest answered heartbeat was sent.
     sent_ns: u64,
-    is_told_to_stop: bool,
+    is_stopping: bool,
 }
 
 #[derive(Default)]
@@ -56,7 +56,7 @@ impl SimulatedMachine {
         self.cut_off_ticks = self.cut_off_ticks.saturating_sub(1);
         let clock_ns = self.clock_ns;
         self.end_tasks(ClientStatus::Lost, |task| clock_ns - task.sent_ns >= kill_ns);
-        self.end_tasks(ClientStatus::Complete, |task| task.is_told_to_stop && dice.one_in(3));
+        self.end_tasks(ClientStatus::Complete, |task| task.is_stopping && dice.one_in(3));
         if dice.one_in(30) {
             self.cut_off_ticks = 2 + dice.below(35);
             if dice.one_in(3) {
@@ -76,14 +76,14 @@ impl SimulatedMachine {
         match self.tasks.get_mut(&allocation.id) {
             _ if self.ended.contains_key(&allocation.id) => {}
             Some(task) if allocation.is_live() => task.sent_ns = task.sent_ns.max(sent_ns),
-            Some(task) => task.is_told_to_stop = true,
+            Some(task) => task.is_stopping = true,
             None if allocation.is_live() => {
                 self.tasks.insert(
                     allocation.id,
                     LeasedTask {
                         name: allocation.name(),
                         sent_ns,
-                        is_told_to_stop: false,
+                        is_stopping: false,
                     },
                 );
             }

@@ -63,7 +63,7 @@ pub fn outcome_of(status: &Status) -> ClientOperationOutcome {
         (Code::Unavailable, "etcdserver: request timed out" | "etcdserver: server stopped") => {
             ClientOperationOutcome::Unknown
         }
-        (_, said) if said.starts_with("etcdserver: ") => panic!("a request was refused: {status}"),
+        (_, message) if message.starts_with("etcdserver: ") => panic!("a request was refused: {status}"),
         _ => ClientOperationOutcome::Unknown,
     }
 }

@@ -32,7 +32,7 @@ struct Clients {
 }
 
 /// Everything that the clients recorded.
-struct Heard {
+struct WatchObservations {
     history: EtcdHistory,
     operations: Vec<ClientOperation>,
 }
@@ -112,9 +112,9 @@ fn plans() -> Vec<Plan> {
 impl Clients {
     fn start(doors: Vec<Door>, seed: u64) -> Self {
         let shared = Arc::new(Shared::default());
-        let (last, heard) = channel::channel(None);
+        let (last, received) = channel::channel(None);
         let writer = |number| tokio::spawn(Writer::new(number, doors.clone(), seed, shared.clone()).run());
-        let watcher = |(number, plan)| tokio::spawn(Watcher::new(number, doors.clone(), plan, heard.clone()).run());
+        let watcher = |(number, plan)| tokio::spawn(Watcher::new(number, doors.clone(), plan, received.clone()).run());
         Self {
             writers: (0..WRITERS).map(writer).collect(),
             watchers: plans().into_iter().enumerate().map(watcher).collect(),
@@ -130,51 +130,56 @@ impl Clients {
     }
 
     /// Stops once every watcher has received everything, and reads the whole history from each node.
-    async fn stop(self) -> Heard {
+    async fn stop(self) -> WatchObservations {
         self.shared.stop.store(true, Ordering::SeqCst);
-        let mut heard = Heard {
+        let mut received = WatchObservations {
             history: EtcdHistory::default(),
             operations: Vec::new(),
         };
         for writer in self.writers {
-            let told = writer.await.unwrap();
-            heard.operations.extend(told.operations);
-            heard.history.attempts.extend(told.attempts);
-            let (into, from) = (&mut heard.history.records, told.records);
+            let reported = writer.await.unwrap();
+            received.operations.extend(reported.operations);
+            received.history.attempts.extend(reported.attempts);
+            let (into, from) = (&mut received.history.records, reported.records);
             into.writes.extend(from.writes);
             into.reads.extend(from.reads);
             into.mismatches.extend(from.mismatches);
             into.glances.extend(from.glances);
         }
-        heard.operations.sort_by_key(|operation| operation.start_ns);
+        received.operations.sort_by_key(|operation| operation.start_ns);
         let newest = until("a linearizable read at the end", PATIENCE, async || {
             let node = self.doors[0].connect().await.map_err(|error| error.to_string())?;
-            let told = limited(node.kv().range(range("none", false))).await;
-            told.map(|told| revision(told.header.as_ref()))
+            let reported = limited(node.kv().range(range("none", false))).await;
+            reported
+                .map(|reported| revision(reported.header.as_ref()))
                 .map_err(|status| status.to_string())
         })
         .await;
         self.last.send_replace(Some(newest));
         for watcher in self.watchers {
-            let told = tokio::time::timeout(PATIENCE, watcher).await;
-            heard
+            let reported = tokio::time::timeout(PATIENCE, watcher).await;
+            received
                 .history
                 .watches
-                .extend(told.expect("a watcher is not told everything").unwrap());
+                .extend(reported.expect("a watcher is not told everything").unwrap());
         }
         for (place, door) in self.doors.iter().enumerate() {
             let reader = Watcher::new(place, vec![door.clone()], Plan::default(), self.last.subscribe());
-            let told = tokio::time::timeout(PATIENCE, reader.run()).await;
-            let mut told = told.unwrap_or_else(|_| panic!("node-{place} does not tell the whole history"));
-            assert_eq!(told.len(), 1, "the watch of the whole history on node-{place} ended");
-            told[0].place = place;
-            heard.history.wholes.extend(told);
+            let reported = tokio::time::timeout(PATIENCE, reader.run()).await;
+            let mut reported = reported.unwrap_or_else(|_| panic!("node-{place} does not tell the whole history"));
+            assert_eq!(
+                reported.len(),
+                1,
+                "the watch of the whole history on node-{place} ended"
+            );
+            reported[0].place = place;
+            received.history.wholes.extend(reported);
         }
-        heard
+        received
     }
 }
 
-impl Heard {
+impl WatchObservations {
     /// Counts the answers of one kind.
     fn answers(&self, kind: impl Fn(&EtcdWatchResponse) -> bool) -> usize {
         let answers = self.history.watches.iter().flat_map(|watch| &watch.answers);

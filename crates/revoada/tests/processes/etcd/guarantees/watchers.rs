@@ -64,7 +64,7 @@ pub struct Watcher {
     after: Option<u64>,
     /// The newest bookmark.
     bookmark: u64,
-    told: Vec<EtcdWatch>,
+    reported: Vec<EtcdWatch>,
 }
 
 impl Watcher {
@@ -76,7 +76,7 @@ impl Watcher {
             plan,
             last,
             bookmark: 0,
-            told: Vec::new(),
+            reported: Vec::new(),
         }
     }
 
@@ -88,7 +88,7 @@ impl Watcher {
             place = (place + 1) % self.doors.len();
             tokio::time::sleep(LOOK_AGAIN).await;
         }
-        self.told
+        self.reported
     }
 
     fn knows_all(&self) -> bool {
@@ -139,17 +139,17 @@ impl Watcher {
         let mut answers = 0;
         while !self.knows_all() {
             tokio::select! {
-                told = stream.message() => {
-                    let Ok(Some(told)) = told else { break };
-                    assert_eq!(told.compact_revision, 0, "watcher {} fell behind the history", self.number);
-                    if told.canceled {
+                reported = stream.message() => {
+                    let Ok(Some(reported)) = reported else { break };
+                    assert_eq!(reported.compact_revision, 0, "watcher {} fell behind the history", self.number);
+                    if reported.canceled {
                         break;
                     }
-                    answers += usize::from(!told.events.is_empty());
-                    if told.events.is_empty() {
-                        self.bookmark = self.bookmark.max(revision(told.header.as_ref()));
+                    answers += usize::from(!reported.events.is_empty());
+                    if reported.events.is_empty() {
+                        self.bookmark = self.bookmark.max(revision(reported.header.as_ref()));
                     }
-                    self.after = self.after.max(session.told(told));
+                    self.after = self.after.max(session.reported(reported));
                     if self.plan.answers_max.is_some_and(|most| answers >= most) && !session.is_in_parts() {
                         break;
                     }
@@ -161,7 +161,7 @@ impl Watcher {
                 }
             }
         }
-        self.told.push(session.watch);
+        self.reported.push(session.watch);
     }
 
     fn created_by(&self) -> pb::WatchCreateRequest {
@@ -218,14 +218,14 @@ impl Session {
     }
 
     /// Adds an answer. Returns the revision up to which everything was received, if the answer has one.
-    fn told(&mut self, told: pb::WatchResponse) -> Option<u64> {
-        if told.events.is_empty() {
-            let at = revision(told.header.as_ref());
+    fn reported(&mut self, reported: pb::WatchResponse) -> Option<u64> {
+        if reported.events.is_empty() {
+            let at = revision(reported.header.as_ref());
             self.watch.answers.push(EtcdWatchResponse::Progress(at));
             return Some(at);
         }
-        self.goes_on = told.fragment;
-        let events: Vec<KeyspaceEvent> = told.events.into_iter().map(|event| self.event(event)).collect();
+        self.goes_on = reported.fragment;
+        let events: Vec<KeyspaceEvent> = reported.events.into_iter().map(|event| self.event(event)).collect();
         let at = events.last().map(|event| event.revision);
         let goes_on = self.goes_on;
         self.watch.answers.push(EtcdWatchResponse::Events { goes_on, events });

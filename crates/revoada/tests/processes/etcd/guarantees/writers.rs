@@ -10,7 +10,7 @@ use bytes::Bytes;
 use revoada_etcd_api::etcdserverpb as pb;
 use revoada_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use revoada_etcd_api::etcdserverpb::request_op::Request as Ask;
-use revoada_etcd_api::etcdserverpb::response_op::Response as Told;
+use revoada_etcd_api::etcdserverpb::response_op::Response as TxnResponseKind;
 use revoada_sim::client_history::{ClientOperation, ClientOperationKind, ClientOperationOutcome};
 use revoada_sim::etcd_history::UnacknowledgedWrite;
 use revoada_sim::history::{
@@ -80,7 +80,7 @@ pub struct Writer {
     values: usize,
     /// The last known value and revision of each register.
     known: HashMap<String, (Option<String>, u64)>,
-    told: Account,
+    reported: Account,
 }
 
 /// The writes that a transaction or a deletion asked for.
@@ -100,7 +100,7 @@ impl Writer {
             asked: 0,
             values: 0,
             known: HashMap::new(),
-            told: Account::default(),
+            reported: Account::default(),
         }
     }
 
@@ -121,7 +121,7 @@ impl Writer {
                 tokio::time::sleep(LOOK_AGAIN).await;
             }
         }
-        self.told
+        self.reported
     }
 
     async fn connect(&mut self) -> Option<Session> {
@@ -213,16 +213,16 @@ impl Writer {
             called: Duration::from_nanos(operation.start_ns),
             returned: Duration::from_nanos(operation.end_ns),
         };
-        self.told.operations.push(operation);
+        self.reported.operations.push(operation);
         span
     }
 
     async fn get(&mut self, session: &Session, key: &str) -> bool {
         let operation = self.operation(ClientOperationKind::Get, key, "");
         match limited(session.channel.kv().range(range(key, false))).await {
-            Ok(told) => {
-                let seen = told.kvs.first().map(shown);
-                let revision = revision(told.header.as_ref());
+            Ok(reported) => {
+                let seen = reported.kvs.first().map(shown);
+                let revision = revision(reported.header.as_ref());
                 let span = self.ended(
                     operation,
                     ClientOperationOutcome::Done,
@@ -242,11 +242,11 @@ impl Writer {
     async fn put(&mut self, session: &Session, key: &str) -> bool {
         let value = self.value();
         let operation = self.operation(ClientOperationKind::Put, key, &value);
-        let told = limited(session.channel.kv().put(put(key, &value))).await;
+        let reported = limited(session.channel.kv().put(put(key, &value))).await;
         let change = Change::put(key, &value);
-        match told {
-            Ok(told) => {
-                let revision = revision(told.header.as_ref());
+        match reported {
+            Ok(reported) => {
+                let revision = revision(reported.header.as_ref());
                 let span = self.ended(operation, ClientOperationOutcome::Done, Some((Some(value), revision)));
                 self.wrote(span, revision, change, &[]);
                 true
@@ -271,25 +271,30 @@ impl Writer {
             success: vec![op(Ask::RequestPut(put(key, &value)))],
             failure: vec![op(Ask::RequestRange(range(key, false)))],
         };
-        let told = limited(session.channel.kv().txn(txn)).await;
+        let reported = limited(session.channel.kv().txn(txn)).await;
         let change = Change::put(key, &value);
-        let told = match told {
-            Ok(told) => told,
+        let reported = match reported {
+            Ok(reported) => reported,
             Err(status) => return self.failed(operation, &status, change),
         };
-        let revision = revision(told.header.as_ref());
-        if told.succeeded {
+        let revision = revision(reported.header.as_ref());
+        if reported.succeeded {
             let span = self.ended(operation, ClientOperationOutcome::Done, Some((Some(value), revision)));
             self.wrote(span, revision, change, &[]);
             return true;
         }
-        let Some(Told::ResponseRange(found)) = told.responses.into_iter().next().and_then(|told| told.response) else {
+        let Some(TxnResponseKind::ResponseRange(found)) = reported
+            .responses
+            .into_iter()
+            .next()
+            .and_then(|reported| reported.response)
+        else {
             panic!("a condition that did not hold was answered without what is there");
         };
         let seen = found.kvs.first().and_then(|kv| shown(kv).0).map(Bytes::from);
         let span = self.ended(operation, ClientOperationOutcome::Mismatch, None);
         let key_bytes = Bytes::copy_from_slice(key.as_bytes());
-        self.told.records.mismatches.push(FailedCondition {
+        self.reported.records.mismatches.push(FailedCondition {
             span,
             revision,
             key: key_bytes,
@@ -302,14 +307,14 @@ impl Writer {
     /// A read of what this node has at hand: of any age, but on one connection never older than the one before.
     async fn look(&mut self, session: &Session, key: &str) -> bool {
         let called = self.now();
-        let Ok(told) = limited(session.channel.kv().range(range(key, true))).await else {
+        let Ok(reported) = limited(session.channel.kv().range(range(key, true))).await else {
             return false;
         };
         let span = self.since(called);
-        let seen = told.kvs.first().and_then(|kv| shown(kv).0).map(Bytes::from);
-        let revision = revision(told.header.as_ref());
+        let seen = reported.kvs.first().and_then(|kv| shown(kv).0).map(Bytes::from);
+        let revision = revision(reported.header.as_ref());
         self.read(span, revision, key, seen, false);
-        self.told.records.glances.push(ObservedRevision {
+        self.reported.records.glances.push(ObservedRevision {
             place: session.place,
             start: session.number,
             revision,
@@ -323,17 +328,17 @@ impl Writer {
             key: Bytes::copy_from_slice(key.as_bytes()),
             ..pb::DeleteRangeRequest::default()
         };
-        let told = limited(session.channel.kv().delete_range(request)).await;
+        let reported = limited(session.channel.kv().delete_range(request)).await;
         let change = Change {
             puts: BTreeMap::new(),
             deletes: vec![Bytes::copy_from_slice(key.as_bytes())],
         };
-        let told = match told {
-            Ok(told) => told,
+        let reported = match reported {
+            Ok(reported) => reported,
             Err(status) => return self.unanswered(&status, change),
         };
-        let (span, revision) = (self.since(called), revision(told.header.as_ref()));
-        if told.deleted == 0 {
+        let (span, revision) = (self.since(called), revision(reported.header.as_ref()));
+        if reported.deleted == 0 {
             self.read(span, revision, key, None, true);
         } else {
             self.wrote(span, revision, change, &[true]);
@@ -392,13 +397,16 @@ impl Writer {
             ..pb::TxnRequest::default()
         };
         match limited(session.channel.kv().txn(txn)).await {
-            Ok(told) => {
-                let deleted = told.responses.iter().filter_map(|told| match &told.response {
-                    Some(Told::ResponseDeleteRange(told)) => Some(told.deleted > 0),
-                    _ => None,
-                });
+            Ok(reported) => {
+                let deleted = reported
+                    .responses
+                    .iter()
+                    .filter_map(|reported| match &reported.response {
+                        Some(TxnResponseKind::ResponseDeleteRange(reported)) => Some(reported.deleted > 0),
+                        _ => None,
+                    });
                 let deleted: Vec<bool> = deleted.collect();
-                let (span, revision) = (self.since(called), revision(told.header.as_ref()));
+                let (span, revision) = (self.since(called), revision(reported.header.as_ref()));
                 self.wrote(span, revision, change, &deleted);
                 true
             }
@@ -414,7 +422,7 @@ impl Writer {
     }
 
     fn read(&mut self, span: CallSpan, revision: u64, key: &str, seen: Option<Bytes>, linearizable: bool) {
-        self.told.records.reads.push(AnsweredRead {
+        self.reported.records.reads.push(AnsweredRead {
             span,
             revision,
             linearizable,
@@ -427,7 +435,7 @@ impl Writer {
         let gone = change.deletes.into_iter().zip(deleted).filter(|(_, was)| **was);
         let puts = change.puts.into_iter().map(|(key, value)| (key, Some(value)));
         let changes = puts.chain(gone.map(|(key, _)| (key, None))).collect();
-        self.told.records.writes.push(AcknowledgedWrite {
+        self.reported.records.writes.push(AcknowledgedWrite {
             span,
             revision,
             changes,
@@ -443,7 +451,7 @@ impl Writer {
     /// Any write that was not.
     fn unanswered(&mut self, status: &Status, change: Change) -> bool {
         if outcome_of(status) == ClientOperationOutcome::Unknown {
-            self.told.attempts.push(UnacknowledgedWrite {
+            self.reported.attempts.push(UnacknowledgedWrite {
                 puts: change.puts,
                 deletes: BTreeSet::from_iter(change.deletes),
             });

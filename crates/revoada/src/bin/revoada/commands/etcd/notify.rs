@@ -29,9 +29,9 @@ mod tests {
         let path = dir.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
         ready(path.to_str()).unwrap();
-        let mut heard = [0; 16];
-        let length = socket.recv(&mut heard).unwrap();
-        assert_eq!(&heard[..length], b"READY=1");
+        let mut received = [0; 16];
+        let length = socket.recv(&mut received).unwrap();
+        assert_eq!(&received[..length], b"READY=1");
         ready(None).unwrap();
     }
 }

@@ -157,13 +157,13 @@ mod tests {
 
         let with_flag = format!("start it with --wal-dir={}", fast.display());
         for wal_dir in [None, Some(other.as_path())] {
-            let said = refused(wal_dir);
-            assert!(said.contains(&with_flag), "{said}");
+            let message = refused(wal_dir);
+            assert!(message.contains(&with_flag), "{message}");
         }
         fs::rename(path("disk"), path("unmounted")).unwrap();
         for wal_dir in [None, Some(fast.as_path())] {
-            let said = refused(wal_dir);
-            assert!(said.contains("is the disk mounted?"), "{said}");
+            let message = refused(wal_dir);
+            assert!(message.contains("is the disk mounted?"), "{message}");
         }
         fs::create_dir_all(&fast).unwrap();
         assert!(refused(Some(&fast)).contains("is the disk mounted?"), "an empty folder");
@@ -173,8 +173,8 @@ mod tests {
 
         let second = path("second");
         fs::create_dir(&second).unwrap();
-        let said = prepare(&second, Some(&fast)).unwrap_err().to_string();
-        assert!(said.contains("not this member's"), "{said}");
+        let message = prepare(&second, Some(&fast)).unwrap_err().to_string();
+        assert!(message.contains("not this member's"), "{message}");
         assert!(!second.join(LOG).exists());
     }
 
@@ -186,8 +186,8 @@ mod tests {
         prepare(data, None).unwrap();
         prepare(data, Some(&data.join(LOG))).unwrap();
         let other = data.join("other");
-        let said = prepare(data, Some(&other)).unwrap_err().to_string();
-        assert!(said.contains("start it without --wal-dir"), "{said}");
+        let message = prepare(data, Some(&other)).unwrap_err().to_string();
+        assert!(message.contains("start it without --wal-dir"), "{message}");
         assert!(!other.exists());
     }
 }

@@ -375,7 +375,7 @@ mod tests {
     fn what_does_not_fit_is_said_in_etcds_words() {
         let cluster = "--initial-cluster=a=http://localhost:2380,b=http://localhost:2381";
         settings(&["--name=a", cluster]).unwrap().group.unwrap();
-        for (arguments, says) in [
+        for (arguments, expected) in [
             (
                 vec!["--listen-client-urls=http://localhost:1"],
                 "--advertise-client-urls is required",
@@ -407,7 +407,7 @@ mod tests {
         ] {
             let error = settings(&arguments).and_then(|settings| settings.group).unwrap_err();
             let error = error.to_string();
-            assert!(error.contains(says), "{arguments:?}: {error}");
+            assert!(error.contains(expected), "{arguments:?}: {error}");
         }
     }
 

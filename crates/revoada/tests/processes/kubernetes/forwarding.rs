@@ -52,9 +52,9 @@ async fn a_node_without_the_clusters_data_has_others_answer() {
         command
     };
     until("the program has begun", PATIENCE, async || {
-        let said = logs(&[KUBE_APISERVER, "--tail", "1"]).output().unwrap();
-        let said = String::from_utf8(said.stdout).unwrap();
-        (said == "begins\n").then_some(()).ok_or(said)
+        let message = logs(&[KUBE_APISERVER, "--tail", "1"]).output().unwrap();
+        let message = String::from_utf8(message.stdout).unwrap();
+        (message == "begins\n").then_some(()).ok_or(message)
     })
     .await;
     let mut follows = logs(&[KUBE_APISERVER, "-f"]).spawn().unwrap();
@@ -70,9 +70,9 @@ async fn a_node_without_the_clusters_data_has_others_answer() {
     follows.wait().unwrap();
 
     let none = logs(&["kubelet"]).stderr(Stdio::piped()).output().unwrap();
-    let said = String::from_utf8(none.stderr).unwrap();
+    let message = String::from_utf8(none.stderr).unwrap();
     assert!(
-        none.status.code() == Some(1) && said.contains("it has run kube-apiserver"),
-        "{said}"
+        none.status.code() == Some(1) && message.contains("it has run kube-apiserver"),
+        "{message}"
     );
 }
