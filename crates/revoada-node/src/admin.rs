@@ -642,7 +642,8 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
 
     async fn recover(&self, reason: &str) -> Result<(), AdminError> {
         let cluster = self.figures(&BTreeSet::new()).cluster;
-        if cluster.state == QuorumState::Formed {
+        // A node that does not replicate has no contact with the leader either, but can ask it.
+        if cluster.state == QuorumState::Formed || self.status_of_leader().await.is_some() {
             return Err(AdminError::Refused {
                 node: self.name.clone(),
                 wanted: "recovered",
@@ -653,7 +654,8 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
             return Err(AdminError::Refused {
                 node: self.name.clone(),
                 wanted: "recovered",
-                why: "the cluster was never bootstrapped: start a majority of its initial members".to_owned(),
+                why: "it holds no data: recover from a voter or a standby, or start a majority of the initial members if \
+                      the cluster was never bootstrapped".to_owned(),
             });
         }
         tracing::warn!(reason, "an operator has made this node the only voter");

@@ -37,7 +37,7 @@ async fn a_change_that_is_waited_for_is_over_when_it_is_answered() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_replica_is_healthy_and_refuses_reads_of_the_history() {
+async fn a_node_without_a_replica_does_not_take_that_for_a_lost_quorum() {
     let cluster = TestCluster::start_steady("cluster-3m-nw", 6).await;
     let has_standbys = |status: &ClusterStatus| {
         let standbys = status.nodes.iter().filter(|node| node.learner).count();
@@ -60,6 +60,8 @@ async fn a_node_without_a_replica_is_healthy_and_refuses_reads_of_the_history() 
                 .ok_or(format!("{health:?}"))
         })
         .await;
+        let refused = client.recover("a mistake").await.unwrap_err();
+        assert!(refused.to_string().contains("has a quorum"), "{refused}");
         for refusal in [
             client.history().await.unwrap_err(),
             client.chain_export().await.unwrap_err(),
