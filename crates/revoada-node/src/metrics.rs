@@ -3,16 +3,27 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::runtime::Runtime;
 
 use crate::admin::{NodeAdmin, StatusReadings};
 use crate::driver::Driver;
+
+/// Returns true if gossip reports a live leader from which this node receives no log entries.
+fn is_left_out<R: Runtime>(driver: &Driver<R>) -> bool {
+    let raft = driver.consensus.view();
+    let is_silent = driver.consensus.leader_silence() > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX);
+    let view = driver.view.borrow();
+    let mut alive = view.values().filter(|peer| peer.membership == MemberLiveness::Alive);
+    !raft.leads && (is_silent || raft.applied == 0) && alive.any(|peer| peer.facts.leads)
+}
 
 /// The text of `/metrics`.
 pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) -> String {
@@ -91,23 +102,28 @@ pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) ->
             state.chain().len(),
         );
     });
-    let StatusReadings { nodes, cluster } = admin.figures(&BTreeSet::new());
-    let redundancy = cluster.redundancy;
-    gauge(
-        "revoada_redundancy_voters_declared",
-        "The desired number of voters",
-        redundancy.voters_declared,
-    );
-    gauge(
-        "revoada_redundancy_voters_caught_up",
-        "Live voters that have caught up",
-        redundancy.voters_caught_up,
-    );
-    gauge(
-        "revoada_redundancy_survives",
-        "Failures of control-plane nodes that the cluster tolerates",
-        redundancy.survives,
-    );
+    let StatusReadings { mut nodes, cluster } = admin.figures(&BTreeSet::new());
+    if is_left_out(driver) {
+        // Its roles and positions are missing or outdated, and would raise false alerts.
+        nodes.clear();
+    } else {
+        let redundancy = cluster.redundancy;
+        gauge(
+            "revoada_redundancy_voters_declared",
+            "The desired number of voters",
+            redundancy.voters_declared,
+        );
+        gauge(
+            "revoada_redundancy_voters_caught_up",
+            "Live voters that have caught up",
+            redundancy.voters_caught_up,
+        );
+        gauge(
+            "revoada_redundancy_survives",
+            "Failures of control-plane nodes that the cluster tolerates",
+            redundancy.survives,
+        );
+    }
     if let Some(backups) = &admin.backups {
         let (age_s, failures) = backups.figures((driver.clock_ms)());
         if let Some(age_s) = age_s {
@@ -137,8 +153,10 @@ pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) ->
         alive
             .get_or_create(&labels)
             .set(i64::from(node.membership == MemberLiveness::Alive));
-        lag.get_or_create(&labels)
-            .set(i64::try_from(node.lag).unwrap_or(i64::MAX));
+        if node.voter || node.learner {
+            lag.get_or_create(&labels)
+                .set(i64::try_from(node.lag).unwrap_or(i64::MAX));
+        }
         let bytes = on_their_way.get(&node.id).copied().unwrap_or_default();
         unanswered
             .get_or_create(&labels)
@@ -149,7 +167,11 @@ pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) ->
         "1 for each node that gossip reports as alive",
         alive,
     );
-    registry.register("revoada_node_lag_entries", "Log entries that each node is behind", lag);
+    registry.register(
+        "revoada_node_lag_entries",
+        "Log entries that each voter and standby is behind",
+        lag,
+    );
     registry.register(
         "revoada_raft_unanswered_bytes",
         "Bytes of log entries that this node holds in memory because they were sent to each node and not answered yet",

@@ -60,6 +60,12 @@ async fn a_node_without_a_replica_does_not_take_that_for_a_lost_quorum() {
                 .ok_or(format!("{health:?}"))
         })
         .await;
+        until("its metrics leave out what it cannot know", PATIENCE, async || {
+            let metrics = client.metrics().await.map_err(|error| error.to_string())?;
+            let is_silent = !metrics.contains("revoada_redundancy_") && !metrics.contains("revoada_node_alive{");
+            is_silent.then_some(()).ok_or(metrics)
+        })
+        .await;
         let refused = client.recover("a mistake").await.unwrap_err();
         assert!(refused.to_string().contains("has a quorum"), "{refused}");
         for refusal in [
@@ -77,6 +83,10 @@ async fn a_node_without_a_replica_does_not_take_that_for_a_lost_quorum() {
     let (client, name) = (cluster.nodes[leader].client(), cluster.nodes[drained].name());
     client.request_role(name, RoleRequest::Drain, true).await.unwrap();
     check(drained).await;
+    let metrics = client.metrics().await.unwrap();
+    let has_lag = |name: &str| metrics.contains(&format!("revoada_node_lag_entries{{node=\"{name}\""));
+    assert!(has_lag(cluster.nodes[leader].name()) && !has_lag(name), "{metrics}");
+    assert!(metrics.contains("revoada_redundancy_survives 1"), "{metrics}");
 }
 
 #[tokio::test]
