@@ -211,14 +211,14 @@ async fn a_pod_never_runs_twice_while_thirty_machines_are_lost() {
         } else {
             world.machines.cut(victim, false);
         }
-        until("the machine takes Pods again", PATIENCE, async || {
+        until("the machine accepts Pods again", PATIENCE, async || {
             let node = api.get(&format!("/api/v1/nodes/{name}")).await?;
             let taints = node["spec"]["taints"].as_array().cloned().unwrap_or_default();
             let is_out = taints.iter().any(|taint| taint["effect"] == "NoExecute");
             (!is_out).then_some(()).ok_or(format!("{taints:?}"))
         })
         .await;
-        reported(&format!("{name} takes Pods again"));
+        reported(&format!("{name} accepts Pods again"));
         whole_again(&world, &name).await;
         victim = fenced(&world, &api).await;
         assert_eq!(
