@@ -148,7 +148,7 @@ pub(super) fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
 
 impl TestCluster {
     /// Returns a new cluster of `count` initial members, all alive; the first ones vote.
-    pub(super) fn born(count: u8, shape: TestShape, standbys: usize, zones: &[&str]) -> Self {
+    pub(super) fn bootstrapped(count: u8, shape: TestShape, standbys: usize, zones: &[&str]) -> Self {
         let first = voters_declared(&shape, usize::from(count));
         let now_ms = 1_000_000;
         let initial_member = |number: u8| {

@@ -88,7 +88,7 @@ impl Watched {
     }
 
     fn formed_in(zones: &[&str], shape: TestShape, initial_members: u8, standbys: usize) -> Self {
-        let cluster = TestCluster::born(initial_members, shape, standbys, zones);
+        let cluster = TestCluster::bootstrapped(initial_members, shape, standbys, zones);
         let mut watched = Self {
             cluster,
             causes: 0,

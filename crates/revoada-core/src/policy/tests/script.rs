@@ -92,7 +92,7 @@ impl Story {
                     .unwrap_or_default();
                 let standbys = option("standbys=").map_or(2, |standbys| standbys.parse().expect("a number"));
                 self.cluster =
-                    TestCluster::born(words[1].parse().expect("a number"), shape(words[2]), standbys, &zones);
+                    TestCluster::bootstrapped(words[1].parse().expect("a number"), shape(words[2]), standbys, &zones);
             }
             "lose" => nodes().for_each(|node| self.cluster.lose(node)),
             "return" => nodes().for_each(|node| self.cluster.bring_back(node, false)),
@@ -244,7 +244,7 @@ impl Story {
 }
 
 fn check(story: &str) {
-    let cluster = TestCluster::born(1, TestShape::Fixed(1), 0, &[]);
+    let cluster = TestCluster::bootstrapped(1, TestShape::Fixed(1), 0, &[]);
     let mut teller = Story {
         cluster,
         out: String::new(),

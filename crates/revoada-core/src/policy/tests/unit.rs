@@ -7,7 +7,7 @@ use crate::policy::{OperatorRequestKind, PlanStep, survives, voters_declared};
 use crate::roles::RoleNote;
 
 fn settled(count: u8, shape: TestShape) -> TestCluster {
-    let mut cluster = TestCluster::born(count, shape, 2, &[]);
+    let mut cluster = TestCluster::bootstrapped(count, shape, 2, &[]);
     settle(&mut cluster);
     cluster
 }
@@ -152,7 +152,7 @@ fn a_voter_that_is_drained_replicates_until_what_it_runs_may_have_ended() {
 
 #[test]
 fn a_node_that_lacks_programs_is_chosen_only_where_there_is_no_other() {
-    let mut cluster = TestCluster::born(5, TestShape::Fixed(3), 1, &[]);
+    let mut cluster = TestCluster::bootstrapped(5, TestShape::Fixed(3), 1, &[]);
     settle(&mut cluster);
     assert_eq!(cluster.learners, BTreeSet::from([id(4)]));
     let lack = |cluster: &mut TestCluster, node| {
@@ -171,7 +171,7 @@ fn a_node_that_lacks_programs_is_chosen_only_where_there_is_no_other() {
 
 #[test]
 fn a_wish_before_the_formation_is_refused() {
-    let cluster = TestCluster::born(3, TestShape::Fixed(3), 2, &[]);
+    let cluster = TestCluster::bootstrapped(3, TestShape::Fixed(3), 2, &[]);
     let refused = cluster
         .ask(OperatorRequestKind::Drain, id(3))
         .expect_err("nobody is admitted");
@@ -216,7 +216,7 @@ fn a_leader_that_is_to_go_is_not_held_by_voters_that_gossip_suspects() {
 
 #[test]
 fn an_exchange_that_an_operator_asks_for_keeps_the_voters_spread() {
-    let mut cluster = TestCluster::born(4, TestShape::Fixed(3), 2, &["a", "b", "c", "b"]);
+    let mut cluster = TestCluster::bootstrapped(4, TestShape::Fixed(3), 2, &["a", "b", "c", "b"]);
     settle(&mut cluster);
     for step in cluster.ask(OperatorRequestKind::Promote, id(4)).expect("n4 may vote") {
         cluster.execute(&step);

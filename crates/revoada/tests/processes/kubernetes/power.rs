@@ -74,7 +74,7 @@ impl Clients {
         let [writing, watching] = tasks;
         writing.await.unwrap();
         let expected: BTreeSet<String> = (0..written.load(Ordering::Relaxed)).map(map_name).collect();
-        until("everything is told", PATIENCE, async || {
+        until("everything is reported", PATIENCE, async || {
             judge(&reported.lock(), &expected)
         })
         .await;
