@@ -111,10 +111,9 @@ fn a_voter_that_dies_before_gossip_has_told_of_it_is_replaced_as_soon_as_any_oth
     }
 }
 
-/// Regression: it asked, learned that the others were bootstrapped, and waited so long to ask again that they took it
-/// for a node that had lost its disk.
+/// If it paused too long between its attempts, the bootstrapped nodes would treat it as a node that has lost its disk.
 #[test]
-fn a_founder_that_comes_late_keeps_its_vote() {
+fn an_initial_member_that_starts_late_keeps_its_vote() {
     for seed in 0..40 {
         let cluster = five(seed);
         SimRuntime::with_seed(seed).block_on(async move {
@@ -142,10 +141,9 @@ fn a_founder_that_comes_late_keeps_its_vote() {
     }
 }
 
-/// Regression, found by the fault suite on a nearly full disk: only two of three were voters then, and one more failure
-/// stopped the cluster.
+/// Otherwise only two of three nodes vote, and one more failure stops the cluster.
 #[test]
-fn a_founder_keeps_its_vote_while_another_cannot_write_down_its_disk() {
+fn an_initial_member_keeps_its_vote_while_another_cannot_record_its_disk() {
     const FULL: Duration = Duration::from_secs(3);
     for seed in 0..20 {
         let is_full_for_good = seed % 2 == 1;
@@ -181,10 +179,9 @@ fn a_founder_keeps_its_vote_while_another_cannot_write_down_its_disk() {
     }
 }
 
-/// Regression, found by seed 20048 of `amnesia` with timers of 4 ms: the nodes that had voted could not start over, and
-/// waited for ever.
+/// The nodes that have voted must start over instead of waiting for ever.
 #[test]
-fn a_cluster_is_born_without_the_founder_that_led_and_lost_its_disk_before_it_sent_anything() {
+fn a_cluster_bootstraps_without_the_member_that_led_and_lost_its_disk_before_it_sent_anything() {
     const SOON: Duration = Duration::from_secs(20);
     // In some of them no other initial member has written the first membership by then.
     for seed in 0..100 {

@@ -189,8 +189,8 @@ fn a_seed_of_as_many_nodes_as_there_may_be() {
     assert!(operations > 100, "{:?}", outcome.operations);
 }
 
-/// Regression: faults continued after the end of the schedule. An old disk was put in at its end, before the others had
-/// recorded the disk's last position, and then a leader was killed.
+/// An old disk waits until the others have recorded its last position, which must not delay it past the end of the
+/// schedule.
 #[test]
 fn nothing_is_broken_any_more_when_faults_are_over() {
     let amnesia = SimulationOptions {
@@ -204,7 +204,7 @@ fn nothing_is_broken_any_more_when_faults_are_over() {
     }
 }
 
-/// Regression: a standby came back with an empty disk, and the leader continued as if it still had its earlier entries.
+/// The leader must not assume that the standby still has its earlier entries.
 #[test]
 fn a_standby_with_an_empty_disk_gets_the_log_again() {
     let options = options(Scenario::Amnesia);
@@ -231,10 +231,9 @@ fn a_copied_key_votes_for_nobody() {
     }
 }
 
-/// Regression: a worker got a new disk while it was promoted, and the others still had the old position of its log. It
-/// could not vote, and was not replaced; if a voter lost its disk, too, nothing could be committed any more. In the
-/// last one a flipped bit had increased the generation of a node, and once its disk was replaced the others took every
-/// new start of it for an earlier one.
+/// A worker gets a new disk while it is promoted, and the others still have the old position of its log. It cannot vote,
+/// so the leader has to replace it. In the last case a flipped bit increases the generation of a node, and the others
+/// must still accept its starts on a new disk.
 #[test]
 fn a_disk_that_is_exchanged_while_its_node_is_promoted_costs_nothing() {
     for (seed, nodes, scenario) in [
@@ -252,11 +251,10 @@ fn a_disk_that_is_exchanged_while_its_node_is_promoted_costs_nothing() {
     }
 }
 
-/// Regression: in the first one an initial member was removed that others had not recorded yet. In the second, two of
-/// three initial members could not record that they were trusted: their logs accepted nothing more, the nodes did not
-/// stop for it, and the cluster was never bootstrapped.
+/// In the first case the leader removes an initial member that others have not recorded yet. In the second, the logs of
+/// two of three initial members fail before they record that they are trusted: these nodes have to stop.
 #[test]
-fn a_founder_whose_disk_fails_costs_no_other_its_vote_and_says_that_it_failed() {
+fn an_initial_member_whose_disk_fails_reports_it_and_costs_no_other_its_vote() {
     for (seed, nodes) in [(190, 5), (546, 3)] {
         let options = SimulationOptions {
             nodes,

@@ -9,9 +9,8 @@
 //! would cost more writes than the space is worth. A node at the end of the tree is split at its end rather than in the
 //! middle, so rising keys fill their nodes.
 //!
-//! Compared with `imbl::OrdMap`, which cannot count, among a million keys of 16 bytes, side by side on a busy machine
-//! (ns of processor time): overwrite 2,900 against 3,300, with a clone every 64 writes 8,900 against 7,700, look-up 2,900
-//! against 3,100, a step of a walk 23 against 81; 514 bytes an entry of 256 against 519, 478 where keys rise.
+//! Writes and look-ups cost about as much as in `imbl::OrdMap`, which cannot count; `examples/keyspace_bench.rs`
+//! compares them.
 //!
 //! Rejected: a second map with the number of keys in each section of the first, which has to be kept consistent with
 //! it.
@@ -24,7 +23,7 @@ use std::sync::Arc;
 use arrayvec::ArrayVec;
 use hipstr::HipByt;
 
-/// A stored key: up to 23 bytes lie in the node itself, a longer one is shared by all its holders.
+/// A stored key: up to 23 bytes are stored in the node itself, a longer key is shared by all its holders.
 pub(crate) type MapKey = HipByt<'static>;
 
 /// Maximum number of entries of a leaf: with room for one more it takes 888 bytes, which an allocator rounds up to 896.
@@ -239,7 +238,7 @@ impl<V: Clone> CountedMap<V> {
 /// Searches `len` sorted elements, and returns the index of the match, or the index at which it would be inserted.
 ///
 /// The standard library's search is branchless, so each of its reads waits for the one before, and a key is often a
-/// cache miss: among a million keys it took 7 µs a look-up, and this one, which lets the processor speculate, takes 3.
+/// cache miss. This search lets the processor speculate, which makes it faster in large maps.
 fn search(len: usize, compare: impl Fn(usize) -> Ordering) -> Result<usize, usize> {
     let (mut low, mut high) = (0, len);
     while low < high {

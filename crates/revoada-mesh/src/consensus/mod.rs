@@ -1,4 +1,4 @@
-//! One Raft group: the log, the state machine, writes, reads and membership changes. No other module uses openraft.
+//! One Raft group: the log, the state machine, writes, reads and membership changes. Only it uses openraft's Raft.
 //!
 //! A node starts consensus from its folder alone: the voters are stored in the log and the checkpoint, never in the
 //! configuration. Only the first membership is passed in, once, to [`Consensus::form`].

@@ -1,7 +1,7 @@
 //! Writes a large file without delaying other traffic.
 //!
 //! A checkpoint that is written at full speed takes a processor from the clients' writes, and its one sync at the end
-//! fills the disk's queue before them: on two cores that was the whole tail of the write latency. So it is written in
+//! fills the disk's queue before them: this dominates the tail latency of the writes. So it is written in
 //! pieces: each goes to the disk at once, and then the thread pauses for a multiple of the time that the piece took. On
 //! an idle machine the pieces are fast and the pauses short; under load both grow. Rejected: a fixed rate in bytes per
 //! second, which fits only one machine; and a sync after each piece, which commits the file system's journal and delays

@@ -1,8 +1,8 @@
 //! Authenticated connections between nodes: one listener, one protocol name per purpose, frames of bounded length.
 //!
 //! A connection is TLS 1.3 with the nodes' own keys, then a hello in each direction (`hello`), then frames: a
-//! little-endian length of four bytes, and that many bytes. Rejected: QUIC, which costs 130 to 180 µs more for each
-//! sequential call.
+//! little-endian length of four bytes, and that many bytes. A join has no hellos. Rejected: QUIC, which is slower for
+//! sequential calls (ADR 0003).
 
 mod hello;
 pub mod link;

@@ -222,7 +222,7 @@ fn four_hundred_voters_of_a_thousand_nodes_keep_their_shape() {
     assert_eq!(report.promoted_while_lost, 0);
 }
 
-/// Regression: it was a panic that did not name its seed.
+/// A plain panic would not name its seed.
 #[test]
 fn what_cannot_be_ends_the_simulation_with_its_time() {
     let options = options(5, absurd());

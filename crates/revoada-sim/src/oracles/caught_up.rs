@@ -86,8 +86,7 @@ mod tests {
         }
     }
 
-    /// Found by seeds 14172 and 14470, at paces that they no longer draw: a leader finished a promotion that the one
-    /// before it had begun, and had not heard from the promoted node yet.
+    /// A leader finishes a promotion that its predecessor began, before the promoted node has contacted it.
     #[test]
     fn a_promotion_is_judged_by_the_leader_that_began_it() {
         let began_itself = ObservedLeader::then(None, &view(&[1, 2], false));

@@ -45,8 +45,7 @@ fn judge(changes: &[TimedTransition<'_>]) -> Result<(), Violation> {
         let asked = reason.contains("operator") || reason.contains("asked");
         // Both halves of an exchange are committed together, unless the leader fails in between. The next leader
         // completes the exchange, even if the failed voter is back by then and another one has to go. The exemption of
-        // the first half applies to the second, too. Seed 13055: an operator requested a voter, the leader died between
-        // the halves, and the next one chose another node to demote.
+        // the first half applies to the second, too.
         let ends = reason.strip_suffix(" has replaced it");
         let replaces = fills
             || reason.contains("down")
@@ -105,8 +104,8 @@ mod tests {
         }
     }
 
-    /// Found by seeds 10658 and 12110, at paces that they no longer draw: a leader died between the halves of a
-    /// replacement, the failed voter was back before the next leader was elected, and another one had to go.
+    /// A leader dies between the halves of a replacement, the failed voter returns before the next election, and another
+    /// voter is demoted.
     #[test]
     fn a_replacement_is_ended_by_the_next_leader_whoever_goes() {
         let first = change(4, TransitionKind::Promote, "node-5 was added");
@@ -117,7 +116,7 @@ mod tests {
         assert!(judged(&half("node-3 fits better")).is_err());
     }
 
-    /// Found by seeds of `mesh-all-peers`, where all nodes are voters: no other node could take the place.
+    /// In `mesh-all-peers` all nodes are voters, so no other node can replace a failed one.
     #[test]
     fn a_lost_voter_may_take_the_place_again_that_nobody_could_take() {
         let lost = |reason| change(1, TransitionKind::Demote, reason);

@@ -226,11 +226,6 @@ impl ClusterBuilder {
         if let (None, Some(what)) = (&opened, revoada_host::unserved(&declaration, nodes)) {
             return Err(ClusterRuntimeError::NotServed { what });
         }
-        if opened.is_none() && declaration.face().kind() == revoada_core::declaration::FaceKind::Nomad {
-            let what =
-                "a cluster inside a program cannot run jobs, whose supervisors are processes of `revoada`".to_owned();
-            return Err(ClusterRuntimeError::NotServed { what });
-        }
         Ok(Cluster::new(declaration, own, opened, self.folder, nodes))
     }
 

@@ -5,7 +5,7 @@ use revoada::core::roles::MemberLiveness;
 use crate::support::{PATIENCE, TestCluster, until};
 
 #[tokio::test]
-async fn a_majority_of_founders_forms_the_cluster_says_what_that_means_and_takes_the_last_one_in_when_it_comes() {
+async fn a_majority_of_the_initial_members_bootstraps_the_cluster_and_the_last_one_joins_later() {
     let mut cluster = TestCluster::prepare("quorum-3m", 3);
     for node in [0, 1] {
         cluster.nodes[node].start();
@@ -35,7 +35,7 @@ async fn a_majority_of_founders_forms_the_cluster_says_what_that_means_and_takes
 }
 
 #[tokio::test]
-async fn where_all_founders_are_there_nobody_waits() {
+async fn no_node_waits_if_all_initial_members_run() {
     let cluster = TestCluster::start("quorum-3m", 3).await;
     for node in &cluster.nodes {
         assert!(
@@ -48,7 +48,7 @@ async fn where_all_founders_are_there_nobody_waits() {
 
 /// Their logs accept nothing more, and before the bootstrap there is no next write by which Raft would notice.
 #[tokio::test]
-async fn founders_whose_disks_fail_before_the_birth_say_so_and_take_part_once_they_are_well() {
+async fn initial_members_whose_disks_fail_before_the_bootstrap_report_it_and_join_after_the_repair() {
     let mut cluster = TestCluster::prepare("quorum-3m", 3);
     for node in [0, 1] {
         // The first sync, of the disk's name, succeeds; the second, of the others' confirmation, fails.

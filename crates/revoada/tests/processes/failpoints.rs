@@ -162,7 +162,7 @@ async fn a_node_that_dies_at_any_step_of_a_write_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_founder_that_dies_while_it_notes_whom_it_met_has_its_part_in_the_birth() {
+async fn an_initial_member_that_dies_while_it_records_the_others_takes_part_in_the_bootstrap() {
     for &point in BIRTHS {
         let mut cluster = armable("quorum-3m", 3);
         arm(&cluster, 0, point);
