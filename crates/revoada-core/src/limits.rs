@@ -49,7 +49,7 @@ pub const APPEND_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// Time without a response after which an append stream has failed, in milliseconds, in addition to the time that the
 /// bytes in flight may take.
 pub const APPEND_SILENCE_MS_MAX: u64 = 1_000;
-/// Interval at which an append stream without a response looks if its follower has moved, in milliseconds.
+/// Interval at which an append stream without a response checks if its follower has moved, in milliseconds.
 pub const APPEND_LOOK_MS: u64 = 100;
 /// Maximum size of the entries of one append, in bytes; a single larger entry is sent alone.
 pub const APPEND_BYTES_MAX: u64 = 4 << 20;
@@ -150,11 +150,11 @@ pub const READ_MS_MAX: u64 = 3_000;
 pub const RETRY_PAUSE_MS: u64 = 10;
 /// The longest pause between two attempts, in milliseconds; each pause is twice as long as the previous one.
 pub const RETRY_PAUSE_MS_MAX: u64 = 160;
-/// Interval at which a node that connects to another one looks if that one has moved, in milliseconds.
+/// Interval at which a node that connects to another one checks if that one has moved, in milliseconds.
 pub const MOVED_LOOK_MS: u64 = 20;
 /// Timeout for connecting to the leader, in milliseconds.
 pub const CONNECT_MS_MAX: u64 = 500;
-/// A restarted node that calls from another address is let in if its old connections stay silent for this long, in
+/// A restarted node that calls from another address is accepted if its old connections stay silent for this long, in
 /// milliseconds: several heartbeats, and less than [`CONNECT_MS_MAX`].
 pub const MOVED_SILENCE_MS: u64 = 300;
 /// Time that the connections from a node's old address have to finish their calls, in milliseconds.
@@ -237,8 +237,8 @@ pub const STANDING_PAUSE_MAX: Duration = Duration::from_secs(2);
 pub const JOIN_TOKEN_VALID: Duration = Duration::from_secs(3_600);
 /// The longest validity of a join token.
 pub const JOIN_TOKEN_VALID_MAX: Duration = Duration::from_secs(30 * 86_400);
-/// Time for which a leader must have heard nothing of a node before a new machine may take its place, if gossip has not
-/// reported that node as dead. A living node connects with a new leader much sooner.
+/// Time without a message from a node after which a new machine may replace it, if gossip has not reported that node as
+/// dead. A running node connects to a new leader much sooner.
 pub const REPLACED_UNHEARD: Duration = Duration::from_secs(10);
 /// Time for which an expired permit is kept, so that the machine that presents it learns that it has expired.
 pub const JOIN_PERMIT_KEPT_MS: u64 = 86_400_000;

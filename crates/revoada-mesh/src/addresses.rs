@@ -1,7 +1,7 @@
 //! Addresses of nodes, which may change at any time.
 //!
 //! A node is its key. It signs its address with that key, together with a version, and the announcement with the
-//! highest version counts, whoever passes it on. Rejected: addresses in Raft's log, because nodes that have all moved
+//! highest version counts, whichever node forwards it. Rejected: addresses in Raft's log, because nodes that have all moved
 //! could not commit their new ones.
 
 use std::collections::BTreeMap;
@@ -246,7 +246,7 @@ impl AddressBook {
         !is_signed && self.store(node, KnownAddress::Unsigned(address))
     }
 
-    /// Stores an announcement of `node` that anybody may have passed on, if it is newer than the known one and its
+    /// Stores an announcement of `node` that any node may have forwarded, if it is newer than the known one and its
     /// signature is valid. Returns true if it has changed.
     pub fn learn_signed(&self, node: NodeId, announced: &SignedAddress) -> bool {
         let is_newer = match self.addresses.read().get(&node) {

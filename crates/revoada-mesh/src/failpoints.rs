@@ -101,7 +101,7 @@ mod armed {
     use super::Point;
 
     static FOLLOWS: AtomicBool = AtomicBool::new(false);
-    const LOOK_AGAIN: Duration = Duration::from_millis(10);
+    const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
     /// This build has failpoints.
     pub const ENABLED: bool = true;
@@ -117,7 +117,7 @@ mod armed {
         look(&file, &mut armed);
         let watch = move || {
             loop {
-                std::thread::sleep(LOOK_AGAIN);
+                std::thread::sleep(POLL_INTERVAL);
                 look(&file, &mut armed);
             }
         };

@@ -90,7 +90,7 @@ pub(crate) async fn run<R: Runtime>(
         let is_confirmed = consensus.shown().confirmed;
         let mut lacks = match (is_confirmed, formed) {
             (false, _) => BootstrapObstacle::Confirmations,
-            (true, false) => BootstrapObstacle::Founders,
+            (true, false) => BootstrapObstacle::InitialMembers,
             (true, true) => BootstrapObstacle::Leader,
         };
         let blank = answers
@@ -126,7 +126,7 @@ pub(crate) async fn run<R: Runtime>(
                 Err(error) => tracing::warn!(%error, "cannot write the first membership"),
             }
         }
-        R::sleep(pause.behind(&answers, lacks, refused)).await;
+        R::sleep(pause.after_attempt(&answers, lacks, refused)).await;
     }
 }
 
@@ -136,7 +136,7 @@ enum BootstrapObstacle {
     /// More members that confirm its disk.
     Confirmations,
     /// More members that are ready to bootstrap.
-    Founders,
+    InitialMembers,
     /// A message from the leader; this node has done its part.
     Leader,
 }
@@ -158,10 +158,15 @@ impl BootstrapPause {
     }
 
     /// Returns the pause after an attempt with these answers.
-    fn behind(&mut self, answers: &BTreeMap<NodeId, Hello>, lacks: BootstrapObstacle, refused: bool) -> Duration {
+    fn after_attempt(
+        &mut self,
+        answers: &BTreeMap<NodeId, Hello>,
+        lacks: BootstrapObstacle,
+        refused: bool,
+    ) -> Duration {
         let longest = Duration::from_millis(match lacks {
             BootstrapObstacle::Confirmations => limits::FORMATION_UNVOUCHED_PAUSE_MS_MAX,
-            BootstrapObstacle::Founders | BootstrapObstacle::Leader => limits::FORMATION_PAUSE_MS_MAX,
+            BootstrapObstacle::InitialMembers | BootstrapObstacle::Leader => limits::FORMATION_PAUSE_MS_MAX,
         });
         let last_answers = answers
             .iter()

@@ -64,11 +64,11 @@ pub(crate) struct ObservedEvents {
     started_in: Option<u64>,
     /// Term and leader of the newest change.
     led: Option<(u64, NodeId)>,
-    /// Time of each node's newest failure, and true while it lasts; none before the first look.
+    /// Time of each node's newest failure, and true while it lasts; none before the first check.
     failures: Option<BTreeMap<NodeId, (u64, bool)>>,
     /// Nodes whose disks are almost full.
     low_disks: BTreeSet<NodeId>,
-    /// Nodes that are out of service, with their names and times; none before the first look.
+    /// Nodes that are out of service, with their names and times; none before the first check.
     out_of_service: Option<BTreeMap<NodeId, OutOfServiceNode>>,
     /// The untrusted nodes whose heartbeats this node has received: true while they arrive.
     untrusted: BTreeMap<NodeId, bool>,
@@ -132,7 +132,7 @@ impl ObservedEvents {
         self.events.iter().cloned().collect()
     }
 
-    /// Notes the term at the first look. A leader of that term has not changed.
+    /// Notes the term at the first check. A leader of that term has not changed.
     pub fn see_term(&mut self, term: u64) {
         self.started_in.get_or_insert(term);
     }

@@ -1,6 +1,6 @@
 //! Restarts of nodes after a change of the declaration that they read only at their start.
 //!
-//! The leader lets one node restart at a time, and only while the cluster is whole: first the nodes that do not vote, the
+//! The leader lets one node restart at a time, and only while the cluster is fully redundant: first the nodes that do not vote, the
 //! leader last. A node restarts its services, not its process, and is back before it would be replaced. Nothing about it is
 //! stored: each node reports that it is outdated, and a new leader continues.
 
@@ -75,7 +75,7 @@ impl<R: Runtime> Driver<R> {
     async fn ask_to_restart(&self, node: NodeId, how: &'static [u8]) {
         let limit = Duration::from_millis(limits::STATUS_MS_MAX);
         if let Err(error) = self.consensus.ask(node, RESTART, Bytes::from_static(how), limit).await {
-            tracing::debug!(%error, "the node did not answer, and may restart all the same");
+            tracing::debug!(%error, "the node did not answer, and may still restart");
         }
     }
 

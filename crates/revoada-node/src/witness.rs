@@ -32,7 +32,7 @@ pub(crate) async fn run<R: Runtime>(consensus: Consensus<R>, key: NodeKey) {
                 .propose(ClusterCommand::Witness { index, digest, witness })
                 .await;
             // The state machine refuses it if the block has changed or this node is no longer a member. Both show at
-            // the next look.
+            // the next check.
             failed |= proposed.is_err();
         }
         let retry = async {

@@ -1,7 +1,7 @@
 //! Gossip of simulated nodes: heartbeats spread from node to node, and production's own failure detector evaluates
 //! them.
 //!
-//! It uses production's courier over the nodes' authenticated links, so a node receives nothing through a gate that
+//! It uses production's gossip_sender over the nodes' authenticated links, so a node receives nothing through a gate that
 //! refuses it. The facts of a node are read from a shared board instead of the messages: chitchat's encoding is not
 //! under test.
 
@@ -214,7 +214,7 @@ async fn spread(
     judgement: DetectorThresholds,
     mut chance: SeededRng,
 ) {
-    let mut courier = GossipSender::new(transport);
+    let mut gossip_sender = GossipSender::new(transport);
     let mut ticks = PeriodicTimer::<SimNodeRuntime>::every(judgement.interval);
     loop {
         ticks.tick().await;
@@ -231,7 +231,7 @@ async fn spread(
         for _ in 0..TOLD_PER_ROUND.min(others.len()) {
             let told = others.swap_remove(chance.below(others.len() as u64) as usize);
             let known = state.lock().known.get(&told).copied();
-            courier.send(places.address(told, known.as_ref()), message.clone());
+            gossip_sender.send(places.address(told, known.as_ref()), message.clone());
         }
     }
 }

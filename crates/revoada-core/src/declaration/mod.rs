@@ -146,7 +146,7 @@ pub fn check_with(
 }
 
 /// [`check`] for the declaration of an existing cluster: a rule that is newer than the cluster does not prevent its
-/// start if the declaration has a meaning all the same.
+/// start as long as the declaration is still usable.
 ///
 /// # Errors
 /// As [`check`].

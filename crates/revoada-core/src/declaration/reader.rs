@@ -264,7 +264,7 @@ impl DeclarationReader {
         object: &mut ObjectReader<'_>,
         key: &'static str,
     ) -> BTreeMap<String, BTreeMap<String, String>> {
-        let of_programs = self.optional_object(object, key, "the flags of programs");
+        let of_programs = self.optional_object(object, key, "the flags of components");
         let mut flags = BTreeMap::new();
         for (program, tree) in of_programs.fields.unwrap_or_default() {
             let of_program = self.object(of_programs.at(program), tree, "the flags of a program");

@@ -1,7 +1,7 @@
 //! A leader's memory of the last renewal of each armed node.
 //!
 //! A leader takes over no times from its predecessor, which may have answered a renewal just before it was deposed. So
-//! everything counts from the first look at the records of the own term, and nobody has to remember to start again.
+//! all times count from the leader's first read of the records in its term, and no caller has to reset them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -82,12 +82,12 @@ impl FenceLease {
     }
 }
 
-/// The report that a guard writes after each look.
+/// The report that a guard writes after each check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuardReport {
     /// The version of the lease file that it reads.
     pub lease_version: u32,
-    /// Time of the look. A report that is older than [`limits::GUARD_REPORT_MAX`] is that of a guard which is gone or hangs.
+    /// Time of the check. A report that is older than [`limits::GUARD_REPORT_MAX`] is that of a guard which is gone or hangs.
     pub looked: BootTime,
     /// Its state.
     pub state: GuardState,

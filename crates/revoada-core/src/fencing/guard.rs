@@ -1,8 +1,8 @@
 //! The decision of a machine's guard: whether the work of the current lease may run, must stop, or is killed.
 //!
-//! The guard looks several times a second, and each look gets everything that it depends on. Until `kill` a renewal opens
-//! it again; after that the session is over for good, because parts of its work are dead. Another session opens it only
-//! when nothing is left. Rejected: a timer for each deadline, which a suspended machine misses.
+//! The guard checks the lease several times a second, and each check receives all its inputs. Before the deadline `kill`, a
+//! renewal lets the work continue. After it the session has ended, because some of its work is dead. A new session starts
+//! only when none of that work is left. Rejected: a timer for each deadline, which a suspended machine misses.
 
 use std::time::Duration;
 
@@ -41,10 +41,10 @@ impl GuardState {
     }
 }
 
-/// The result of a look.
+/// The result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GuardOrder {
-    /// The state until the next look.
+    /// The state until the next check.
     pub state: GuardState,
     /// The watchdog is fed. If it is not, it resets the machine.
     pub feeds_watchdog: bool,
@@ -75,10 +75,10 @@ impl FenceGuard {
         self.lease.map(|lease| lease.session).max(self.ended)
     }
 
-    /// Decides what to do until the next look.
+    /// Decides what to do until the next check.
     ///
-    /// `lease` is the newest one that the node has written, and `left` the number of processes that the last look's kill
-    /// has left; none if the last look ordered no kill.
+    /// `lease` is the newest one that the node has written, and `left` the number of processes that the last check's kill
+    /// has left; none if the last check ordered no kill.
     pub fn look(&mut self, now: BootTime, lease: Option<&FenceLease>, left: Option<usize>) -> GuardOrder {
         if let Some(lease) = lease.filter(|lease| self.accepts(lease, now)) {
             self.lease = Some(*lease);

@@ -191,7 +191,7 @@ impl<'a> PlanDraft<'a> {
     }
 
     /// Admits the initial members: the cluster file determines the first voters, and the topology the role of the
-    /// others. A member that was never seen alive is admitted all the same, so that every plan counts the same number
+    /// others. A member that was never seen alive is still admitted, so that every plan counts the same number
     /// of nodes.
     fn admit_initial_members(&mut self) {
         let observed = self.observed;

@@ -44,8 +44,8 @@ pub struct PolicyObservations {
     pub chain_head: Digest,
     /// The committed members.
     pub roles: Roles,
-    /// The verdicts of the failure detector. A missing node counts as neither alive nor dead, so a driver that has
-    /// waited for one in vain, for as long as its detector takes, enters it as [`MemberLiveness::Dead`]. The leader's own
+    /// The verdicts of the failure detector. A missing node counts as neither alive nor dead, so after the
+    /// detector's timeout the driver records it as [`MemberLiveness::Dead`]. The leader's own
     /// entry has its location; the leader is alive in any case.
     pub membership: BTreeMap<NodeId, NodeObservation>,
     /// The leader's own replication, for every voter and learner but itself.

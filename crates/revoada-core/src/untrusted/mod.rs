@@ -1,7 +1,7 @@
 //! Untrusted nodes: machines that joined with a token for many, and run work and nothing else.
 //!
 //! They have a record of their own, apart from the members ([`crate::roles`]). The policy, Raft, gossip, sealed keys and
-//! witnesses read only the members, so an untrusted node is a stranger to all of them. The chain has no block for it until
+//! witnesses read only the members, so an untrusted node is unknown to all of them. The chain has no block for it until
 //! an operator trusts it, which is its admission.
 //!
 //! Rejected: a flag in the member's record. Each reader of the members would have to remember it.

@@ -14,16 +14,16 @@ use super::options::AutoCompaction;
 
 /// The longest time between two compactions by age.
 const PERIOD_MAX: Duration = Duration::from_secs(3_600);
-/// Number of looks at the revision between two compactions.
-const LOOKS_PER_PERIOD: u32 = 10;
-/// Interval between two looks at the revision, for compaction by the number of revisions.
+/// Number of checks of the revision between two compactions.
+const CHECKS_PER_PERIOD: u32 = 10;
+/// Interval between two checks of the revision, for compaction by the number of revisions.
 const COUNTED_EVERY: Duration = Duration::from_secs(300);
 
 /// Decides when to compact, and to which revision.
 #[derive(Debug)]
 struct CompactionSchedule {
     rule: AutoCompaction,
-    /// The revisions at the last looks; the first is old enough to be compacted.
+    /// The revisions at the last checks; the first is old enough to be compacted.
     seen: VecDeque<Revision>,
     compacted: Revision,
     compacted_at: Duration,
@@ -42,15 +42,15 @@ impl CompactionSchedule {
         }
     }
 
-    /// Returns the interval between two looks at the revision.
+    /// Returns the interval between two checks of the revision.
     fn interval(&self) -> Duration {
         match self.rule {
-            AutoCompaction::Periodic(age) => (age.min(PERIOD_MAX) / LOOKS_PER_PERIOD).max(Duration::from_millis(1)),
+            AutoCompaction::Periodic(age) => (age.min(PERIOD_MAX) / CHECKS_PER_PERIOD).max(Duration::from_millis(1)),
             AutoCompaction::Revisions(_) => COUNTED_EVERY,
         }
     }
 
-    /// Records the present revision, at the time `now` since the first look. Returns the revision to compact to, if one
+    /// Records the present revision, at the time `now` since the first check. Returns the revision to compact to, if one
     /// is due.
     fn look(&mut self, now: Duration, revision: Revision) -> Option<Revision> {
         let due = match self.rule {
@@ -83,7 +83,7 @@ impl EtcdFace {
     pub async fn keep_house(self) {
         let mut stopping = std::pin::pin!(self.stopping());
         tokio::select! {
-            _ = async { tokio::join!(self.compact(), self.recover(), self.look_at_state()) } => {}
+            _ = async { tokio::join!(self.compact(), self.recover(), self.keep_checking_state()) } => {}
             () = &mut stopping => {}
         }
     }

@@ -54,7 +54,12 @@ pub async fn request_role(
             ));
         }
     };
-    tracing::info!(?caller, node, wish = wish.name(), "an operator requested a role change");
+    tracing::info!(
+        ?caller,
+        node,
+        request = wish.name(),
+        "an operator requested a role change"
+    );
     Ok(Json(face.cluster.role_wish_as(caller.user(), &node, wish, wait).await?).into_response())
 }
 

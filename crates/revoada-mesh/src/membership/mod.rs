@@ -90,7 +90,7 @@ pub struct Gossip {
 }
 
 /// Updates of the view in each gossip interval.
-const LOOKS_PER_CADENCE: u32 = 2;
+const UPDATES_PER_INTERVAL: u32 = 2;
 /// Time after which chitchat drops a dead node; the view keeps its last facts.
 const DEAD_NODE_GRACE: Duration = Duration::from_secs(120);
 /// Number of heartbeat intervals that chitchat keeps for each node, to choose whom it gossips with.
@@ -131,7 +131,7 @@ impl Gossip {
             .map_err(|error| GossipError(format!("{error:#}")))?;
         let (sender, view) = watch::channel(GossipView::<Tokio>::new());
         let chitchat = Arc::new(chitchat);
-        let watcher = task::spawn(look(chitchat.clone(), config, (book, routes), sender));
+        let watcher = task::spawn(update_view(chitchat.clone(), config, (book, routes), sender));
         Ok(Self {
             chitchat,
             view,
@@ -205,8 +205,8 @@ impl CalledNodes {
     }
 }
 
-/// The facts of each process that gossip knows. Most stay the same from one look to the next, and reading them costs
-/// more than the rest of a look.
+/// The facts of each process that gossip knows. Most stay the same from one check to the next, and reading them costs
+/// more than the rest of a check.
 #[derive(Default)]
 struct ReadFacts(BTreeMap<(NodeId, u64), (u64, Arc<NodeFacts>)>);
 
@@ -225,14 +225,14 @@ impl ReadFacts {
     }
 }
 
-async fn look(
+async fn update_view(
     handle: Arc<ChitchatHandle>,
     config: GossipConfig,
     (book, routes): (Arc<AddressBook>, Arc<GossipRoutes>),
     view: watch::Sender<GossipView>,
 ) {
     let mut detector = FailureDetector::new(config.judgement);
-    let mut ticks = tokio::time::interval(config.judgement.interval / LOOKS_PER_CADENCE);
+    let mut ticks = tokio::time::interval(config.judgement.interval / UPDATES_PER_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let chitchat = handle.chitchat();
     let (mut called, mut read) = (CalledNodes::default(), ReadFacts::default());
@@ -286,7 +286,7 @@ async fn look(
             }
             has_changed
         });
-        // chitchat has dropped some. The next look reads the rest again.
+        // chitchat has dropped some. The next check reads the rest again.
         if read.0.len() > chitchat.node_states().len() {
             read.0.clear();
         }

@@ -32,7 +32,7 @@ pub struct GossipSender<R: Runtime> {
 }
 
 impl<R: Runtime> GossipSender<R> {
-    /// Makes a courier without connections.
+    /// Creates a sender without connections.
     pub fn new(transport: Arc<NodeTransport<R>>) -> Self {
         Self {
             transport,

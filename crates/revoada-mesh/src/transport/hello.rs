@@ -110,7 +110,7 @@ pub trait ConnectionGate: Send + Sync + 'static {
     fn admit(&self, peer: &NodeId, hello: &Hello, before: &KnownPositions) -> Result<(), NodeRefusal>;
 
     /// Decides about a connection for work instead of [`ConnectionGate::admit`], where one of its two sides is an untrusted
-    /// node; returns none for all others. No other protocol asks this, so such a node is a stranger to them.
+    /// node; returns none for all others. No other protocol asks this, so they refuse such a node as unknown.
     fn admit_for_work(&self, _peer: &NodeId, _hello: &Hello) -> Option<Result<(), NodeRefusal>> {
         None
     }

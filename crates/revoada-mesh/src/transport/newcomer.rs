@@ -48,7 +48,7 @@ pub(super) struct WaitingNewcomer<F> {
 }
 
 impl<R: Runtime> NodeTransport<R> {
-    /// Answers newcomers from now on. Without a desk their connections are closed after the handshake.
+    /// Sets the handler of join requests. Without one, such connections are closed after the handshake.
     pub fn set_join_handler(&self, join_handler: JoinHandler) {
         *self.join_handler.lock() = Some(join_handler);
     }
@@ -130,7 +130,7 @@ impl<R: Runtime> NodeTransport<R> {
     ///
     /// # Errors
     /// [`NodeConnectError`].
-    pub async fn knock(&self, address: SocketAddr, newcomer: NodeId) -> Result<(), NodeConnectError> {
+    pub async fn check_reachable(&self, address: SocketAddr, newcomer: NodeId) -> Result<(), NodeConnectError> {
         self.greet_for_join(address, Some(newcomer)).await.map(drop)
     }
 

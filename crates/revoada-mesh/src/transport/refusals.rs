@@ -149,7 +149,7 @@ fn is_unknown(gate: &dyn ConnectionGate, peer: &NodeId) -> bool {
     gate.keeps(peer).is_err() && !gate.is_untrusted(peer)
 }
 
-/// Returns true if `peer` is a stranger to the gate of a running node after [`JOIN_PROPAGATION_TIME`].
+/// Returns true if `peer` is still unknown to the gate of a running node after [`JOIN_PROPAGATION_TIME`].
 async fn stays_unknown<R: Runtime>(gate: Weak<dyn ConnectionGate>, peer: NodeId) -> bool {
     R::sleep(JOIN_PROPAGATION_TIME).await;
     gate.upgrade().is_some_and(|gate| is_unknown(&*gate, &peer))

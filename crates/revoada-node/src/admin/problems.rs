@@ -80,7 +80,7 @@ pub(super) async fn silent_voters<R: Runtime>(driver: &Driver<R>) -> BTreeSet<No
 }
 
 /// Returns the reason why nothing can be committed now, if too many voters do not answer. A request that is written to
-/// the log all the same would take effect when they are back, to the surprise of its operator.
+/// the log nevertheless would take effect when they are back, to the surprise of its operator.
 pub(crate) async fn lacks_quorum<R: Runtime>(driver: &Driver<R>) -> Option<String> {
     let began = InstantOf::<R>::now();
     loop {

@@ -218,7 +218,7 @@ impl<R: Runtime> Fencing<R> {
                 Ok(_) => tracing::warn!("{name} is out of service: it is unreachable, and its work is stopped"),
                 Err(error) => tracing::warn!(%error, "cannot mark {name} as out of service"),
             }
-            // Until its outcome is known, the next look tries again.
+            // Until its outcome is known, the next check tries again.
             if marked.is_ok() || marked.is_err_and(|error| !error.is_pending()) {
                 self.memory.lock().ending.remove(&(node, session));
             }

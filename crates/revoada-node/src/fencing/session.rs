@@ -50,7 +50,7 @@ pub(super) struct OwnFence<R: Runtime> {
     unguarded: Option<u64>,
 }
 
-/// The result of the last look.
+/// The result of the last check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FencedState {
     /// It is not fenced, and may run any work that does not ask for it.
@@ -235,7 +235,7 @@ impl<R: Runtime> Fencing<R> {
         }
     }
 
-    /// Returns the time until the next look. Somebody waits for a node that is not fenced yet.
+    /// Returns the time until the next check. It is short while the node is not fenced yet, because a caller waits for that.
     fn pause(&self, is_settled: bool) -> Duration {
         let renew = self.options.timing.renew;
         if is_settled { renew } else { renew / 5 }

@@ -1,8 +1,8 @@
 //! The members of the cluster, for nodes that do not replicate the log.
 //!
 //! The log says who is a member, but most workers of a large cluster do not replicate it, and a machine that has just
-//! joined has no log yet. They ask a node that does, and store the answer. It is as old as its number of blocks says, and
-//! whoever knows more blocks knows better. Rejected: sending all workers the chain. It grows for ever.
+//! joined has no log yet. They ask a node that does, and store the answer. Its version is the number of the chain's
+//! blocks: the copy with more blocks is newer. Rejected: sending all workers the chain. It grows for ever.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -440,7 +440,7 @@ pub(crate) async fn keep<R: Runtime>(
     }
 }
 
-/// Stores changes. Returns false if that fails; the next look tries again.
+/// Stores changes. Returns false if that fails; the next check tries again.
 async fn store<R: Runtime>(directory: &Arc<StoredDirectory>, changes: MemberDirectory) -> bool {
     let stored = directory.clone();
     match R::blocking(move || stored.update(changes)).await {

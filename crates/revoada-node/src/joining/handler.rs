@@ -18,8 +18,8 @@ use crate::driver::Driver;
 use crate::gate::VERSION;
 use crate::untrusted::answer_standing;
 
-/// Answers newcomers on the port for other nodes, for as long as the driver's owner lives. The transport keeps the desk, and
-/// consensus the transport, so the desk must not keep consensus.
+/// Answers join requests on the port for other nodes. The handler holds only weak references, because consensus owns the
+/// transport, which owns the handler.
 pub(crate) fn open<R: Runtime>(driver: &Arc<Driver<R>>, transport: &Arc<NodeTransport<R>>) {
     let (weak_driver, weak_transport) = (Arc::downgrade(driver), Arc::downgrade(transport));
     transport.set_join_handler(Arc::new(move |request| {
@@ -112,7 +112,7 @@ async fn join<R: Runtime>(
     if let Some(admitted) = known.filter(|admitted| admitted.untrusted.is_some()) {
         return Ok(joined(driver, address, admitted));
     }
-    if let Err(error) = transport.knock(address, newcomer.key).await {
+    if let Err(error) = transport.check_reachable(address, newcomer.key).await {
         return Err(unreachable(driver, address, &error));
     }
     let reached = CheckedNewcomer {

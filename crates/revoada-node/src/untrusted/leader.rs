@@ -222,7 +222,7 @@ async fn revoke_with_nodes<R: Runtime>(
         removed_trusted: Vec::new(),
         refused: Vec::new(),
     };
-    // No machine joins, and none is trusted, between the look and the revocation.
+    // No machine joins, and none is trusted, between the check and the revocation.
     let acting = driver.acting.lock().await;
     let (roles, untrusted) = state();
     let single = roles.permits.get(&key);

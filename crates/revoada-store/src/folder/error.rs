@@ -67,7 +67,7 @@ pub enum OpenFolderError {
         #[source]
         source: Option<BoxedCause>,
     },
-    /// A symlink, a pipe or a device is in the place of a file or folder.
+    /// A symlink, a pipe or a device is where a file or folder is expected.
     #[error("{} is a symlink, a pipe or a device instead of a plain file or folder; remove it", path.display())]
     NotPlain {
         /// The file or folder.

@@ -1,7 +1,7 @@
 //! The steps on one instance of a group: stop it, update it in place, or give it a new allocation.
 //!
 //! An instance is an index of a group, or a node of a system job's group. [`JobPass::place`] is the only function that creates
-//! allocations, so its look at the instance's other allocations is all that keeps exclusive work from running twice.
+//! allocations, so its check of the instance's other allocations is all that keeps exclusive work from running twice.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

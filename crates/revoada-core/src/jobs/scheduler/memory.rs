@@ -74,9 +74,9 @@ impl ResourceAmount {
 /// The resources that the allocations of a node hold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct NodeLoad {
-    /// Those of all that have not ended.
+    /// The resources of all allocations that have not ended.
     pub used: ResourceAmount,
-    /// The part of that which is held by those that were told to stop.
+    /// The part of `used` that stopping allocations hold.
     pub leaving: ResourceAmount,
 }
 
@@ -114,7 +114,7 @@ pub(in crate::jobs) struct SchedulerMemory {
     pub(super) draining: OrdSet<WorkId>,
     /// The draining nodes whose allocations have changed.
     pub(super) marked_drains: OrdSet<WorkId>,
-    /// The deadlines of drains. One whose drain has ended costs one look.
+    /// The deadlines of drains. One whose drain has ended costs one check.
     pub(super) drain_deadlines: OrdSet<(u64, WorkId)>,
     /// The jobs that may be deleted, with the time of their end; by parent, which is the default for none.
     pub(super) ended: OrdMap<NamespacedName, OrdSet<(u64, NamespacedName)>>,

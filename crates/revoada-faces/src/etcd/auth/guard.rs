@@ -29,7 +29,7 @@ use crate::etcd::record::{KeyspaceRecord, TRIES};
 use crate::etcd::{CertificateName, EtcdFace, refusal, refused};
 
 /// Maximum number of checks of this node's state between two attempts to read the present one.
-const LOOKS_PER_READ_MAX: u32 = 32;
+const CHECKS_PER_READ_MAX: u32 = 32;
 
 /// Returns the record that stores users and roles.
 pub const fn record() -> KeyspaceRecord<AuthStore> {
@@ -221,7 +221,7 @@ impl EtcdFace {
 
     /// Checks regularly that this node's state is kept up to date. Calls check it too, but after an interruption between
     /// two calls the second one would take an old state for the present one.
-    pub(in crate::etcd) async fn look_at_state(&self) {
+    pub(in crate::etcd) async fn keep_checking_state(&self) {
         let mut looks = tokio::time::interval(Duration::from_millis(ETCD_CURRENT_STATE_LOOK_MS));
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut waited, mut pause) = (0, 1);
@@ -234,7 +234,7 @@ impl EtcdFace {
                 // If this succeeds, the node has caught up, and no call has to find that out. A node that does not
                 // replicate asks ever less often.
                 drop(self.view(Consistency::Linearizable).await);
-                (waited, pause) = (0, LOOKS_PER_READ_MAX.min(pause * 2));
+                (waited, pause) = (0, CHECKS_PER_READ_MAX.min(pause * 2));
             }
         }
     }

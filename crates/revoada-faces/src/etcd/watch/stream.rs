@@ -28,9 +28,9 @@ use crate::etcd::{EtcdFace, keys, needs_leader, refusal};
 /// The watch id in responses that concern no single watch.
 const NO_WATCH: i64 = -1;
 /// Number of checks in each progress interval.
-const LOOKS_PER_SILENCE: u32 = 10;
+const CHECKS_PER_SILENCE: u32 = 10;
 /// Interval between two checks for a leader, for clients that require one.
-const LEADER_LOOK: Duration = Duration::from_millis(ETCD_NO_LEADER_MS / 6);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(ETCD_NO_LEADER_MS / 6);
 
 /// A watch of a stream.
 struct StreamedWatch {
@@ -93,9 +93,9 @@ pub(super) fn answers(face: &EtcdFace, request: Request<Streaming<WatchRequest>>
     let needs_leader = needs_leader(request.metadata().as_ref());
     let credentials = EtcdCredentials::of(&request);
     let hub = face.hub.clone();
-    let silence = face.options.progress_interval / LOOKS_PER_SILENCE;
+    let silence = face.options.progress_interval / CHECKS_PER_SILENCE;
     let period = if needs_leader {
-        silence.min(LEADER_LOOK)
+        silence.min(LEADER_CHECK_INTERVAL)
     } else {
         silence
     };
