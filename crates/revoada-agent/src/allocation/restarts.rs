@@ -100,6 +100,7 @@ impl RestartCount {
         {
             (self.since_ns, self.count) = (now_ns, 0);
         }
+        // No `Backoff`: the delay follows from the count of restarts.
         let floor = DELAY_FLOOR * (1 << self.count.min(FLOOR_DOUBLINGS_MAX));
         self.count = self.count.saturating_add(1);
         let after = |ns| Duration::from_nanos(ns).max(floor);

@@ -17,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use revoada_core::keyspace::{KeyspaceView, LeaseId, OpResult, Revision, Txn, TxnAnswer, TxnOp};
 use revoada_core::limits::{ETCD_CATCH_UP_MS_MAX, ETCD_CURRENT_STATE_LOOK_MS};
+use revoada_net::backoff::Backoff;
 use revoada_store::{Consistency, KeyspaceError, LOGIN_SECRET_BYTES, LoginSecret};
 use tokio::time::MissedTickBehavior;
 use tonic::metadata::MetadataValue;
@@ -222,19 +223,22 @@ impl EtcdFace {
     /// Checks regularly that this node's state is kept up to date. Calls check it too, but after an interruption between
     /// two calls the second one would take an old state for the present one.
     pub(in crate::etcd) async fn keep_checking_state(&self) {
-        let mut looks = tokio::time::interval(Duration::from_millis(ETCD_CURRENT_STATE_LOOK_MS));
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut waited, mut pause) = (0, 1);
+        let interval = Duration::from_millis(ETCD_CURRENT_STATE_LOOK_MS);
+        let mut checks = tokio::time::interval(interval);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut backoff = Backoff::new(interval * 2, interval * CHECKS_PER_READ_MAX);
+        let mut until_read = Duration::ZERO;
         loop {
-            looks.tick().await;
-            waited += 1;
+            checks.tick().await;
+            until_read = until_read.saturating_sub(interval);
             if self.keyspace.is_current() {
-                (waited, pause) = (0, 1);
-            } else if waited >= pause {
+                backoff.reset();
+                until_read = Duration::ZERO;
+            } else if until_read.is_zero() {
                 // If this succeeds, the node has caught up, and no call has to find that out. A node that does not
                 // replicate asks ever less often.
                 drop(self.view(Consistency::Linearizable).await);
-                (waited, pause) = (0, CHECKS_PER_READ_MAX.min(pause * 2));
+                until_read = backoff.next_pause();
             }
         }
     }
