@@ -1,7 +1,7 @@
 //! Gossip of simulated nodes: heartbeats spread from node to node, and production's own failure detector evaluates
 //! them.
 //!
-//! It uses production's gossip_sender over the nodes' authenticated links, so a node receives nothing through a gate that
+//! It uses production's sender over the nodes' authenticated links, so a node receives nothing through a gate that
 //! refuses it. The facts of a node are read from a shared board instead of the messages: chitchat's encoding is not
 //! under test.
 

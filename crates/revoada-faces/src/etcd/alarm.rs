@@ -115,7 +115,7 @@ pub fn in_use(view: &KeyspaceView) -> u64 {
 /// Returns the used and the allowed size of a keyspace with these options, and the alarms that are raised.
 pub fn room(view: &KeyspaceView, options: &EtcdOptions) -> KeyspaceRoom {
     let alarms = record().of(view).ok().flatten();
-    let any = |kind| alarms.as_ref().is_some_and(|(_, alarms)| alarms.any(kind));
+    let any = |kind| alarms.as_ref().is_some_and(|alarms| alarms.value.any(kind));
     KeyspaceRoom {
         taken_bytes: taken(view),
         quota_bytes: options.quota_bytes,
@@ -188,7 +188,7 @@ impl EtcdFace {
     /// Returns the alarms that this member knows.
     pub(super) fn alarms(&self) -> Result<Arc<Alarms>, Status> {
         let known = self.at_hand(|view| self.alarm_record.of(view))?;
-        Ok(known.map(|(_, alarms)| alarms).unwrap_or_default())
+        Ok(known.map(|alarms| alarms.value).unwrap_or_default())
     }
 
     /// Refuses a request that needs more bytes than the quota leaves, and raises the alarm NOSPACE.

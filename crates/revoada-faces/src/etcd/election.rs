@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
 
 use super::auth::{self, EtcdCredentials};
-use super::queue::{created_at, prefix, queue_needs};
+use super::queue::{QueueHead, created_at, prefix, queue_needs};
 use super::txn::{one, put_size, require_key};
 use super::{EtcdFace, key_value, keys};
 
@@ -66,7 +66,7 @@ impl EtcdFace {
     async fn observe(self, name: bytes::Bytes, leads: mpsc::Sender<Result<LeaderResponse, Status>>) {
         let mut sent: Option<KeyEntry> = None;
         loop {
-            let (revision, first) = match self.first_of(&name).await {
+            let QueueHead { revision, first } = match self.first_of(&name).await {
                 Ok(found) => found,
                 Err(status) => {
                     drop(leads.send(Err(status)).await);
@@ -131,7 +131,7 @@ impl Election for EtcdFace {
         self.caller(&request)
             .await?
             .may(&queue_needs(&request.get_ref().name)[1..])?;
-        let (revision, first) = self.first_of(&request.into_inner().name).await?;
+        let QueueHead { revision, first } = self.first_of(&request.into_inner().name).await?;
         let first = first.ok_or_else(|| refusal(NO_LEADER))?;
         Ok(Response::new(LeaderResponse {
             header: self.header(revision),

@@ -158,7 +158,7 @@ impl Maintenance for EtcdFace {
         let standing = self.group.standing();
         let (revision, sizes) = self.at_hand(|view| (view.revision(), sizes(view)));
         let downgrade = self.at_hand(|view| self.downgrade_record.of(view))?;
-        let downgrade = downgrade.map(|(_, downgrade)| downgrade).unwrap_or_default();
+        let downgrade = downgrade.map(|downgrade| downgrade.value).unwrap_or_default();
         let mut errors = match standing.leader {
             Some(_) => Vec::new(),
             None => vec![refusal::NO_LEADER.text().to_owned()],
@@ -266,7 +266,7 @@ impl Maintenance for EtcdFace {
             DowngradeAction::Validate => {
                 let view = self.view(Consistency::Linearizable).await?;
                 let known = self.downgrade_record.of(&view)?;
-                if known.is_some_and(|(_, downgrade)| downgrade.target.is_some()) {
+                if known.is_some_and(|downgrade| downgrade.value.target.is_some()) {
                     return Err(refusal::DOWNGRADE_IN_PROCESS.into());
                 }
             }

@@ -69,6 +69,14 @@ impl Drop for GivesUp<'_> {
     }
 }
 
+/// The holder of a lock or the leader of an election.
+pub(super) struct QueueHead {
+    /// The revision at which the queue was read.
+    pub revision: Revision,
+    /// The oldest key; none if the queue is empty.
+    pub first: Option<KeyEntry>,
+}
+
 impl EtcdFace {
     /// Returns the client's lease, or grants one if the client may enter the queue.
     pub(super) async fn lease_for(
@@ -197,7 +205,7 @@ impl EtcdFace {
     }
 
     /// Returns the oldest key of a queue, which holds the name.
-    pub(super) async fn first_of(&self, name: &[u8]) -> Result<(Revision, Option<KeyEntry>), Status> {
+    pub(super) async fn first_of(&self, name: &[u8]) -> Result<QueueHead, Status> {
         let view = self.view(Consistency::Linearizable).await?;
         let query = RangeQuery::of(keys::prefix(&prefix(name)));
         let answer = view.range(&query).map_err(refusal::unreadable)?;
@@ -205,6 +213,9 @@ impl EtcdFace {
             .entries
             .into_iter()
             .min_by_key(|entry| entry.version.create_revision);
-        Ok((view.revision(), first))
+        Ok(QueueHead {
+            revision: view.revision(),
+            first,
+        })
     }
 }

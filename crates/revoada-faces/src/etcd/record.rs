@@ -21,12 +21,21 @@ use super::{EtcdFace, refusal, refused};
 /// Number of attempts to change a record that others change at the same time.
 pub(super) const TRIES: usize = 16;
 
+/// The value of a record.
+#[derive(Debug, Clone)]
+pub struct RecordVersion<T> {
+    /// The revision that wrote it.
+    pub revision: Revision,
+    /// The decoded value.
+    pub value: Arc<T>,
+}
+
 /// A record, with its last decoded value.
 #[derive(Debug)]
 pub struct KeyspaceRecord<T> {
     key: &'static [u8],
     what: &'static str,
-    known: Mutex<Option<(Revision, Arc<T>)>>,
+    known: Mutex<Option<RecordVersion<T>>>,
 }
 
 impl<T: Serialize + DeserializeOwned + Clone + PartialEq> KeyspaceRecord<T> {
@@ -39,8 +48,8 @@ impl<T: Serialize + DeserializeOwned + Clone + PartialEq> KeyspaceRecord<T> {
         }
     }
 
-    /// Reads the record from a view, with the revision that wrote it; none if it was never written.
-    pub fn of(&self, view: &KeyspaceView) -> Result<Option<(Revision, Arc<T>)>, Status> {
+    /// Reads the record from a view; none if it was never written.
+    pub fn of(&self, view: &KeyspaceView) -> Result<Option<RecordVersion<T>>, Status> {
         view.get(self.key).map(|version| self.decoded(version)).transpose()
     }
 
@@ -50,7 +59,7 @@ impl<T: Serialize + DeserializeOwned + Clone + PartialEq> KeyspaceRecord<T> {
     }
 
     /// Reads the record from the result of [`Self::read`], as [`Self::of`] does from a view.
-    pub fn read_by(&self, result: Option<&OpResult>) -> Result<Option<(Revision, Arc<T>)>, Status> {
+    pub fn read_by(&self, result: Option<&OpResult>) -> Result<Option<RecordVersion<T>>, Status> {
         match result {
             Some(OpResult::Range(answer)) => {
                 let entry = answer.entries.first();
@@ -63,18 +72,21 @@ impl<T: Serialize + DeserializeOwned + Clone + PartialEq> KeyspaceRecord<T> {
         }
     }
 
-    fn decoded(&self, version: &KeyVersion) -> Result<(Revision, Arc<T>), Status> {
+    fn decoded(&self, version: &KeyVersion) -> Result<RecordVersion<T>, Status> {
         let mut known = self.known.lock();
-        if let Some((revision, record)) = &*known
-            && *revision == version.mod_revision
+        if let Some(record) = &*known
+            && record.revision == version.mod_revision
         {
-            return Ok((*revision, record.clone()));
+            return Ok(record.clone());
         }
         let record: T = cbor4ii::serde::from_slice(&version.value)
             .map_err(|error| Status::data_loss(format!("{} cannot be read: {error}", self.what)))?;
-        let record = Arc::new(record);
-        *known = Some((version.mod_revision, record.clone()));
-        Ok((version.mod_revision, record))
+        let record = RecordVersion {
+            revision: version.mod_revision,
+            value: Arc::new(record),
+        };
+        *known = Some(record.clone());
+        Ok(record)
     }
 
     /// Returns the condition that `written` was the last revision to write the record; 0 means never.
@@ -99,7 +111,7 @@ impl EtcdFace {
         for _ in 0..TRIES {
             let view = self.view(Consistency::Linearizable).await?;
             let (written, before) = match record.of(&view)? {
-                Some((written, before)) => (written, before),
+                Some(stored) => (stored.revision, stored.value),
                 None => (0, Arc::new(first()?)),
             };
             drop(view);

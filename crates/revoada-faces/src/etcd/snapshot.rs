@@ -52,7 +52,7 @@ impl EtcdFace {
         let place = place.map_err(|_| refusal::TOO_MANY_REQUESTS)?;
         let view = self.view(consistency).await?;
         let users = match caller.is_operator() || caller.is_judged() {
-            true => self.users_in(&view)?.map(|(_, users)| users),
+            true => self.users_in(&view)?.map(|users| users.value),
             false => None,
         };
         let contents = DatabaseContents {

@@ -131,13 +131,31 @@ impl Drop for OnDisk {
     }
 }
 
+/// A checkpoint on the disk.
+#[derive(Debug, Clone)]
+pub struct StoredCheckpoint {
+    /// The last entry and the membership that it contains.
+    pub meta: SnapshotMeta,
+    /// Its file.
+    pub file: CheckpointFile,
+}
+
+/// A checkpoint that was read and verified.
+#[derive(Debug)]
+pub struct LoadedCheckpoint {
+    /// The last entry and the membership that it contains.
+    pub meta: SnapshotMeta,
+    /// The state after that entry.
+    pub state: ReplicatedState,
+}
+
 /// The folder of a node's checkpoints: the current one, and perhaps one that is being written or received.
 pub struct CheckpointFolder {
     files: Arc<dyn NodeFileSystem>,
     folder: PathBuf,
     genesis: Arc<Genesis>,
     cluster: Digest,
-    current: Mutex<Option<(SnapshotMeta, CheckpointFile)>>,
+    current: Mutex<Option<StoredCheckpoint>>,
     /// Held while a file is put in place, so that the highest number is the newest state.
     placing: Mutex<()>,
     next: AtomicU64,
@@ -152,7 +170,7 @@ impl CheckpointFolder {
         files: Arc<dyn NodeFileSystem>,
         folder: &Path,
         genesis: Arc<Genesis>,
-    ) -> Result<(Self, Option<(SnapshotMeta, ReplicatedState)>), CheckpointFileError> {
+    ) -> Result<(Self, Option<LoadedCheckpoint>), CheckpointFileError> {
         let failed = |verb, path: &Path| {
             let path = path.to_owned();
             move |source| CheckpointFileError::Io { verb, path, source }
@@ -187,19 +205,22 @@ impl CheckpointFolder {
         let Some((_, newest)) = whole.pop() else {
             return Ok((checkpoints, None));
         };
-        let (meta, state) = checkpoints.read(&newest)?;
+        let loaded = checkpoints.read(&newest)?;
         for (_, older) in whole {
             checkpoints
                 .files
                 .remove(&older)
                 .map_err(failed("remove the older", &older))?;
         }
-        *checkpoints.current.lock() = Some((meta.clone(), checkpoints.file(newest, false)));
-        Ok((checkpoints, Some((meta, state))))
+        *checkpoints.current.lock() = Some(StoredCheckpoint {
+            meta: loaded.meta.clone(),
+            file: checkpoints.file(newest, false),
+        });
+        Ok((checkpoints, Some(loaded)))
     }
 
     /// Returns the current checkpoint.
-    pub fn current(&self) -> Option<(SnapshotMeta, CheckpointFile)> {
+    pub fn current(&self) -> Option<StoredCheckpoint> {
         self.current.lock().clone()
     }
 
@@ -251,7 +272,7 @@ impl CheckpointFolder {
     }
 
     /// Reads and verifies a checkpoint. Blocks.
-    pub fn read(&self, path: &Path) -> Result<(SnapshotMeta, ReplicatedState), CheckpointFileError> {
+    pub fn read(&self, path: &Path) -> Result<LoadedCheckpoint, CheckpointFileError> {
         let failed = |source: io::Error| match source.kind() {
             io::ErrorKind::UnexpectedEof => CheckpointFileError::Damaged {
                 path: path.to_owned(),
@@ -318,7 +339,10 @@ impl CheckpointFolder {
         if computed.as_bytes() != &stored {
             return Err(damaged("its digest does not match its content"));
         }
-        Ok((header.meta, state))
+        Ok(LoadedCheckpoint {
+            meta: header.meta,
+            state,
+        })
     }
 
     /// Starts to receive a checkpoint of `bytes` bytes from another node. Blocks briefly.
@@ -352,7 +376,7 @@ impl CheckpointFolder {
         let _placing = self.placing.lock();
         if self
             .current()
-            .is_some_and(|(current, _)| current.last_log_id >= meta.last_log_id)
+            .is_some_and(|current| current.meta.last_log_id >= meta.last_log_id)
         {
             return Ok(part);
         }
@@ -369,9 +393,12 @@ impl CheckpointFolder {
         part.0.passing.store(false, Ordering::Relaxed);
         self.files.sync_folder(&self.folder).map_err(failed)?;
         let file = self.file(path, false);
-        let old = self.current.lock().replace((meta, file.clone()));
-        if let Some((_, old)) = old {
-            old.0.passing.store(true, Ordering::Relaxed);
+        let old = self.current.lock().replace(StoredCheckpoint {
+            meta,
+            file: file.clone(),
+        });
+        if let Some(old) = old {
+            old.file.0.passing.store(true, Ordering::Relaxed);
         }
         failpoints::hit(Point::AfterCheckpoint);
         Ok(file)

@@ -66,7 +66,7 @@ impl<R: Runtime> CheckpointKeeper<R> {
         let mut asked_at = self
             .checkpoints
             .current()
-            .map_or(0, |(meta, _)| meta.last_log_id.map_or(0, |id| id.index));
+            .map_or(0, |stored| stored.meta.last_log_id.map_or(0, |id| id.index));
         let mut bytes_at = self.log.engine().stats().bytes_written;
         // Includes the log of earlier processes, or a node that restarts often would never write a checkpoint.
         let mut found = self.log.engine().size_bytes().unwrap_or(0);

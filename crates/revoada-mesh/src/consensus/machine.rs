@@ -17,7 +17,7 @@ use revoada_core::genesis::Genesis;
 use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandPosition, ReplicatedState};
 
-use super::checkpoint::{CheckpointFile, CheckpointFolder};
+use super::checkpoint::{CheckpointFile, CheckpointFolder, LoadedCheckpoint};
 use super::seats::VoterSeats;
 use super::types::{CommandReplies, LogId, RaftSnapshot, RaftTypes, SnapshotMeta, StoredMembership};
 use crate::failpoints::{self, Point};
@@ -90,11 +90,11 @@ impl<R: Runtime> ClusterStateMachine<R> {
     pub fn new(
         genesis: &Arc<Genesis>,
         checkpoints: Arc<CheckpointFolder>,
-        loaded: Option<(SnapshotMeta, ReplicatedState)>,
+        loaded: Option<LoadedCheckpoint>,
         seats: Arc<VoterSeats>,
     ) -> Self {
         let (meta, state) = match loaded {
-            Some((meta, state)) => (Some(meta), state),
+            Some(LoadedCheckpoint { meta, state }) => (Some(meta), state),
             None => (None, ReplicatedState::new(genesis)),
         };
         let (last_applied, membership) =
@@ -215,7 +215,7 @@ impl<R: Runtime> RaftStateMachine<RaftTypes<R>> for ClusterStateMachine<R> {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, file: CheckpointFile) -> io::Result<()> {
         let (checkpoints, announced) = (self.checkpoints.clone(), meta.last_log_id);
         let (found, state) = R::blocking(move || {
-            let (found, state) = checkpoints.read(file.path()).map_err(io::Error::other)?;
+            let LoadedCheckpoint { meta: found, state } = checkpoints.read(file.path()).map_err(io::Error::other)?;
             if found.last_log_id != announced {
                 let what = "the checkpoint is not the one that was announced";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what));
@@ -244,10 +244,10 @@ impl<R: Runtime> RaftStateMachine<RaftTypes<R>> for ClusterStateMachine<R> {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
-        Ok(self
-            .checkpoints
-            .current()
-            .map(|(meta, snapshot)| RaftSnapshot { meta, snapshot }))
+        Ok(self.checkpoints.current().map(|stored| RaftSnapshot {
+            meta: stored.meta,
+            snapshot: stored.file,
+        }))
     }
 }
 

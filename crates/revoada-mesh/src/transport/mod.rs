@@ -44,7 +44,7 @@ use refusals::NewestRefusals;
 pub use traffic::CountedFrames;
 pub use wire::TlsWire;
 
-pub use newcomer::{ChannelBinding, JoinHandler, NewcomerRequest};
+pub use newcomer::{ChannelBinding, JoinHandler, MemberReply, NewcomerRequest};
 
 pub use hello::{ConnectionGate, DurablePosition, Hello, KnownPositions, NodeRefusal, NodeRefusalKind};
 

@@ -47,6 +47,15 @@ pub(super) struct WaitingNewcomer<F> {
     pub frames: F,
 }
 
+/// The reply of a member to a machine that is not one.
+#[derive(Debug)]
+pub struct MemberReply {
+    /// The key that the member has proved.
+    pub member: NodeId,
+    /// The encoded answer.
+    pub answer: Bytes,
+}
+
 impl<R: Runtime> NodeTransport<R> {
     /// Sets the handler of join requests. Without one, such connections are closed after the handshake.
     pub fn set_join_handler(&self, join_handler: JoinHandler) {
@@ -97,7 +106,7 @@ impl<R: Runtime> NodeTransport<R> {
     }
 
     /// Asks the member at `address` to let this node join. `request` gets the member's key and the binding of the
-    /// connection. Returns the member's key and its answer.
+    /// connection.
     ///
     /// # Errors
     /// [`NodeConnectError`]. If the connection failed after the request was sent, the request may have been granted;
@@ -107,7 +116,7 @@ impl<R: Runtime> NodeTransport<R> {
         address: SocketAddr,
         expected: Option<NodeId>,
         request: impl FnOnce(&NodeId, &ChannelBinding) -> Vec<u8> + Send,
-    ) -> Result<(NodeId, Bytes), NodeConnectError> {
+    ) -> Result<MemberReply, NodeConnectError> {
         let failed = |source| NodeConnectError::Handshake { address, source };
         let (peer, mut frames) = self.greet_for_join(address, expected).await?;
         let binding = frames.binding().map_err(failed)?;
@@ -118,7 +127,10 @@ impl<R: Runtime> NodeTransport<R> {
         };
         let limit = Duration::from_millis(limits::JOIN_ANSWER_MS_MAX);
         match R::timeout(limit, exchange).await {
-            Ok(answer) => Ok((peer, answer.map_err(failed)?.freeze())),
+            Ok(answer) => Ok(MemberReply {
+                member: peer,
+                answer: answer.map_err(failed)?.freeze(),
+            }),
             Err(_) => Err(failed(io::Error::new(
                 io::ErrorKind::TimedOut,
                 format!("no answer within {limit:?}"),

@@ -168,7 +168,7 @@ pub(crate) async fn permit<R: Runtime>(
     if let Some(uses) = request.uses {
         name.map_or(Ok(()), |name| refuse_taken(&roles, name))?;
         return Ok(permitted(
-            untrusted::permit(driver, request, (uses, ttl), created_by).await?,
+            untrusted::permit(driver, request, uses, ttl, created_by).await?,
         ));
     }
     if !request.from.is_empty() {

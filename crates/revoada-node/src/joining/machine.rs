@@ -131,7 +131,7 @@ pub async fn ask_to_join<R: Runtime>(
                 serde_json::to_vec(&request).expect("a request has string keys only")
             };
             let answer = match transport.ask_to_join(*member, *expected, request).await {
-                Ok((_, answer)) => answer,
+                Ok(reply) => reply.answer,
                 Err(error) => {
                     tried.insert(*member, unreached(&error));
                     continue;

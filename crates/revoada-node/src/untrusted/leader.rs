@@ -260,7 +260,8 @@ async fn revoke_with_nodes<R: Runtime>(
 pub(crate) async fn permit<R: Runtime>(
     driver: &Driver<R>,
     request: JoinPermitRequest,
-    (uses_max, ttl): (u32, Duration),
+    uses_max: u32,
+    ttl: Duration,
     created_by: Option<String>,
 ) -> Result<JoinPermitStatus, LeaderRefusal> {
     if let Some(refusal) = closed(driver) {

@@ -15,7 +15,7 @@ use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::files::{NodeFileSystem, read_whole, replace_durably};
 use revoada_mesh::runtime::{Backoff, Runtime};
 use revoada_mesh::transport::{
-    ChannelBinding, ConnectionGate, Hello, KnownPositions, NodeRefusal, NodeRefusalKind, NodeTransport,
+    ChannelBinding, ConnectionGate, Hello, KnownPositions, MemberReply, NodeRefusal, NodeRefusalKind, NodeTransport,
 };
 use revoada_store::admin::ContactedNode;
 
@@ -211,7 +211,7 @@ impl UntrustedNode {
         let asked = transport
             .ask_to_join(address, None, |_: &NodeId, _: &ChannelBinding| body)
             .await;
-        let (id, answer) = asked.map_err(|error| ErrorChain(&error).to_string())?;
+        let MemberReply { member: id, answer } = asked.map_err(|error| ErrorChain(&error).to_string())?;
         let name = self.member_name(&id);
         let name = name.ok_or_else(|| format!("the node at {address} is not in this node's list of members"))?;
         let blocks = self.known.read().directory.blocks;

@@ -23,10 +23,11 @@ use tokio::time::MissedTickBehavior;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
 
+use super::token::TokenRenewal;
 use super::users::{AuthStore, NeededPermission};
 use super::{token, users};
 use crate::etcd::alarm::{self, Alarms};
-use crate::etcd::record::{KeyspaceRecord, TRIES};
+use crate::etcd::record::{KeyspaceRecord, RecordVersion, TRIES};
 use crate::etcd::{CertificateName, EtcdFace, refusal, refused};
 
 /// Maximum number of checks of this node's state between two attempts to read the present one.
@@ -76,7 +77,7 @@ impl EtcdCredentials {
 #[derive(Debug, Clone)]
 pub struct EtcdCaller {
     /// The users and roles, and the revision that wrote them; none while authentication is disabled.
-    users: Option<(Revision, Arc<AuthStore>)>,
+    users: Option<RecordVersion<AuthStore>>,
     name: String,
     /// An operator of the node calls.
     is_operator: bool,
@@ -98,7 +99,7 @@ impl EtcdCaller {
     /// Checks that the caller has all of these permissions. With an empty list, checks only that it has logged in.
     pub fn may(&self, needs: &[NeededPermission]) -> Result<(), Status> {
         match &self.users {
-            Some((_, users)) => Ok(users.allows(&self.name, needs)?),
+            Some(users) => Ok(users.value.allows(&self.name, needs)?),
             None => Ok(()),
         }
     }
@@ -115,7 +116,7 @@ impl EtcdCaller {
     pub fn may_administer(&self) -> Result<(), Status> {
         self.require_user()?;
         match &self.users {
-            Some((_, users)) if !users.is_root(&self.name) => Err(refusal::PERMISSION_DENIED.into()),
+            Some(users) if !users.value.is_root(&self.name) => Err(refusal::PERMISSION_DENIED.into()),
             _ => Ok(()),
         }
     }
@@ -131,8 +132,9 @@ impl EtcdCaller {
 
     /// Checks that the caller has this role or is root.
     pub fn has_or_administers(&self, role: &str) -> Result<(), Status> {
-        let has = |(_, users): &(Revision, Arc<AuthStore>)| {
+        let has = |users: &RecordVersion<AuthStore>| {
             users
+                .value
                 .users
                 .get(&self.name)
                 .is_some_and(|user| user.roles.contains(role))
@@ -167,7 +169,7 @@ impl EtcdCaller {
 
 impl EtcdFace {
     /// Reads the users and roles from a view, with the revision that wrote them; none if they were never written.
-    pub(in crate::etcd) fn users_in(&self, view: &KeyspaceView) -> Result<Option<(Revision, Arc<AuthStore>)>, Status> {
+    pub(in crate::etcd) fn users_in(&self, view: &KeyspaceView) -> Result<Option<RecordVersion<AuthStore>>, Status> {
         self.user_record.of(view)
     }
 
@@ -204,7 +206,7 @@ impl EtcdFace {
         })?;
         let users = self.user_record.read_by(answer.results.first())?;
         let alarms = self.alarm_record.read_by(answer.results.get(1))?;
-        if users.is_some_and(|(_, users)| users.enabled) {
+        if users.is_some_and(|users| users.value.enabled) {
             let patience = Duration::from_millis(ETCD_CATCH_UP_MS_MAX);
             return match tokio::time::timeout(patience, self.view(Consistency::Linearizable)).await {
                 Ok(Ok(view)) => self.caller_in(&view, credentials),
@@ -215,7 +217,7 @@ impl EtcdFace {
             users: None,
             name: String::new(),
             is_operator: false,
-            alarms: alarms.map(|(_, alarms)| alarms),
+            alarms: alarms.map(|alarms| alarms.value),
             taken: self.at_hand(alarm::taken),
         })
     }
@@ -246,13 +248,16 @@ impl EtcdFace {
     /// Returns the revision that wrote the users and roles in this node's state; 0 if they were never written.
     pub(in crate::etcd) fn users_written(&self) -> Result<Revision, Status> {
         let users = self.at_hand(|view| self.users_in(view))?;
-        Ok(users.map_or(0, |(written, _)| written))
+        Ok(users.map_or(0, |users| users.revision))
     }
 
     /// Returns the record of used tokens and their TTL, if using a token renews it.
-    fn used_tokens(&self) -> Option<(&super::UsedTokens, Duration)> {
+    fn used_tokens(&self) -> Option<TokenRenewal<'_>> {
         let ttl = self.options.token_ttl;
-        self.options.tokens_renew.then_some((&self.used_tokens, ttl))
+        self.options.tokens_renew.then_some(TokenRenewal {
+            used: &self.used_tokens,
+            ttl,
+        })
     }
 
     /// Identifies a caller by the users in a view.
@@ -261,7 +266,7 @@ impl EtcdFace {
         view: &KeyspaceView,
         credentials: &EtcdCredentials,
     ) -> Result<EtcdCaller, Status> {
-        let alarms = self.alarm_record.of(view)?.map(|(_, alarms)| alarms);
+        let alarms = self.alarm_record.of(view)?.map(|alarms| alarms.value);
         let mut caller = EtcdCaller {
             users: None,
             name: String::new(),
@@ -272,17 +277,17 @@ impl EtcdFace {
         if credentials.operator {
             return Ok(caller);
         }
-        let Some((written, users)) = self.users_in(view)?.filter(|(_, users)| users.enabled) else {
+        let Some(users) = self.users_in(view)?.filter(|users| users.value.enabled) else {
             return Ok(caller);
         };
         caller.name = match (&credentials.token, &credentials.certificate) {
-            (Some(token), _) => token::owner(&users, token, (self.clock_ms)(), self.used_tokens())
+            (Some(token), _) => token::owner(&users.value, token, (self.clock_ms)(), self.used_tokens())
                 .ok_or(refusal::INVALID_AUTH_TOKEN)?
                 .to_owned(),
             (None, Some(name)) if self.options.certificate_names => name.as_ref().to_owned(),
             _ => String::new(),
         };
-        caller.users = Some((written, users));
+        caller.users = Some(users);
         Ok(caller)
     }
 
@@ -295,7 +300,7 @@ impl EtcdFace {
         txn: Txn,
     ) -> Result<(Revision, TxnAnswer), Status> {
         for _ in 0..TRIES {
-            let Some((written, _)) = caller.users else {
+            let Some(written) = caller.users.as_ref().map(|users| users.revision) else {
                 return self.keyspace.txn(txn).await.map_err(refused);
             };
             caller.may(needs)?;

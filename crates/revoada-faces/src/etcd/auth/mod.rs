@@ -92,7 +92,7 @@ impl EtcdFace {
     /// Reads the present users and roles; none if they were never written.
     async fn users(&self) -> Result<std::sync::Arc<AuthStore>, Status> {
         let view = self.view(Consistency::Linearizable).await?;
-        let users = self.users_in(&view)?.map(|(_, users)| users);
+        let users = self.users_in(&view)?.map(|users| users.value);
         Ok(users.unwrap_or_else(|| std::sync::Arc::new(AuthStore::nobody(None))))
     }
 

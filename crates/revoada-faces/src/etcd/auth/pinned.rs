@@ -50,7 +50,7 @@ fn the_record_of_users_is_pinned() {
         let mut view = KeyspaceView::new();
         let put = TxnOp::put("\0etcd-auth", stored);
         view.apply(KeyspaceOperation::Txn(Txn::always(vec![put]))).unwrap();
-        assert_eq!(*record().of(&view).unwrap().unwrap().1, users());
+        assert_eq!(*record().of(&view).unwrap().unwrap().value, users());
 
         let issued = token::issue(&users(), "ann", 1_764_000_000_000, Duration::from_secs(300)).unwrap();
         let stored = file.written("token", issued.as_bytes());

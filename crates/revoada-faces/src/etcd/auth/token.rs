@@ -54,14 +54,18 @@ pub fn issue(users: &AuthStore, name: &str, now_ms: u64, ttl: Duration) -> Optio
     Some(format!("{}.{signed}", signature(secret, &signed)))
 }
 
+/// The state with which the use of a token renews it.
+#[derive(Clone, Copy)]
+pub struct TokenRenewal<'a> {
+    /// The tokens that this node has seen.
+    pub used: &'a UsedTokens,
+    /// The time for which a token stays valid after its last use.
+    pub ttl: Duration,
+}
+
 /// Verifies a token and returns its user. Returns `None` if this cluster did not issue it, if it has expired, or if the
-/// user's password was changed since. With `used`, a valid token is renewed.
-pub fn owner<'a>(
-    users: &AuthStore,
-    token: &'a str,
-    now_ms: u64,
-    used: Option<(&UsedTokens, Duration)>,
-) -> Option<&'a str> {
+/// user's password was changed since. With `renewal`, a valid token is renewed.
+pub fn owner<'a>(users: &AuthStore, token: &'a str, now_ms: u64, renewal: Option<TokenRenewal<'_>>) -> Option<&'a str> {
     let (given, signed) = token.split_once('.')?;
     let given = blake3::Hash::from_hex(given).ok()?;
     // blake3 compares hashes in constant time.
@@ -72,8 +76,8 @@ pub fn owner<'a>(
     let (since, name) = rest.split_once('.')?;
     let user = users.users.get(name)?;
     let until_ms = until.parse().ok()?;
-    let is_good = || match used {
-        Some((used, ttl)) => used.renews(given, until_ms, now_ms, ttl),
+    let is_good = || match renewal {
+        Some(TokenRenewal { used, ttl }) => used.renews(given, until_ms, now_ms, ttl),
         None => until_ms > now_ms,
     };
     (since.parse::<u64>().ok()? == user.since && is_good()).then_some(name)
@@ -127,7 +131,7 @@ mod tests {
         users.add_user("a", None).unwrap();
         let (used, ttl) = (UsedTokens::default(), Duration::from_secs(3));
         let token = issue(&users, "a", 0, ttl).unwrap();
-        let is_good = |now_ms| owner(&users, &token, now_ms, Some((&used, ttl))).is_some();
+        let is_good = |now_ms| owner(&users, &token, now_ms, Some(TokenRenewal { used: &used, ttl })).is_some();
         assert!((1..8).all(|second| is_good(second * 1_000)));
         assert!(!is_good(10_000) && !is_good(9_000), "it was last used at 7 s");
         assert!(

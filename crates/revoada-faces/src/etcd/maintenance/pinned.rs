@@ -20,7 +20,7 @@ where
     T: Serialize + DeserializeOwned + Clone + PartialEq + std::fmt::Debug,
 {
     let stored = file.written(name, &cbor4ii::serde::to_vec(Vec::new(), value).unwrap());
-    let (_, read) = record.of(&with(key, stored)).unwrap().unwrap();
+    let read = record.of(&with(key, stored)).unwrap().unwrap().value;
     assert_eq!(*read, *value);
 }
 

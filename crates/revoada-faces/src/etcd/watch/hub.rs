@@ -193,7 +193,14 @@ impl WatchHub {
         let joins = watch.after >= state.position;
         if joins {
             let range = watch.range.clone();
-            state.index.insert(&range, (stream, watch.ticket.id), watch);
+            state.index.insert(
+                &range,
+                WatcherId {
+                    stream,
+                    id: watch.ticket.id,
+                },
+                watch,
+            );
         }
         joins
     }
@@ -297,7 +304,7 @@ impl WatchHubState {
         for (group, events) in by_group.into_values() {
             let batches = EventBatch::of(events);
             let members: Vec<_> = group.members.iter().collect();
-            for of_stream in members.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
+            for of_stream in members.chunk_by(|(one, _), (other, _)| one.stream == other.stream) {
                 // A watch that has just joined may already have the first events.
                 let (late, others): (Vec<_>, Vec<_>) = of_stream
                     .iter()

@@ -12,8 +12,14 @@ use std::mem;
 use bytes::Bytes;
 use revoada_core::keyspace::KeyRange;
 
-/// Identifies a watcher: the number of its stream, and its id there.
-pub type WatcherId = (u64, i64);
+/// Identifies a watcher.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct WatcherId {
+    /// The number of its stream.
+    pub stream: u64,
+    /// Its id in that stream.
+    pub id: i64,
+}
 
 /// Watchers of the same key or range.
 #[derive(Debug)]
@@ -303,7 +309,7 @@ mod tests {
             let mut index = WatcherIndex::default();
             let mut all: Vec<(KeyRange, WatcherId)> = Vec::new();
             for (range, id, adds) in steps {
-                let who = (id as u64 % 2, id);
+                let who = WatcherId { stream: id as u64 % 2, id };
                 // Ranges with the same keys are equal, however they are written; a single key is in the hash map.
                 let same = |(other, whose): &(KeyRange, WatcherId)| {
                     let one = |range: &KeyRange| matches!(range, KeyRange::One(_));

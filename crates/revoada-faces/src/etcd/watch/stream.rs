@@ -21,7 +21,7 @@ use tonic::{Request, Status, Streaming};
 use super::WatchResponses;
 use super::encode::{EncodedWatchResponse, EventBatch, WantedEvents};
 use super::hub::{JoiningWatch, WatchHub, WatchQueue, WatchQueueItem, WatchTicket, WatchTickets};
-use super::index::WatcherIndex;
+use super::index::{WatcherId, WatcherIndex};
 use crate::etcd::auth::{self, EtcdCredentials};
 use crate::etcd::{EtcdFace, keys, needs_leader, refusal};
 
@@ -300,7 +300,14 @@ impl EtcdWatchStream {
         };
         self.next_number += 1;
         self.behind.insert(id);
-        self.behind_by_key.insert(&one.range, (self.number, id), ());
+        self.behind_by_key.insert(
+            &one.range,
+            WatcherId {
+                stream: self.number,
+                id,
+            },
+            (),
+        );
         self.watches.insert(id, one);
         let created = WatchResponse {
             created: true,
@@ -347,9 +354,21 @@ impl EtcdWatchStream {
         let Some(one) = self.watches.remove(&id) else {
             return false;
         };
-        self.hub.leave(&one.range, (self.number, id));
+        self.hub.leave(
+            &one.range,
+            WatcherId {
+                stream: self.number,
+                id,
+            },
+        );
         self.behind.remove(&id);
-        self.behind_by_key.remove(&one.range, (self.number, id));
+        self.behind_by_key.remove(
+            &one.range,
+            WatcherId {
+                stream: self.number,
+                id,
+            },
+        );
         true
     }
 
@@ -359,7 +378,14 @@ impl EtcdWatchStream {
         {
             one.position = sent_until;
             self.behind.insert(ticket.id);
-            self.behind_by_key.insert(&one.range, (self.number, ticket.id), ());
+            self.behind_by_key.insert(
+                &one.range,
+                WatcherId {
+                    stream: self.number,
+                    id: ticket.id,
+                },
+                (),
+            );
         }
     }
 
@@ -434,7 +460,7 @@ impl EtcdWatchStream {
         for event in events.events {
             let event = Arc::new(event);
             self.behind_by_key.matching(&event.key, &mut |group| {
-                let ids = || group.members.keys().map(|(_, id)| *id).collect();
+                let ids = || group.members.keys().map(|watcher| watcher.id).collect();
                 let (_, events) = by_group.entry(group.number).or_insert_with(|| (ids(), Vec::new()));
                 events.push(event.clone());
             });
@@ -465,7 +491,13 @@ impl EtcdWatchStream {
                 after: one.position,
             };
             if self.hub.join(self.number, watch) {
-                self.behind_by_key.remove(&one.range, (self.number, id));
+                self.behind_by_key.remove(
+                    &one.range,
+                    WatcherId {
+                        stream: self.number,
+                        id,
+                    },
+                );
             } else {
                 self.behind.insert(id);
             }
@@ -528,7 +560,13 @@ impl EtcdWatchStream {
 impl Drop for EtcdWatchStream {
     fn drop(&mut self) {
         for (id, one) in &self.watches {
-            self.hub.leave(&one.range, (self.number, *id));
+            self.hub.leave(
+                &one.range,
+                WatcherId {
+                    stream: self.number,
+                    id: *id,
+                },
+            );
         }
     }
 }

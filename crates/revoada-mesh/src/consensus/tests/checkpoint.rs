@@ -1,6 +1,6 @@
 use std::fs;
 
-use super::super::checkpoint::CheckpointFile;
+use super::super::checkpoint::{CheckpointFile, LoadedCheckpoint};
 use super::*;
 
 fn state(entries: u64) -> ReplicatedState {
@@ -19,7 +19,7 @@ fn meta(index: u64) -> SnapshotMeta {
     }
 }
 
-fn open(folder: &Path) -> (Arc<CheckpointFolder>, Option<(SnapshotMeta, ReplicatedState)>) {
+fn open(folder: &Path) -> (Arc<CheckpointFolder>, Option<LoadedCheckpoint>) {
     let (checkpoints, loaded) =
         CheckpointFolder::open(Arc::new(crate::files::SystemFiles::default()), folder, genesis()).unwrap();
     (Arc::new(checkpoints), loaded)
@@ -58,11 +58,14 @@ fn what_was_written_is_found_at_the_next_start() {
     checkpoints.write(meta(3), state(3)).unwrap();
     drop(checkpoints);
     let (checkpoints, found) = open(dir.path());
-    let (found_meta, found_state) = found.unwrap();
+    let LoadedCheckpoint {
+        meta: found_meta,
+        state: found_state,
+    } = found.unwrap();
     assert_eq!(found_meta, meta(3));
     assert_eq!(found_state.keyspace().revision(), state(3).keyspace().revision());
     assert_eq!(found_state.keyspace().get(b"key-2").unwrap().value, "value 2");
-    assert_eq!(checkpoints.current().unwrap().0, meta(3));
+    assert_eq!(checkpoints.current().unwrap().meta, meta(3));
 }
 
 #[test]
@@ -172,7 +175,7 @@ fn what_was_never_finished_is_removed_at_the_next_start() {
     fs::write(dir.path().join("00000000000000000009.part"), b"half").unwrap();
     fs::write(dir.path().join("a note of the operator"), b"mine").unwrap();
     let (_, found) = open(dir.path());
-    assert_eq!(found.unwrap().0, meta(3));
+    assert_eq!(found.unwrap().meta, meta(3));
     let names = files(dir.path());
     assert_eq!(names.len(), 2, "{names:?}");
     assert!(names.contains(&"a note of the operator".to_owned()));
@@ -184,7 +187,7 @@ fn an_older_checkpoint_stays_for_as_long_as_somebody_reads_it() {
     let (checkpoints, _) = open(dir.path());
     let held = checkpoints.write(meta(1), state(1)).unwrap();
     checkpoints.write(meta(2), state(2)).unwrap();
-    assert_eq!(checkpoints.read(held.path()).unwrap().0, meta(1));
+    assert_eq!(checkpoints.read(held.path()).unwrap().meta, meta(1));
     let path = held.path().to_owned();
     drop(held);
     assert!(!path.exists());
@@ -199,12 +202,12 @@ fn a_checkpoint_that_took_long_does_not_replace_a_newer_one() {
         .adopt(meta(9), received(&checkpoints, &bytes_of(9)).unwrap())
         .unwrap();
     let late = checkpoints.write(meta(4), state(4)).unwrap();
-    assert_eq!(checkpoints.read(late.path()).unwrap().0, meta(4));
+    assert_eq!(checkpoints.read(late.path()).unwrap().meta, meta(4));
     drop(late);
-    assert_eq!(checkpoints.current().unwrap().0, meta(9));
+    assert_eq!(checkpoints.current().unwrap().meta, meta(9));
     assert_eq!(files(dir.path()).len(), 1);
     drop(checkpoints);
-    assert_eq!(open(dir.path()).1.unwrap().0, meta(9));
+    assert_eq!(open(dir.path()).1.unwrap().meta, meta(9));
 }
 
 #[test]
@@ -216,7 +219,7 @@ fn a_received_checkpoint_counts_only_once_it_is_installed() {
     // A crash here leaves the part behind, and the next start goes on from the older one.
     let names = files(dir.path());
     assert!(names.iter().any(|name| name.ends_with(".part")), "{names:?}");
-    assert_eq!(open(dir.path()).1.unwrap().0, meta(4));
+    assert_eq!(open(dir.path()).1.unwrap().meta, meta(4));
     drop(file);
     // Raft did not install it, so nothing of it stays.
     drop(received(&checkpoints, &bytes_of(9)).unwrap());
@@ -224,7 +227,7 @@ fn a_received_checkpoint_counts_only_once_it_is_installed() {
     checkpoints
         .adopt(meta(9), received(&checkpoints, &bytes_of(9)).unwrap())
         .unwrap();
-    assert_eq!(open(dir.path()).1.unwrap().0, meta(9));
+    assert_eq!(open(dir.path()).1.unwrap().meta, meta(9));
 }
 
 #[test]
@@ -264,6 +267,6 @@ fn two_checkpoints_that_arrive_at_once_do_not_mix() {
     let (first, second) = (first.finish().unwrap(), second.finish().unwrap());
     checkpoints.adopt(meta(9), second).unwrap();
     checkpoints.adopt(meta(3), first).unwrap();
-    assert_eq!(checkpoints.current().unwrap().0, meta(9));
+    assert_eq!(checkpoints.current().unwrap().meta, meta(9));
     assert_eq!(files(dir.path()).len(), 1);
 }

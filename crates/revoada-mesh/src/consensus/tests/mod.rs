@@ -198,7 +198,7 @@ impl Running {
         self.raft.trigger().snapshot().await.unwrap();
         let reaches = |meta: &SnapshotMeta| meta.last_log_id.is_some_and(|last| last.index >= index);
         let written = async {
-            while !self.checkpoints.current().is_some_and(|(meta, _)| reaches(&meta)) {
+            while !self.checkpoints.current().is_some_and(|stored| reaches(&stored.meta)) {
                 tokio::task::yield_now().await;
             }
             loop {

@@ -124,8 +124,8 @@ fn a_checkpoint_file_is_pinned() {
         let stored = file.written("file", &written);
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("00000000000000000002.checkpoint"), stored).unwrap();
-        let (found, state) = open(folder.path()).1.unwrap();
-        assert_eq!(found, meta);
-        assert_eq!(state.chain().cluster(), genesis().digest());
+        let found = open(folder.path()).1.unwrap();
+        assert_eq!(found.meta, meta);
+        assert_eq!(found.state.chain().cluster(), genesis().digest());
     });
 }
