@@ -12,13 +12,13 @@ mod untrusted;
 
 use futures::future::BoxFuture;
 use std::fs;
-use std::os::unix::fs::DirBuilderExt;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
 use revoada_core::topology::TopologyStrategy;
 use revoada_mesh::keyspace::{EntropySource, WallClock};
 use revoada_mesh::log::RaftLogOptions;
+use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::locked_file::LockedFile;
 use revoada_store::{ClusterAdmin, StoreBackend};
 use tokio_util::sync::CancellationToken;
@@ -99,15 +99,11 @@ impl ClusterNode {
     pub fn prepare(options: NodeOptions) -> Result<Self, BootError> {
         let config = &options.config;
         let folder = &config.folder;
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(folder)
-            .map_err(|source| BootError::Folder {
-                verb: "create",
-                path: folder.clone(),
-                source,
-            })?;
+        durable_file::create_folder(folder, FileReaders::Owner).map_err(|source| BootError::Folder {
+            verb: "create",
+            path: folder.clone(),
+            source,
+        })?;
         let lock = lock(folder)?;
         close_to_others(folder)?;
         let control = listen::bind_control(&config.control_socket())?;

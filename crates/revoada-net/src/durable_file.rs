@@ -8,9 +8,9 @@
 //! simulation replaces; the audit log, which appends; the folder backend, which never follows a symlink; and the systemd
 //! bridge, which replaces several units together.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use tempfile::{NamedTempFile, TempPath};
@@ -113,6 +113,25 @@ pub fn write(path: &Path, bytes: &[u8], readers: FileReaders) -> io::Result<()> 
     let mut file = DurableFile::create(path, readers)?;
     file.write_all(bytes)?;
     file.commit()
+}
+
+/// Creates a folder and its missing parents, durably. A synced file is still lost with a folder whose own name is not.
+pub fn create_folder(folder: &Path, readers: FileReaders) -> io::Result<()> {
+    let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
+    let missing: Vec<&Path> = folder.ancestors().take_while(is_missing).collect();
+    let mode = match readers {
+        FileReaders::Owner => 0o700,
+        FileReaders::Everyone => 0o755,
+    };
+    DirBuilder::new().recursive(true).mode(mode).create(folder)?;
+    for created in missing {
+        match sync_folder(folder_of(created)) {
+            // A parent that this user may write to but not read cannot be opened.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+            synced => synced?,
+        }
+    }
+    Ok(())
 }
 
 /// Makes the names in a folder durable: files that were created, renamed or removed there.

@@ -164,9 +164,7 @@ impl ProgramFolder {
 
     /// Creates an empty folder for a program, durably.
     pub(super) fn make_room(&self, address: ContentAddress) -> io::Result<()> {
-        fs::create_dir_all(self.0.join(address.to_string()))?;
-        durable_file::sync_folder(&self.0)?;
-        durable_file::sync_folder(durable_file::folder_of(&self.0))
+        durable_file::create_folder(&self.0.join(address.to_string()), FileReaders::Everyone)
     }
 
     /// Deletes all programs but those that the choice names.

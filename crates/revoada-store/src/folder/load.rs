@@ -111,7 +111,12 @@ fn open_root(path: &Path) -> Result<FolderHandle, OpenFolderError> {
 
     match std::fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(failed(path, "created")(error)),
-        _ => {}
+        Err(_) => {}
+        // Otherwise a power loss can take the new folder, with every write in it.
+        Ok(()) => match std::fs::File::open(path.join("..")).and_then(|parent| parent.sync_all()) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+            synced => synced.map_err(failed(path, "created"))?,
+        },
     }
     let root = FolderHandle::open(path).map_err(failed(path, "opened"))?;
     let owner = root.owner().map_err(failed(path, "read"))?;

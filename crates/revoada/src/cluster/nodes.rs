@@ -75,7 +75,7 @@ impl EmbeddedNodes {
                 (temporary.path().to_owned(), Some(temporary))
             }
         };
-        fs::create_dir_all(&folder).map_err(unusable(&folder))?;
+        durable_file::create_folder(&folder, FileReaders::Everyone).map_err(unusable(&folder))?;
         let own: Vec<_> = own.into_iter().collect();
         let genesis_path = folder.join("genesis.json");
         let genesis = match fs::read(&genesis_path) {
@@ -335,7 +335,7 @@ fn found(declaration: &ClusterDeclaration, folder: &Path, nodes: usize) -> Resul
     for number in 1..=nodes {
         let name = format!("node-{number}");
         let node_folder = folder.join("nodes").join(&name);
-        fs::create_dir_all(&node_folder).map_err(unusable)?;
+        durable_file::create_folder(&node_folder, FileReaders::Everyone).map_err(unusable)?;
         let key = identity::load_or_create(&node_folder.join("node.key"), || {
             let mut seed = [0; 32];
             system::entropy(&mut seed).map(|()| seed)

@@ -245,6 +245,28 @@ async fn a_disk_that_stands_still_or_is_slow_is_waited_for_and_a_full_one_is_nam
     }
 }
 
+#[test]
+fn the_new_folder_of_a_node_is_synced_into_its_parent() {
+    if let Some(reason) = Strace::missing() {
+        return not_run("the syncs of new folders", &reason);
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let (top, trace) = (folder.path().canonicalize().unwrap(), folder.path().join("trace"));
+    let mut strace = std::process::Command::new("strace");
+    strace.args(["-f", "-y", "-e", "trace=fsync", "-o"]).arg(&trace);
+    strace
+        .args([&crate::support::program(), "key"])
+        .arg(top.join("a/b/node.key"));
+    assert!(strace.output().unwrap().status.success());
+    let trace = std::fs::read_to_string(trace).unwrap();
+    for parent in [top.join("a/b"), top.join("a"), top] {
+        assert!(
+            trace.contains(&format!("<{}>", parent.display())),
+            "{parent:?}: {trace}"
+        );
+    }
+}
+
 #[tokio::test]
 async fn each_acknowledged_write_is_synced_by_a_majority_as_seen_from_outside() {
     const WRITES: usize = 60;

@@ -1,13 +1,11 @@
 //! `key`: creates a node's key, for clusters on your own servers.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
 use clap::Args;
 use revoada_core::error::ErrorKind;
 use revoada_mesh::identity::{KeyFileError, load_or_create};
-use revoada_net::durable_file::folder_of;
+use revoada_net::durable_file::{FileReaders, create_folder, folder_of};
 use serde_json::json;
 
 use crate::connect::CommandContext;
@@ -31,7 +29,7 @@ pub struct KeyArguments {
 pub fn run(context: &CommandContext, arguments: &KeyArguments) -> CommandOutcome {
     let made = !arguments.file.exists();
     let folder = folder_of(&arguments.file);
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    let created = create_folder(folder, FileReaders::Owner);
     created.map_err(|error| CliError::file(format!("cannot create {}", folder.display()), &error))?;
     let key = load_or_create(&arguments.file, random_bytes).map_err(|error| {
         let kind = match &error {

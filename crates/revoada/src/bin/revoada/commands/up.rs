@@ -17,6 +17,7 @@ use revoada_core::declaration::{
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
 use revoada_core::roles::NodeState;
+use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::admin::{ClusterStatus, NodeStatus};
 use serde::Serialize;
 use tokio::process::Child;
@@ -108,7 +109,7 @@ pub async fn run(context: &CommandContext, arguments: UpArguments) -> CommandOut
     } else {
         None
     };
-    fs::create_dir_all(folder.root())
+    durable_file::create_folder(folder.root(), FileReaders::Everyone)
         .map_err(|error| CliError::file(format!("cannot create {}", folder.root().display()), &error))?;
     let folder = context.folder()?;
     let lock = UpLock::take(&folder)?;

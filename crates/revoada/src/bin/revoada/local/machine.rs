@@ -323,13 +323,13 @@ impl MachineFolders {
 
     /// Creates the folders.
     pub fn create(&self) -> Result<(), CliError> {
-        use std::os::unix::fs::DirBuilderExt as _;
         for folder in [&self.config, &self.data] {
-            let mut builder = fs::DirBuilder::new();
-            builder
-                .recursive(true)
-                .mode(if *folder == self.data { 0o700 } else { 0o755 });
-            builder.create(folder).map_err(|error| {
+            let readers = if *folder == self.data {
+                FileReaders::Owner
+            } else {
+                FileReaders::Everyone
+            };
+            durable_file::create_folder(folder, readers).map_err(|error| {
                 let failed = CliError::file(format!("cannot create {}", folder.display()), &error);
                 match error.kind() {
                     io::ErrorKind::PermissionDenied => failed.hint("run this command as root, or pass --dir DIR"),

@@ -178,7 +178,7 @@ fn node_names(declaration: &ClusterDeclaration, count: usize) -> Vec<String> {
 
 /// Returns the key of the node in a folder, which is made if need be.
 pub fn make_key(node: &Path) -> Result<NodeId, CliError> {
-    let made = fs::create_dir_all(node);
+    let made = durable_file::create_folder(node, FileReaders::Everyone);
     made.map_err(|error| CliError::file(format!("cannot create {}", node.display()), &error))?;
     let key = load_or_create(&node.join("node.key"), random_bytes)
         .map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot create the key of a node", &error))?;

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -210,11 +209,7 @@ fn missing(name: &str) -> CliError {
 pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     let folder = durable_file::folder_of(path);
     let write = || {
-        let created: Vec<&Path> = folder.ancestors().take_while(|above| !above.exists()).collect();
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-        for new in created {
-            durable_file::sync_folder(durable_file::folder_of(new))?;
-        }
+        durable_file::create_folder(folder, FileReaders::Owner)?;
         durable_file::write(path, bytes, FileReaders::Owner)
     };
     write().map_err(|error| CliError::file(format!("cannot write {}", path.display()), &error))

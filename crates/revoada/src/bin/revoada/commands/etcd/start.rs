@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use revoada_attest::NodeKey;
 use revoada_core::genesis::Genesis;
 use revoada_core::topology::{AsAsked, TopologyStrategy};
 use revoada_mesh::identity::{self, KeyFileError};
+use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::task;
 use tokio_util::sync::CancellationToken;
 
@@ -86,7 +86,7 @@ pub enum MemberStartError {
 /// Runs a member until `stop`, or until it is removed.
 pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Result<MemberExit, MemberStartError> {
     let folder = &settings.data_dir;
-    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    let made = durable_file::create_folder(folder, FileReaders::Owner);
     made.map_err(MemberStartError::Folder)?;
     let of_etcd = folder.join("member");
     if of_etcd.exists() && !wal::is_log_within(folder, &of_etcd) {

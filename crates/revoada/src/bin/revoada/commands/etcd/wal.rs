@@ -6,10 +6,11 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use revoada_mesh::files::{NodeFileSystem as _, SystemFiles};
+use revoada_net::durable_file::{self, FileReaders};
 
 /// The log's folder, or a link to it, in the data-dir.
 const LOG: &str = "log";
@@ -103,7 +104,7 @@ pub fn prepare(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), WalFolderE
 /// Creates the folder of a new log, and the link to it.
 fn create(folder: &Path, link: &Path) -> Result<(), WalFolderError> {
     let failed = || WalFolderError::of(folder);
-    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    let made = durable_file::create_folder(folder, FileReaders::Owner);
     made.map_err(failed())?;
     // `wal` is the extension of etcd's own log.
     if holds(folder, &["log", "wal"]) {
