@@ -182,7 +182,7 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
         let admin = admin.clone();
         Box::pin(async move {
             if verb == STATUS {
-                return admin.status_here_as_leader().await;
+                return admin.status_for_another(&body).await;
             }
             if verb == EVENTS {
                 return admin.events_for_another();
@@ -482,7 +482,7 @@ impl<R: Runtime> NodeAdmin<R> {
                 role: record.map_or(Role::Bootstrap, |record| record.role),
                 state: record.map_or(NodeState::Active, |record| record.state()),
                 membership,
-                leader: raft.leader == Some(id) && alive,
+                leader: raft.leader == Some(id) && alive && !lacks_quorum,
                 voter: raft.voters.contains(&id),
                 learner: raft.learners.contains(&id),
                 applied,
@@ -570,7 +570,7 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
             None => None,
         };
         if !self.driver.consensus.view().leads
-            && let Some(mut status) = self.status_of_leader().await
+            && let Some(mut status) = self.status_of_another().await
         {
             if status.cluster.feature_level.is_none() {
                 status.cluster.feature_level = Some(FeatureLevel::FIRST.number());
@@ -643,11 +643,25 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     async fn recover(&self, reason: &str) -> Result<(), AdminError> {
         let cluster = self.figures(&BTreeSet::new()).cluster;
         // A node that does not replicate has no contact with the leader either, but can ask it.
-        if cluster.state == QuorumState::Formed || self.status_of_leader().await.is_some() {
+        let elsewhere = self.status_of_another().await;
+        let has_quorum = |cluster: &ClusterSummary| cluster.state == QuorumState::Formed;
+        if has_quorum(&cluster) || elsewhere.as_ref().is_some_and(|status| has_quorum(&status.cluster)) {
             return Err(AdminError::Refused {
                 node: self.name.clone(),
                 wanted: "recovered",
                 why: "the cluster has a quorum: use promote, demote or drain instead".to_owned(),
+            });
+        }
+        let nodes = elsewhere.iter().flat_map(|status| &status.nodes);
+        let up = nodes.filter(|node| node.membership != MemberLiveness::Dead);
+        if let Some(best) = up.max_by_key(|node| (node.applied, node.voter)) {
+            return Err(AdminError::Refused {
+                node: self.name.clone(),
+                wanted: "recovered",
+                why: format!(
+                    "it has old data or none: recover from {}, which has applied most",
+                    best.name
+                ),
             });
         }
         if cluster.state == QuorumState::Forming {

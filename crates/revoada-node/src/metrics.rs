@@ -16,13 +16,15 @@ use revoada_mesh::runtime::Runtime;
 use crate::admin::{NodeAdmin, StatusReadings};
 use crate::driver::Driver;
 
-/// Returns true if gossip reports a live leader from which this node receives no log entries.
+/// Returns true if gossip reports a live leader from which this node receives no log entries, or a log that this node has
+/// never had.
 fn is_left_out<R: Runtime>(driver: &Driver<R>) -> bool {
     let raft = driver.consensus.view();
     let is_silent = driver.consensus.leader_silence() > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX);
     let view = driver.view.borrow();
     let mut alive = view.values().filter(|peer| peer.membership == MemberLiveness::Alive);
-    !raft.leads && (is_silent || raft.applied == 0) && alive.any(|peer| peer.facts.leads)
+    let is_empty = raft.applied == 0;
+    !raft.leads && (is_silent || is_empty) && alive.any(|peer| peer.facts.leads || (is_empty && peer.facts.applied > 0))
 }
 
 /// The text of `/metrics`.

@@ -1,8 +1,9 @@
-//! The status of the cluster, as this node or its leader sees it.
+//! The status of the cluster, as this node, its leader or another replica sees it.
 
 use std::time::Duration;
 
 use revoada_core::limits;
+use revoada_core::roles::MemberLiveness;
 use revoada_mesh::consensus::LinearizableReadError;
 use revoada_mesh::runtime::Runtime;
 use revoada_store::Unavailable;
@@ -10,6 +11,9 @@ use revoada_store::admin::{ClusterStatus, QuorumState};
 
 use super::problems::silent_voters;
 use super::{NodeAdmin, STATUS, StatusReadings};
+
+/// The request for the status of a node that need not lead. Older versions ignore it, and answer only as the leader.
+const OF_ANY_NODE: &[u8] = b"any";
 
 impl<R: Runtime> NodeAdmin<R> {
     /// The status as this node sees it.
@@ -25,11 +29,11 @@ impl<R: Runtime> NodeAdmin<R> {
         }
     }
 
-    /// Encodes the status as JSON for another node; `null` if this node does not lead.
-    pub(super) async fn status_here_as_leader(&self) -> bytes::Bytes {
+    /// Encodes the status as JSON for another node; `null` if that asks for the leader's and this node does not lead.
+    pub(super) async fn status_for_another(&self, request: &[u8]) -> bytes::Bytes {
         let status = self.status_here().await;
         let leads = self.driver.consensus.view().leads && status.cluster.state == QuorumState::Formed;
-        let status = leads.then_some(status);
+        let status = (leads || request == OF_ANY_NODE).then_some(status);
         serde_json::to_vec(&status)
             .expect("a status has string keys only")
             .into()
@@ -44,6 +48,28 @@ impl<R: Runtime> NodeAdmin<R> {
         serde_json::from_slice::<Option<ClusterStatus>>(&answer).ok()?
     }
 
+    /// Asks the leader for the status. Without a leader, it asks the node that is up and has applied most, and takes that
+    /// answer only if this node does not replicate. Returns none if this node has to answer by itself.
+    pub(super) async fn status_of_another(&self) -> Option<ClusterStatus> {
+        if let Some(status) = self.status_of_leader().await {
+            return Some(status);
+        }
+        let replica = {
+            let (view, applied) = (self.driver.view.borrow(), self.driver.consensus.view().applied);
+            let alive = view.iter().filter(|(_, peer)| peer.membership == MemberLiveness::Alive);
+            let ahead = alive.filter(|(_, peer)| peer.facts.applied > applied);
+            *ahead.max_by_key(|(_, peer)| peer.facts.applied)?.0
+        };
+        let (limit, request) = (
+            Duration::from_millis(limits::STATUS_MS_MAX),
+            bytes::Bytes::from_static(OF_ANY_NODE),
+        );
+        let answer = self.driver.consensus.ask(replica, STATUS, request, limit);
+        let answer = R::timeout(limit, answer).await.ok()?.ok()?;
+        let status = serde_json::from_slice::<Option<ClusterStatus>>(&answer).ok()??;
+        self.holds_no_data(&status).then_some(status)
+    }
+
     /// Waits briefly until this node has applied what is committed, so that a restarted node does not answer with old
     /// data. Returns false if it has not.
     pub(super) async fn catch_up(&self) -> bool {
@@ -51,23 +77,27 @@ impl<R: Runtime> NodeAdmin<R> {
         matches!(R::timeout(limit, self.driver.consensus.newest()).await, Ok(Ok(())))
     }
 
-    /// Catches up before a read of the replicated state. Without a quorum, the node answers with what it has.
+    /// Catches up before a read of the replicated state. Without a quorum, a replica answers with what it has.
     ///
     /// # Errors
-    /// The cluster works, but this node does not replicate, so its state is empty or outdated.
+    /// This node does not replicate, so its state is empty or outdated.
     pub(super) async fn require_data(&self) -> Result<(), Unavailable> {
         if self.catch_up().await {
             return Ok(());
         }
-        match self.status_of_leader().await {
+        match self.status_of_another().await {
             Some(status) if self.holds_no_data(&status) => Err(Unavailable::new(LinearizableReadError::LeftOut)),
+            // Other members have listed this node, so the cluster is bootstrapped.
+            None if self.driver.consensus.view().applied == 0 && self.directory.name(&self.driver.me).is_some() => {
+                Err(Unavailable::new(LinearizableReadError::LeftOut))
+            }
             _ => Ok(()),
         }
     }
 
-    /// Returns true if the cluster has a quorum, and this node is neither a voter nor a standby.
+    /// Returns true if the cluster is bootstrapped, and this node is neither a voter nor a standby.
     pub(super) fn holds_no_data(&self, status: &ClusterStatus) -> bool {
         let mine = status.nodes.iter().find(|node| node.id == self.driver.me);
-        status.cluster.state == QuorumState::Formed && mine.is_some_and(|node| !node.voter && !node.learner)
+        status.cluster.state != QuorumState::Forming && mine.is_some_and(|node| !node.voter && !node.learner)
     }
 }

@@ -2,7 +2,7 @@
 
 use revoada::core::error::ErrorKind;
 use revoada::core::roles::NodeState;
-use revoada::store::admin::{ClusterStatus, RoleRequest};
+use revoada::store::admin::{ClusterStatus, QuorumState, RoleRequest};
 
 use crate::support::{PATIENCE, TestCluster, until};
 
@@ -37,8 +37,8 @@ async fn a_change_that_is_waited_for_is_over_when_it_is_answered() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_replica_does_not_take_that_for_a_lost_quorum() {
-    let cluster = TestCluster::start_steady("cluster-3m-nw", 6).await;
+async fn a_node_without_a_replica_knows_if_the_cluster_has_a_quorum() {
+    let mut cluster = TestCluster::start_steady("cluster-3m-nw", 6).await;
     let has_standbys = |status: &ClusterStatus| {
         let standbys = status.nodes.iter().filter(|node| node.learner).count();
         (status.cluster.redundancy.voters_caught_up, standbys) == (3, 2)
@@ -87,6 +87,32 @@ async fn a_node_without_a_replica_does_not_take_that_for_a_lost_quorum() {
     let has_lag = |name: &str| metrics.contains(&format!("revoada_node_lag_entries{{node=\"{name}\""));
     assert!(has_lag(cluster.nodes[leader].name()) && !has_lag(name), "{metrics}");
     assert!(metrics.contains("revoada_redundancy_survives 1"), "{metrics}");
+
+    // The worker has replaced the drained node as a standby. The leader stays alive, without a quorum.
+    let followers = status.nodes.iter().filter(|node| node.voter && !node.leader);
+    let followers: Vec<usize> = followers.map(|node| cluster.index_of(&node.name)).collect();
+    cluster.apply_patiently(leader, "after-the-drain", "x").await;
+    for follower in followers {
+        cluster.nodes[follower].kill();
+    }
+    until(
+        "the drained node reports the lost quorum as a replica does",
+        PATIENCE,
+        async || {
+            let seen = cluster.status(drained).await.map_err(|error| error.to_string())?;
+            let own = cluster.status(leader).await.map_err(|error| error.to_string())?;
+            let is_lost = seen.cluster.state == QuorumState::NoQuorum && seen.cluster.revision == own.cluster.revision;
+            let has_no_leader = own.cluster.state == QuorumState::NoQuorum && own.nodes.iter().all(|node| !node.leader);
+            (is_lost && has_no_leader)
+                .then_some(())
+                .ok_or(format!("{seen:?} {own:?}"))
+        },
+    )
+    .await;
+    let refusal = cluster.nodes[drained].client().recover("a mistake").await.unwrap_err();
+    assert!(refusal.to_string().contains("has applied most"), "{refusal}");
+    let refusal = cluster.nodes[drained].client().history().await.unwrap_err();
+    assert!(refusal.to_string().contains("standby"), "{refusal}");
 }
 
 #[tokio::test]

@@ -427,7 +427,7 @@ pub async fn probe(candidates: &[CandidateNode]) -> Result<RespondingNode, Vec<(
     };
     let mut waiting = candidates.iter();
     let mut asked = FuturesUnordered::new();
-    let mut fallback: Option<RespondingNode> = None;
+    let mut fallback: Option<([bool; 4], RespondingNode)> = None;
     let mut failures = Vec::new();
     let mut deadline = Instant::now() + PROBE_LIMIT;
     let mut unanswered: Vec<String> = candidates.iter().map(|node| node.name.clone()).collect();
@@ -444,13 +444,11 @@ pub async fn probe(candidates: &[CandidateNode]) -> Result<RespondingNode, Vec<(
                     Ok(found) if is_best(&found.status, &name) => return Ok(found),
                     Ok(found) => {
                         deadline = deadline.min(Instant::now() + BETTER_LIMIT);
-                        let rank = |found: &RespondingNode| {
-                            let status = &found.status;
-                            (is_working(status), reaches_resources(status), knows_levels(status))
-                        };
-                        let better = |other: &RespondingNode| rank(&found) > rank(other);
-                        if fallback.as_ref().is_none_or(better) {
-                            fallback = Some(found);
+                        let status = &found.status;
+                        let has_data = replicates(status, &name);
+                        let rank = [is_working(status), reaches_resources(status), has_data, knows_levels(status)];
+                        if fallback.as_ref().is_none_or(|(best, _)| rank > *best) {
+                            fallback = Some((rank, found));
                         }
                     }
                     Err(error) => {
@@ -467,7 +465,7 @@ pub async fn probe(candidates: &[CandidateNode]) -> Result<RespondingNode, Vec<(
         }
     }
     match fallback {
-        Some(found) => Ok(found),
+        Some((_, found)) => Ok(found),
         None => {
             failures.extend(unanswered.into_iter().filter_map(|name| {
                 let endpoint = &candidates.iter().find(|node| node.name == name)?.endpoint;
