@@ -4,7 +4,7 @@ use revoada::core::error::ErrorKind;
 use revoada::core::roles::NodeState;
 use revoada::store::admin::{ClusterStatus, QuorumState, RoleRequest};
 
-use crate::support::{PATIENCE, TestCluster, until};
+use crate::support::{PATIENCE, Site, TestCluster, until};
 
 #[tokio::test]
 async fn a_change_that_is_waited_for_is_over_when_it_is_answered() {
@@ -145,4 +145,28 @@ async fn a_change_whose_shape_cannot_be_had_says_what_is_in_the_way() {
         .unwrap();
     assert!(granted.done && granted.already.is_some(), "{granted:?}");
     assert!(!granted.why.is_empty(), "{granted:?}");
+}
+
+#[tokio::test]
+async fn commands_on_a_drained_machine_name_the_nodes_that_serve_reads() {
+    let site = Site::new();
+    let first = site.first("lab");
+    let others = ["b", "c", "d"].map(|name| site.machine(name));
+    for machine in &others {
+        machine.does(&["join"], &first.token(&[]));
+    }
+    first.is_whole(&["node-1", "node-2", "node-3", "node-4"]).await;
+    let drained = &others[2];
+    drained.does(&["drain", "node-4", "--wait"], "");
+    let hint = "on a voter or a standby (node-1, node-2, node-3)";
+    until("a stale read warns", PATIENCE, async || {
+        let stderr = drained.run(&["list", "ConfigMap", "--stale"], "").stderr;
+        let stderr = String::from_utf8_lossy(&stderr).into_owned();
+        (stderr.contains("old data or none") && stderr.contains(hint))
+            .then_some(())
+            .ok_or(stderr)
+    })
+    .await;
+    let refusal = drained.refuses(&["list", "ConfigMap"], "");
+    assert!(refusal.contains(hint), "{refusal}");
 }

@@ -15,6 +15,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use revoada::client::{Client, ClientError, ClientOptions, Endpoint, EndpointError};
 use revoada_core::error::ErrorKind;
+use revoada_core::roles::MemberLiveness;
 use revoada_store::admin::{ClusterStatus, NodeStatus, QuorumState};
 use tokio::time::Instant;
 
@@ -41,7 +42,7 @@ const ATTEMPTS: usize = 4;
 const LAST_NODE_LIMIT: Duration = Duration::from_secs(1);
 /// Number of refusals of a credential after which no further node is asked. One node may not know a new user yet.
 const REFUSALS_MAX: usize = 3;
-/// The most nodes of a context whose errors are shown.
+/// The most nodes that an error names.
 const FAILURES_SHOWN_MAX: usize = 8;
 
 /// The folder of a cluster that `up` makes, unless the command line names another one.
@@ -396,9 +397,37 @@ impl CommandContext {
                 Err(error) if error.kind() == ErrorKind::Unavailable && !is_working(&status) => {
                     return Err(CliError::from(error).hint(WITHOUT_QUORUM));
                 }
+                Err(error) if is_refused_read(&error) && self.lacks_data(&client, &status) => {
+                    return Err(CliError::from(error).hint(replicas_hint(&status)));
+                }
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// Warns before a stale read on a node whose data is old or empty.
+    pub async fn warn_if_without_data(&self) -> Result<(), CliError> {
+        if self.out.is_json() {
+            return Ok(());
+        }
+        let RespondingNode { client, status } = self.find().await?;
+        if self.lacks_data(&client, &status) {
+            note(format!(
+                "warning: this node has old data or none\nhint: {}",
+                replicas_hint(&status)
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns true if the node of `client` is known to be neither a voter nor a standby, and Raft stores the resources.
+    fn lacks_data(&self, client: &Client, status: &ClusterStatus) -> bool {
+        let of_machine = || Some(self.machine_control().and(self.machine().ok())?.node().ok()??.name);
+        let endpoint = client.endpoint().to_string();
+        let mut candidates = self.candidates().into_iter().flatten();
+        let candidate = candidates.find(|one| self.endpoint.is_none() && one.endpoint.to_string() == endpoint);
+        let name = of_machine().or(candidate.map(|one| one.name)).unwrap_or(endpoint);
+        status.backend.is_none() && status.cluster.state != QuorumState::Forming && !replicates(status, &name)
     }
 }
 
@@ -513,6 +542,22 @@ fn is_working(status: &ClusterStatus) -> bool {
 fn replicates(status: &ClusterStatus, name: &str) -> bool {
     let node = status.nodes.iter().find(|node| is_candidate(node, name));
     node.is_none_or(|node| node.voter || node.learner)
+}
+
+/// Returns true if a node refers a read to the voters and standbys. That refusal has no kind of its own.
+fn is_refused_read(error: &ClientError) -> bool {
+    error.kind() == ErrorKind::Unavailable && on_one_line(error).contains("standby")
+}
+
+/// Names the nodes that are up and serve reads.
+fn replicas_hint(status: &ClusterStatus) -> String {
+    let serves = |node: &&NodeStatus| (node.voter || node.learner) && node.membership != MemberLiveness::Dead;
+    let names = status.nodes.iter().filter(serves).take(FAILURES_SHOWN_MAX);
+    let names: Vec<&str> = names.map(|node| node.name.as_str()).collect();
+    format!(
+        "run the command on a voter or a standby ({}), or after `revoada login`",
+        names.join(", ")
+    )
 }
 
 /// Returns true if the node that answered reaches the resources. If another system stores them, not every node may: of

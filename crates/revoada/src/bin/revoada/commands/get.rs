@@ -58,6 +58,9 @@ pub async fn run(context: &CommandContext, arguments: GetArguments) -> CommandOu
         stale,
     } = arguments;
     let named = kind.name(name.as_ref())?;
+    if stale {
+        context.warn_if_without_data().await?;
+    }
     // Resources may have a kind of that name, too.
     let is_declaration =
         declare::is_meant(&kind.typed) && (named.is_none() || !kind.resolve(context, revision, stale).await?.is_there);

@@ -70,6 +70,9 @@ pub async fn run(context: &CommandContext, arguments: ListArguments) -> CommandO
         return Err(CliError::invalid(message).hint("`revoada get KIND/NAME` reads one"));
     }
     target::check(&kind.typed, namespaces.namespace.as_deref(), None)?;
+    if stale {
+        context.warn_if_without_data().await?;
+    }
     // Jobs have no labels, no older revisions and no stale reads.
     let has_jobs =
         selector.is_none() && revision.is_none() && !stale && documents::is_meant(context, &kind.typed).await?;

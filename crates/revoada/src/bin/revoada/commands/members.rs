@@ -3,7 +3,7 @@
 use revoada::client::Members;
 use revoada_store::admin::{ClusterStatus, NodeStatus};
 
-use super::status::{address, bytes, membership_cell, raft, role_cell, state_cell, untrusted_nodes};
+use super::status::{address, bytes, lag_cell, membership_cell, raft, role_cell, state_cell, untrusted_nodes};
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::TextTable;
@@ -53,7 +53,7 @@ fn positions(nodes: &[NodeStatus], colour: bool) -> String {
             membership_cell(node.membership),
             raft(node).into(),
             node.applied.to_string().into(),
-            node.lag.to_string().into(),
+            lag_cell(node),
         ]);
     }
     table.render(colour)

@@ -242,6 +242,14 @@ fn headline(status: &ClusterStatus, colour: bool) -> String {
     )
 }
 
+/// Renders the number of entries that a node lacks; a dash for one that does not replicate.
+pub fn lag_cell(node: &NodeStatus) -> TableCell {
+    match node.voter || node.learner {
+        true => node.lag.to_string().into(),
+        false => "-".into(),
+    }
+}
+
 /// The nodes; `members` has their addresses and processes.
 fn nodes(nodes: &[NodeStatus]) -> TextTable {
     let mut table = TextTable::new(&["NAME", "ROLE", "STATE", "ALIVE", "RAFT", "LAG", "UP", "VERSION"]);
@@ -252,12 +260,7 @@ fn nodes(nodes: &[NodeStatus]) -> TextTable {
             state_cell(node.state),
             membership_cell(node.membership),
             raft(node).into(),
-            match node.voter || node.learner {
-                true => node.lag.to_string(),
-                // It holds no data.
-                false => "-".to_owned(),
-            }
-            .into(),
+            lag_cell(node),
             node.uptime_ms.map_or_else(|| "-".to_owned(), duration).into(),
             match node.version.as_str() {
                 "" => "-".into(),
