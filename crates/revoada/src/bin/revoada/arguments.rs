@@ -200,8 +200,8 @@ Examples:
     /// Makes a voter a worker
     #[command(after_help = commands::role_request::help("revoada demote node-1 --wait"))]
     Demote(commands::role_request::OfNode),
-    /// Evicts a node's Pods, and keeps the node out of the voters
-    #[command(after_help = commands::role_request::help("revoada drain node-1 --wait       before its server is rebooted"))]
+    /// Moves work off a node, and keeps the node out of the voters
+    #[command(after_help = commands::role_request::drain_help())]
     Drain(commands::role_request::DrainArguments),
     /// Quarantines a node: it gets no new Pods, and does not vote
     #[command(after_help = commands::role_request::help("revoada quarantine node-1 --wait"))]

@@ -48,7 +48,7 @@ pub async fn run_task(site: &Site, first: &Machine) -> String {
           }
           config {
             command = "/bin/sh"
-            args    = ["-c", "echo $$ > PID; exec sleep 120"]
+            args    = ["-c", "echo $$ > PID; trap 'sleep 1; exit' INT TERM; sleep 120 & wait"]
           }
         }
       }
@@ -112,4 +112,14 @@ async fn machines_of_one_token_only_run_work_until_they_are_trusted_and_are_remo
     })
     .await;
     assert!(first.sees(&["node-1"]).await.untrusted.is_empty());
+}
+
+#[tokio::test]
+async fn a_drain_that_is_waited_for_returns_after_the_tasks_have_ended() {
+    let site = Site::new();
+    let (first, other) = (first(&site), site.machine("b"));
+    other.does(&["join"], &first.token(&["--uses", "2", "--name", "rack4-{}"]));
+    let task = run_task(&site, &first).await;
+    assert_eq!(first.does(&["drain", "rack4-1", "--wait"], ""), "rack4-1 is drained\n");
+    assert!(!is_alive(&task));
 }

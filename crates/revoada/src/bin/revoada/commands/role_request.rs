@@ -10,6 +10,7 @@ use revoada::node::PodsLeft;
 use revoada_core::error::ErrorKind;
 use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
 
+use super::job::drain::{note_allocations, wait_until_empty};
 use super::last_copies;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -60,6 +61,15 @@ are refused (exit code 6)."
     )
 }
 
+/// Returns the help below the options of `drain`.
+pub fn drain_help() -> String {
+    help("revoada drain node-1 --wait       before its server is rebooted")
+        + "
+
+Pods are evicted first. Allocations of jobs move afterwards, and are stopped if
+they are still there after an hour; --wait waits for them too."
+}
+
 /// Time limit for the removal of a node whose successor has to catch up.
 const REMOVED_WITHIN: Duration = Duration::from_secs(30);
 /// Time after which a command says what it waits for.
@@ -71,7 +81,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// Longest outage of the cluster's Kubernetes that a drain waits for: more than a new leader and new API servers take.
 const AWAY_MAX: Duration = Duration::from_secs(30);
 
-/// Evicts a node's Pods, and keeps the node out of the voters
+/// Moves work off a node, and keeps the node out of the voters
 #[derive(Debug, Args)]
 pub struct DrainArguments {
     #[command(flatten)]
@@ -81,7 +91,7 @@ pub struct DrainArguments {
     keep_pods: bool,
 }
 
-/// Drains a node, after its Pods have left it.
+/// Drains a node, after its Pods have left it. The scheduler moves its allocations afterwards.
 pub async fn drain(context: &CommandContext, DrainArguments { of, keep_pods }: &DrainArguments) -> CommandOutcome {
     if !keep_pods {
         // A request that will be refused is refused before anything changes.
@@ -89,7 +99,16 @@ pub async fn drain(context: &CommandContext, DrainArguments { of, keep_pods }: &
         context.call(asked).await.map_err(with_name_hint)?;
         empty(context, &of.node).await?;
     }
-    run(context, RoleRequest::Drain, of).await
+    let granted = send(context, RoleRequest::Drain, of).await?;
+    if of.wait {
+        wait_until_empty(context, &granted.node).await?;
+    } else if !context.out.is_json() {
+        note_allocations(context, &granted.node).await;
+    }
+    context
+        .out
+        .value(&granted, || outcome_text(RoleRequest::Drain, &granted))?;
+    Ok(CommandExit::Done)
 }
 
 /// Evicts the Pods of a node, and returns when only those are left that belong to it, however long disruption budgets
@@ -207,8 +226,14 @@ async fn warn_of_consequences(context: &CommandContext, voters_before: u64) {
     }
 }
 
-pub async fn run(context: &CommandContext, wish: RoleRequest, of: &OfNode) -> CommandOutcome {
-    let mut asked = pin!(context.call(async |client| client.request_role(&of.node, wish, of.wait).await));
+pub async fn run(context: &CommandContext, request: RoleRequest, of: &OfNode) -> CommandOutcome {
+    let granted = send(context, request, of).await?;
+    context.out.value(&granted, || outcome_text(request, &granted))?;
+    Ok(CommandExit::Done)
+}
+
+async fn send(context: &CommandContext, request: RoleRequest, of: &OfNode) -> Result<GrantedRoleRequest, CliError> {
+    let mut asked = pin!(context.call(async |client| client.request_role(&of.node, request, of.wait).await));
     let granted = match tokio::time::timeout(SILENT_MAX, &mut asked).await {
         Ok(granted) => granted,
         Err(_) => {
@@ -222,8 +247,7 @@ pub async fn run(context: &CommandContext, wish: RoleRequest, of: &OfNode) -> Co
     for why in &granted.why {
         note(format!("the cluster does not have its declared topology: {why}"));
     }
-    context.out.value(&granted, || outcome_text(wish, &granted))?;
-    Ok(CommandExit::Done)
+    Ok(granted)
 }
 
 /// Adds the way to the right name, if the cluster has no such node.
@@ -236,7 +260,7 @@ pub fn with_name_hint(error: CliError) -> CliError {
 
 /// Describes the result of a request. The block is the first one of the change, and may concern the node that takes
 /// over. A request without a block so far is recorded in the log.
-fn outcome_text(wish: RoleRequest, granted: &GrantedRoleRequest) -> String {
+fn outcome_text(request: RoleRequest, granted: &GrantedRoleRequest) -> String {
     if let Some(already) = &granted.already {
         return format!("{already}\n");
     }
@@ -244,7 +268,7 @@ fn outcome_text(wish: RoleRequest, granted: &GrantedRoleRequest) -> String {
     let block = granted.index.map_or_else(String::new, |index| {
         format!(" (starting with block {index} of the chain)")
     });
-    format!("{} {verb} {}{block}\n", granted.node, wish.participle())
+    format!("{} {verb} {}{block}\n", granted.node, request.participle())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 pub mod api;
 pub mod documents;
+pub mod drain;
 pub mod environment;
 pub mod exec;
 pub mod input;
