@@ -159,7 +159,7 @@ pub(crate) async fn watch<R: Runtime>(
         transport.review();
         untrusted.follow(&consensus.read(|state| state.untrusted().clone()));
         if wait_until::<R, _>(&mut applied, |applied| {
-            (applied.blocks, applied.untrusted) != (seen.blocks, seen.untrusted)
+            (applied.blocks, applied.untrusted, applied.declared) != (seen.blocks, seen.untrusted, seen.declared)
         })
         .await
         .is_none()

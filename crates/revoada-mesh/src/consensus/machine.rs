@@ -34,6 +34,8 @@ pub struct AppliedProgress {
     pub blocks: u64,
     /// Number of changes of the untrusted nodes.
     pub untrusted: u64,
+    /// Index of the entry that last changed the declaration; 0 if none did.
+    pub declared: u64,
 }
 
 /// The applied state and its position in the log, shared by the state machine and its readers.
@@ -133,6 +135,7 @@ fn applied(position: &AppliedState) -> AppliedProgress {
         revision: position.state.keyspace().revision(),
         blocks: position.state.chain().len(),
         untrusted: position.state.untrusted().changes(),
+        declared: position.state.declared().map_or(0, |declared| declared.index),
     }
 }
 

@@ -110,9 +110,13 @@ impl UntrustedNode {
         loop {
             turn = turn.wrapping_add(1);
             let request = match self.last_contact() {
-                Ok(_) => StandingRequest::Wait {
-                    blocks: self.known.read().directory.blocks,
-                },
+                Ok(_) => {
+                    let directory = &self.known.read().directory;
+                    StandingRequest::Wait {
+                        blocks: directory.blocks,
+                        declared: Some(directory.declared.as_ref().map_or(0, |declared| declared.index)),
+                    }
+                }
                 Err(_) => StandingRequest::Look,
             };
             match self.ask_members(transport, request, turn).await {

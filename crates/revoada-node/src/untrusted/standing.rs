@@ -27,8 +27,13 @@ use crate::joining::directory::MemberDirectory;
 pub(super) enum StandingRequest {
     /// Answer at once.
     Look,
-    /// Answer when the chain has another number of blocks, or the standing of the node has changed.
-    Wait { blocks: u64 },
+    /// Answer when the chain has another number of blocks, or the declaration or the standing of the node has changed.
+    Wait {
+        blocks: u64,
+        /// Index of the entry with the node's declaration; 0 for that of the cluster file. Older versions send none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        declared: Option<u64>,
+    },
     /// Remove the node.
     Leave,
 }
@@ -105,8 +110,8 @@ pub(crate) async fn answer_standing<R: Runtime>(driver: &Driver<R>, node: NodeId
             Ok(_) => StandingAnswer::Removed,
             Err(refusal) => StandingAnswer::Later(refusal.why),
         },
-        StandingRequest::Wait { blocks } if is_untrusted => {
-            wait_for_change(driver, node, blocks).await;
+        StandingRequest::Wait { blocks, declared } if is_untrusted => {
+            wait_for_change(driver, node, blocks, declared).await;
             standing(driver, node)
         }
         _ => standing(driver, node),
@@ -116,13 +121,18 @@ pub(crate) async fn answer_standing<R: Runtime>(driver: &Driver<R>, node: NodeId
 }
 
 /// Waits for a limited time. A node waits once at a time, so that it holds one connection.
-async fn wait_for_change<R: Runtime>(driver: &Driver<R>, node: NodeId, blocks: u64) {
+async fn wait_for_change<R: Runtime>(driver: &Driver<R>, node: NodeId, blocks: u64, declared: Option<u64>) {
     let peers = &*driver.untrusted;
     if !peers.waiting.lock().insert(node) {
         return;
     }
     let _place = WaitingPlace(peers, node);
-    let is_same = |state: &ReplicatedState| state.chain().len() == blocks && state.untrusted().get(&node).is_some();
+    let is_same = |state: &ReplicatedState| {
+        let newest = state.declared().map_or(0, |declared| declared.index);
+        state.chain().len() == blocks
+            && declared.is_none_or(|known| known >= newest)
+            && state.untrusted().get(&node).is_some()
+    };
     let changed = async {
         loop {
             let notified = peers.changed.notified();
@@ -176,7 +186,10 @@ mod tests {
         };
         let requests = [
             StandingRequest::Look,
-            StandingRequest::Wait { blocks: 1 },
+            StandingRequest::Wait {
+                blocks: 1,
+                declared: None,
+            },
             StandingRequest::Leave,
         ];
         let answers = [
@@ -185,6 +198,14 @@ mod tests {
             StandingAnswer::Removed,
             StandingAnswer::Later("why".to_owned()),
         ];
+        let waiting = StandingRequest::Wait {
+            blocks: 1,
+            declared: Some(2),
+        };
+        assert_eq!(
+            serde_json::to_string(&waiting).unwrap(),
+            r#"{"wait":{"blocks":1,"declared":2}}"#
+        );
         compare_pinned("untrusted.txt", |file| {
             file.case(
                 "requests and answers",

@@ -331,13 +331,22 @@ async fn the_commands_of_up_control_a_node_that_has_switched() {
 
 #[tokio::test]
 #[ignore = "needs minisign"]
-async fn an_untrusted_node_follows_and_its_task_runs_on() {
+async fn an_untrusted_node_accepts_a_new_release_key_follows_and_its_task_runs_on() {
     let (desk, site) = (ReleaseDesk::new(), Site::new());
     let mut draft = prescribed_for("cluster-3m-nw", 4).unwrap();
     let region = "global".to_owned();
     draft.face = FabricFace::new(FaceSpec::Nomad { region });
     let (first, other) = (site.machine("a"), site.machine("b"));
-    first.does(&["init", "--declaration", &desk.declaration(draft)], "");
+    let mut without_key = draft.clone();
+    unhurried(&mut without_key);
+    let without_key = ClusterDeclaration::prove(without_key).unwrap();
+    fs::write(desk.path("first.yaml"), without_key.render(DeclarationFormat::Yaml)).unwrap();
+    first.does(&["init", "--declaration", &desk.path("first.yaml")], "");
+    // While one member restarts with the key, the untrusted node waits at another.
+    for name in ["c", "d"] {
+        site.machine(name).does(&["join"], &first.token(&[]));
+    }
+    first.is_whole(&["node-1", "node-2", "node-3"]).await;
     other.does(
         &["join"],
         &first.token(&["--uses", "2", "--from", "127.0.0.0/8", "--name", "rack4-{}"]),
@@ -345,8 +354,19 @@ async fn an_untrusted_node_follows_and_its_task_runs_on() {
     let task = crate::jobs::untrusted::run_task(&site, &first).await;
 
     let new = desk.release("new", ":");
+    first.does(&["apply", "-f", &desk.declaration(draft), "--yes"], "");
+    let public = fs::read_to_string(desk.path("public")).unwrap();
+    let before_its_timeout = revoada::core::limits::STANDING_WAIT / 2;
+    until("the untrusted node has the key", before_its_timeout, async || {
+        let stored = fs::read_to_string(other.folder.join("untrusted.json")).unwrap();
+        stored
+            .contains(public.lines().nth(1).unwrap())
+            .then_some(())
+            .ok_or(stored)
+    })
+    .await;
     let reported = first.does(&["upgrade", "--to", &new, "--trial", "1s"], "");
-    assert!(reported.contains("runs on 2 of 2 nodes"), "{reported}");
+    assert!(reported.contains("runs on 4 of 4 nodes"), "{reported}");
     assert!(runs(&first.folder, &new) && runs(&other.folder, &new));
     assert!(crate::jobs::rig::is_alive(&task));
     other.does(&["leave", "--yes"], "");
