@@ -38,7 +38,10 @@ pub use faces::{ApiContext, EtcdApiContext, NodeApis, NodeRouters, UpgradeFinish
 pub use listen::{
     ETCD_PATH, EtcdListen, EtcdListenAddress, EtcdRequestHandler, EtcdServes, ListenError, PeerCertificate,
 };
-pub use node::{ClusterNode, NodeOptions, NodeOutcome, REMOVED_FILE, RunningNode, START_LOG_TARGET, is_node_entry};
+pub use node::{
+    ClusterNode, NodeOptions, NodeOutcome, REMOVED_FILE, RunningNode, START_LOG_TARGET, declare_planned_start,
+    is_node_entry,
+};
 pub use page::PageContext;
 #[cfg(feature = "kubernetes")]
 pub use revoada_kubernetes::{

@@ -13,6 +13,7 @@ mod untrusted;
 use futures::future::BoxFuture;
 use std::fs;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 use revoada_core::topology::TopologyStrategy;
@@ -62,6 +63,18 @@ pub struct NodeOptions {
     pub store: Option<Arc<dyn StoreBackend>>,
     /// Settings of a node that is a member in the sense of etcd.
     pub as_member: Option<EtcdMemberSettings>,
+}
+
+static IS_PLANNED_START: AtomicBool = AtomicBool::new(false);
+
+/// Declares that a rollout has started this process, so that the downtime before it does not count as flapping.
+#[doc(hidden)]
+pub fn declare_planned_start() {
+    IS_PLANNED_START.store(true, Ordering::Relaxed);
+}
+
+fn is_planned_start() -> bool {
+    IS_PLANNED_START.load(Ordering::Relaxed)
 }
 
 /// Outcome of running a node.

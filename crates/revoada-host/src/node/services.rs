@@ -269,6 +269,7 @@ impl NodeServices {
         // With the addresses that it remembers, it may know better than with its seeds alone.
         addresses::look(&addresses, &member);
 
+        let is_planned = *reason == NodeStartReason::Redeclared || super::is_planned_start();
         let facts = NodeFacts {
             name: config.name.clone(),
             version: VERSION.to_owned(),
@@ -277,7 +278,8 @@ impl NodeServices {
             started_ms,
             zone: config.zone.clone().unwrap_or_default(),
             rack: config.rack.clone().unwrap_or_default(),
-            by_operator: config.operator || *reason == NodeStartReason::Redeclared,
+            by_operator: config.operator || is_planned,
+            restarted_itself: is_planned && !config.operator,
             etcd_url: config.etcd.as_ref().map(EtcdApiConfig::url).unwrap_or_default(),
             https: config.https_address(),
             address: Some(member.address().announced()),

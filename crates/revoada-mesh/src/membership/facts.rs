@@ -51,8 +51,11 @@ pub struct NodeFacts {
     pub zone: String,
     /// Its rack, or empty.
     pub rack: String,
-    /// An operator started this process (`up`, `start`), so the failure before it does not count.
+    /// An operator caused this start (`up`, `start`, a rollout, a changed declaration), so the failure before it does not
+    /// count.
     pub by_operator: bool,
+    /// The node has restarted itself for a rollout or a changed declaration, and is not one of `up`.
+    pub restarted_itself: bool,
     /// The node reports that it leads in its term.
     pub leads: bool,
     /// The URL of its etcd API, or empty.
@@ -112,6 +115,9 @@ impl NodeFacts {
             pairs.push(("trying".to_owned(), self.is_trying.to_string()));
             pairs.push(("refused".to_owned(), self.refused.clone()));
         }
+        if self.restarted_itself {
+            pairs.push(("restarted".to_owned(), true.to_string()));
+        }
         if let Some(https) = self.https {
             pairs.push(("https".to_owned(), https.to_string()));
         }
@@ -142,6 +148,7 @@ impl NodeFacts {
                 "zone" => facts.zone = value.to_owned(),
                 "rack" => facts.rack = value.to_owned(),
                 "operator" => facts.by_operator = value.parse().unwrap_or_default(),
+                "restarted" => facts.restarted_itself = value.parse().unwrap_or_default(),
                 "leads" => facts.leads = value.parse().unwrap_or_default(),
                 "etcd" => facts.etcd_url = value.to_owned(),
                 "https" => facts.https = value.parse().ok(),
@@ -199,6 +206,7 @@ mod tests {
             zone: "a".to_owned(),
             rack: String::new(),
             by_operator: true,
+            restarted_itself: true,
             leads: true,
             etcd_url: "http://127.0.0.1:2379".to_owned(),
             https: "0.0.0.0:7200".parse().ok(),

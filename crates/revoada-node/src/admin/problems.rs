@@ -33,7 +33,7 @@ pub(super) fn outage(
 ) -> NodeOutage {
     let disk_free = facts.and_then(|facts| facts.disk_free_bytes);
     // `revoada up` and `revoada start` configure the nodes that they start in this way.
-    let remedy = match facts.is_some_and(|facts| facts.by_operator) {
+    let remedy = match facts.is_some_and(|facts| facts.by_operator && !facts.restarted_itself) {
         true => format!("`revoada start {name}` starts it"),
         false if disk_free.is_some_and(|free| free < limits::DISK_FREE_BYTES_MIN) => {
             "its disk was almost full: free space there, and start its machine if the node does not return by itself".to_owned()

@@ -9,6 +9,7 @@ use std::process::{Command, Output};
 use revoada::core::declaration::{
     ClusterDeclaration, DeclarationFormat, DraftDeclaration, FabricFace, FaceSpec, prescribed_for,
 };
+use revoada::store::admin::ClusterStatus;
 use serde_json::{Value, json};
 
 use super::unhurried;
@@ -154,6 +155,13 @@ async fn a_signed_program_reaches_all_nodes_under_load_and_is_rolled_back() {
     .await;
 
     cluster.nodes[late].stop().await;
+    let name = cluster.nodes[late].name();
+    let outage = |status: &ClusterStatus| status.nodes.iter().find(|node| node.name == name)?.down.clone();
+    let (_, status) = cluster
+        .seen("the node is down", PATIENCE, |status| outage(status).is_some())
+        .await;
+    let remedy = outage(&status).unwrap().remedy;
+    assert!(!remedy.contains("revoada start"), "`up` has not started it: {remedy}");
     cluster.nodes[late].start();
     cluster.settled().await;
     assert_eq!(running(&cluster, &new), [true; 5], "a restart keeps the program");

@@ -105,8 +105,10 @@ pub async fn run(context: &CommandContext, arguments: &NodeArguments) -> Command
     }
 }
 
-async fn serve(mut config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcome {
-    config.operator |= launcher.is_child();
+async fn serve(config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcome {
+    if launcher.is_child() {
+        node::declare_planned_start();
+    }
     if failpoints::ENABLED
         && let Some(file) = std::env::var_os(FAILPOINTS)
     {
