@@ -116,7 +116,7 @@ impl ProgramPreparation {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .map_err(explain_denial)?;
+            .map_err(explain_spawn_error)?;
         let (stdout, stderr) = (beginning(child.stdout.take()), beginning(child.stderr.take()));
         let (stdout, stderr, status) = tokio::try_join!(stdout, stderr, child.wait())?;
         if !status.success() {
@@ -178,12 +178,15 @@ const fn processor_name(machine: u16) -> &'static str {
     }
 }
 
-/// Names the usual reason why the kernel does not start a file that is executable.
-fn explain_denial(error: io::Error) -> io::Error {
+/// Names the usual reasons why the kernel does not start a file that is executable.
+fn explain_spawn_error(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::PermissionDenied => io::Error::other(format!(
             "{error}: the node's folder must not be mounted noexec, or be in NoExecPaths= of its systemd unit"
         )),
+        _ if error.raw_os_error() == Some(rustix::io::Errno::NOEXEC.raw_os_error()) => {
+            io::Error::other(format!("{error}: pass the program itself, not an archive or a package"))
+        }
         _ => error,
     }
 }
@@ -238,7 +241,7 @@ mod tests {
 
     #[test]
     fn a_program_that_may_not_start_is_explained() {
-        let explained = |kind: io::ErrorKind| explain_denial(kind.into()).to_string();
+        let explained = |kind: io::ErrorKind| explain_spawn_error(kind.into()).to_string();
         assert!(explained(io::ErrorKind::PermissionDenied).contains("noexec"));
         assert!(!explained(io::ErrorKind::NotFound).contains("noexec"));
     }

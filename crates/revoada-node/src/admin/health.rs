@@ -8,6 +8,7 @@ use revoada_core::declaration::BackendKind;
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::runtime::Runtime;
+use revoada_store::admin::untrusted::UntrustedNodeStatus;
 use revoada_store::admin::{ClusterStatus, ClusterSummary, HealthReport, NodeProblem, NodeStatus, QuorumState};
 use revoada_store::{BackendHealth, HealthCheck, KeyspaceRoom};
 
@@ -64,11 +65,13 @@ impl<R: Runtime> NodeAdmin<R> {
         let backend = self.backend_health(&status).await;
         let ClusterStatus {
             nodes,
+            untrusted,
             cluster,
             warnings,
             ..
         } = status;
         let mut checks = vec![quorum_state(&cluster), redundancy(&cluster), liveness(&nodes)];
+        checks.extend(untrusted_liveness(&untrusted));
         checks.extend(nodes.iter().flat_map(problems));
         checks.extend(nodes.iter().filter_map(declaration));
         if warnings.iter().all(|warning| warning.name != CLOCKS) {
@@ -202,6 +205,25 @@ fn liveness(nodes: &[NodeStatus]) -> HealthCheck {
             missing => missing.join("; "),
         },
     }
+}
+
+/// Counts the untrusted nodes that are up; none if there are none. The check never fails: the cluster does not depend on
+/// these nodes, and their owners may switch them off.
+fn untrusted_liveness(nodes: &[UntrustedNodeStatus]) -> Option<HealthCheck> {
+    let count = |membership| nodes.iter().filter(|node| node.membership == membership).count();
+    let unknown = match count(MemberLiveness::Suspect) {
+        0 => String::new(),
+        unknown => format!("; the state of {unknown} is unknown"),
+    };
+    (!nodes.is_empty()).then(|| HealthCheck {
+        name: "untrusted".to_owned(),
+        ok: true,
+        detail: format!(
+            "{} of {} untrusted nodes are up{unknown}",
+            count(MemberLiveness::Alive),
+            nodes.len()
+        ),
+    })
 }
 
 /// Returns a failed check for each problem of a node.

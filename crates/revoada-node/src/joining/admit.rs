@@ -175,6 +175,14 @@ pub(crate) async fn permit<R: Runtime>(
         let why = "only a token for untrusted nodes has ranges of addresses: pass --uses as well";
         return Err(LeaderRefusal::new(ErrorKind::Invalid, why));
     }
+    let is_untrusted = |name: &&str| {
+        let has_name = |state: &ReplicatedState| state.untrusted().nodes().any(|node| node.name == *name);
+        driver.consensus.read(has_name)
+    };
+    if let Some(name) = request.replace.as_deref().filter(is_untrusted) {
+        let why = format!("{name} is untrusted, so no token replaces it: run `revoada remove {name}`, and join again");
+        return Err(LeaderRefusal::new(ErrorKind::NotFound, why));
+    }
     let replaced = request.replace.as_deref().map(|node| find(&roles, node)).transpose()?;
     if let Some(record) = replaced {
         refuse_living(driver, record)?;

@@ -225,6 +225,11 @@ impl CommandContext {
         MachineFolders::of(Some(&*self.dir).filter(|dir| *dir != Path::new(DEFAULT_DIR)))
     }
 
+    /// Returns true if commands talk to the node of this machine, and that is an untrusted one.
+    pub fn is_untrusted_machine(&self) -> bool {
+        self.machine_control().is_some() && self.machine().is_ok_and(|machine| machine.untrusted().exists())
+    }
+
     /// The control socket of this machine's node, if there is one and DIR has no cluster of `up`.
     fn machine_control(&self) -> Option<PathBuf> {
         let folder = self.folder().ok()?;

@@ -351,6 +351,19 @@ pub mod tests {
     use super::*;
     use crate::output::assert_fits;
 
+    /// An untrusted node that is up.
+    pub fn untrusted(name: &str, version: &str) -> UntrustedNodeStatus {
+        UntrustedNodeStatus {
+            name: name.to_owned(),
+            id: revoada_core::NodeId::from_bytes([9; 32]),
+            state: NodeState::Active,
+            membership: MemberLiveness::Alive,
+            address: ([127, 0, 0, 1], 7109).into(),
+            version: version.to_owned(),
+            token: "0a0b0c0d".to_owned(),
+        }
+    }
+
     /// A cluster of three with a leader, one of them dead.
     pub fn example() -> ClusterStatus {
         let node = |number: u8| NodeStatus {

@@ -44,8 +44,13 @@ pub struct UiArguments {
 }
 
 pub async fn run(context: &CommandContext, arguments: UiArguments) -> CommandOutcome {
-    let nodes = context.find().await?.status.nodes;
+    let status = context.find().await?.status;
     let wanted = arguments.node.as_deref();
+    if let Some(name) = wanted.filter(|name| status.untrusted.iter().any(|node| node.name == *name)) {
+        let error = CliError::new(ErrorKind::NotFound, format!("{name} is untrusted, and serves no page"));
+        return Err(error.hint("leave out --node: the page of every other node shows it"));
+    }
+    let nodes = status.nodes;
     if let Some(name) = wanted.filter(|name| nodes.iter().all(|node| node.name != *name)) {
         let error = CliError::new(ErrorKind::NotFound, format!("no node is called {name:?}"));
         return Err(error.hint("`revoada status` lists the nodes"));

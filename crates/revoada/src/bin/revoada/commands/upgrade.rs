@@ -24,9 +24,11 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
     after_help = "\
 With --to, each node verifies that a key in strategy.content.releaseKeys has
 signed the program. One node tries it; the others follow after it has served for
-a minute. If a trusted node fails, all go back; untrusted ones follow last. Or
-restart one node at a time with the new version yourself. Until the
-upgrade is finished, every node can go back.
+a minute. If a trusted node fails, all roll back, and the exit code is 1.
+Untrusted nodes follow last; their failures are only printed.
+
+Or restart one node at a time with the new version yourself. Every node can roll
+back until `finish` raises the feature level; not every version has a new one.
 
 Examples:
   minisign -S -m revoada-new        writes revoada-new.minisig
@@ -122,7 +124,7 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
     if upgrade.is_some_and(|upgrade| upgrade.waits_for.is_empty()) {
         context.confirm(&consequences(&status), yes).await?;
     }
-    let finished = client.finish_upgrade().await?;
+    let finished = context.call(async |client| client.finish_upgrade().await).await?;
     let level = finished.level;
     context.out.value(&finished, || match finished.changed {
         true => format!("the upgrade is finished: the cluster has feature level {level}\n"),

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use revoada::client::Client;
 use revoada::node::config::NodeConfig;
+use revoada::node::rollout::version_order;
 use revoada_core::FeatureLevel;
 use revoada_core::declaration::{self, DeclarationFormat};
 use revoada_core::error::ErrorChain;
@@ -30,9 +31,15 @@ struct UpgradeReadiness {
     checks: Vec<HealthCheck>,
     /// Consequences for clients, and things that nothing has checked.
     warnings: Vec<String>,
+    /// The last line for people.
+    #[serde(skip)]
+    verdict: String,
 }
 
 pub async fn run(context: &CommandContext) -> CommandOutcome {
+    if context.is_untrusted_machine() {
+        return check_untrusted(context);
+    }
     let RespondingNode { client, status } = context.find().await?;
     let mut checks = vec![feature_level(&status), former_upgrade(&status)];
     // A degraded cluster or a full disk counts more while nodes restart.
@@ -48,13 +55,46 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
     Ok(CommandExit::of_answer(readiness.ready))
 }
 
+/// Checks only the configuration: an untrusted node may not ask the cluster.
+fn check_untrusted(context: &CommandContext) -> CommandOutcome {
+    let checks = vec![configuration(&configurations(context)?)];
+    let readiness = UpgradeReadiness {
+        version: VERSION,
+        upgraded: false,
+        ready: checks.iter().all(|check| check.ok),
+        checks,
+        warnings: vec!["this node is untrusted, so only its configuration was checked".to_owned()],
+        verdict: String::new(),
+    };
+    let colour = context.out.colour();
+    context.out.value(&readiness, || readiness.render(colour))?;
+    Ok(CommandExit::of_answer(readiness.ready))
+}
+
 impl UpgradeReadiness {
     fn of(status: &ClusterStatus, checks: Vec<HealthCheck>, files: &[NodeConfiguration]) -> Self {
-        let upgraded = status.nodes.iter().all(|node| node.version == VERSION);
+        let trusted = || status.nodes.iter().map(|node| node.version.as_str());
+        let mut untrusted = status.untrusted.iter().map(|node| node.version.as_str());
+        let has_trusted = trusted().all(|version| version == VERSION);
+        let upgraded = has_trusted && untrusted.all(|version| version_order(version) >= version_order(VERSION));
+        let ready = checks.iter().all(|check| check.ok);
+        let newer = trusted().find(|version| version_order(version) > version_order(VERSION));
+        let verdict = match (newer, upgraded, ready) {
+            (Some(newer), ..) => format!("nodes run {newer}, which is newer than this program, {VERSION}\n"),
+            (_, true, _) => format!("every node already runs {VERSION}\n"),
+            _ if has_trusted => {
+                format!("every trusted node already runs {VERSION}: `revoada upgrade status` shows the others\n")
+            }
+            (.., true) => {
+                format!("the cluster can be upgraded to {VERSION}: `revoada upgrade status` shows the first node\n")
+            }
+            (.., false) => format!("solve this before you upgrade to {VERSION}\n"),
+        };
         Self {
             version: VERSION,
             upgraded,
-            ready: checks.iter().all(|check| check.ok),
+            ready,
+            verdict,
             warnings: if upgraded {
                 Vec::new()
             } else {
@@ -69,13 +109,7 @@ impl UpgradeReadiness {
         for warning in &self.warnings {
             text.push_str(&format!("warning: {warning}\n"));
         }
-        text + &match (self.upgraded, self.ready) {
-            (true, _) => format!("every node already runs {VERSION}\n"),
-            (false, true) => {
-                format!("the cluster can be upgraded to {VERSION}: `revoada upgrade status` shows the first node\n")
-            }
-            (false, false) => format!("solve this before you upgrade to {VERSION}\n"),
-        }
+        text + &self.verdict
     }
 }
 
@@ -88,7 +122,7 @@ fn warnings(status: &ClusterStatus, checks: &[HealthCheck], files: &[NodeConfigu
         warnings.push("no backup was checked: make one with `revoada backup`".to_owned());
     }
     let is_read = |name: &String| files.iter().any(|(read, _)| read == name);
-    let unread = status.nodes.iter().filter(|node| !is_read(&node.name)).count();
+    let unread = status.nodes.iter().filter(|node| !is_read(&node.name)).count() + status.untrusted.len();
     if unread > 0 {
         let nodes = if unread == 1 { "node" } else { "nodes" };
         warnings.push(format!(
@@ -176,7 +210,7 @@ fn configuration(files: &[NodeConfiguration]) -> HealthCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::status::tests::example;
+    use crate::commands::status::tests::{example, untrusted};
 
     #[test]
     fn a_check_names_what_it_has_not_read_and_who_will_wait() {
@@ -204,5 +238,19 @@ mod tests {
             "{text}"
         );
         assert!(!text.contains("warning"), "{text}");
+    }
+
+    #[test]
+    fn an_old_untrusted_node_needs_the_upgrade_and_a_newer_cluster_does_not() {
+        let mut status = example();
+        status
+            .nodes
+            .iter_mut()
+            .for_each(|node| VERSION.clone_into(&mut node.version));
+        status.untrusted = vec![untrusted("u-1", "0.1.0")];
+        assert!(!UpgradeReadiness::of(&status, Vec::new(), &[]).upgraded);
+        "99.0.0".clone_into(&mut status.nodes[0].version);
+        let verdict = UpgradeReadiness::of(&status, Vec::new(), &[]).verdict;
+        assert!(verdict.starts_with("nodes run 99.0.0, which is newer"), "{verdict}");
     }
 }

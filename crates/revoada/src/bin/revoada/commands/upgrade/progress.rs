@@ -53,7 +53,7 @@ fn headline(status: &RolloutStatus) -> String {
         RolloutPhase::Reverted if status.version.is_empty() => {
             "the rollout was stopped before any node restarted".to_owned()
         }
-        RolloutPhase::Reverted => "the rollout was stopped, and the nodes run their former program".to_owned(),
+        RolloutPhase::Reverted => "the rollout was undone, and the nodes run their former program".to_owned(),
     }
 }
 
@@ -92,12 +92,15 @@ pub fn summary(status: &RolloutStatus) -> String {
             RolloutNodeState::Failed { why } => Some(format!("{} failed: {why}", node.name)),
             _ => None,
         });
-        lines.extend(failures.take(NAMES_MAX));
+        let failures: Vec<String> = failures.take(NAMES_MAX).collect();
+        let may_repeat = !failures.is_empty() && status.phase == RolloutPhase::Done;
+        lines.extend(failures);
+        lines.extend(may_repeat.then(|| "correct that, and run `revoada upgrade --to` again".to_owned()));
     }
     let behind = status.nodes.iter().filter(|node| node.alive && is_behind(status, node));
     let behind = behind.map(|node| format!("the untrusted node {} has yet to follow", node.name));
     lines.extend(behind.take(NAMES_MAX));
-    let is_left = |node: &&RolloutNodeStatus| !node.alive && node.state != RolloutNodeState::Upgraded;
+    let is_left = |node: &&RolloutNodeStatus| !node.alive && !node.state.is_settled();
     let down = status.nodes.iter().filter(is_left).take(NAMES_MAX);
     if status.phase == RolloutPhase::Done {
         lines.extend(down.map(|node| format!("{} is down, and follows when it returns", node.name)));
@@ -213,6 +216,9 @@ mod tests {
             [RolloutNodeState::Upgraded, RolloutNodeState::Unknown],
         );
         let text = "0.8.0 runs on 1 of 2 nodes\nb is down, and follows when it returns\n";
+        assert_eq!(summary(&status), text);
+        status.nodes[1].state = RolloutNodeState::Failed { why: "no".to_owned() };
+        let text = "0.8.0 runs on 1 of 2 nodes\nb failed: no\ncorrect that, and run `revoada upgrade --to` again\n";
         assert_eq!(summary(&status), text);
         status.phase = RolloutPhase::Reverted;
         status.failure = Some(RolloutFailure {

@@ -196,7 +196,9 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
             note(printable(&line));
         }
     };
-    print_line("the rollout continues if you interrupt this command".to_owned());
+    if !status.phase.has_ended() {
+        print_line("the rollout continues if you interrupt this command".to_owned());
+    }
     let (mut reporter, mut answered) = (RolloutReporter::default(), Instant::now());
     let outage_max = silence_max(Duration::from_millis(status.trial_ms)) + OUTAGE_MAX;
     let mut ended = None;
@@ -227,7 +229,7 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
         print_line(format!(
             "the installed command stays at {VERSION}: only the nodes run the new program"
         ));
-        print_line("`revoada upgrade rollback` goes back until you run `revoada upgrade finish`".to_owned());
+        print_line("`revoada upgrade rollback` undoes this, until the feature level rises".to_owned());
     }
     let mut trusted = status.nodes.iter().filter(|node| !node.untrusted);
     let has_failure = trusted.any(|node| matches!(node.state, RolloutNodeState::Failed { .. }));

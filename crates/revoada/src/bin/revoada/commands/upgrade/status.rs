@@ -10,7 +10,7 @@ use super::super::status::upgrade_text;
 use super::{VERSION, progress, rollout};
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CommandExit, CommandOutcome};
-use crate::output::{TableCell, TextStyle, TextTable};
+use crate::output::{TableCell, TextStyle, TextTable, counted};
 
 /// `upgrade status -o json`.
 #[derive(Debug, Serialize)]
@@ -24,6 +24,9 @@ struct UpgradeProgress<'a> {
     /// The unfinished upgrade. Until it is finished, each node can go back.
     unfinished: Option<&'a UpgradeStatus>,
     nodes: Vec<NodeVersion<'a>>,
+    /// The untrusted nodes. They report their own versions, so they decide neither `newest` nor `next`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    untrusted: Vec<NodeVersion<'a>>,
     /// The last `upgrade --to`.
     #[serde(skip_serializing_if = "Option::is_none")]
     rollout: Option<RolloutStatus>,
@@ -91,6 +94,16 @@ impl<'a> UpgradeProgress<'a> {
                     membership: node.membership,
                 })
                 .collect(),
+            untrusted: status
+                .untrusted
+                .iter()
+                .map(|node| NodeVersion {
+                    name: &node.name,
+                    version: &node.version,
+                    upgraded: !is_old(&node.version),
+                    membership: node.membership,
+                })
+                .collect(),
         }
     }
 
@@ -136,10 +149,11 @@ impl<'a> UpgradeProgress<'a> {
 
     fn render_versions(&self, colour: bool) -> String {
         let mut table = TextTable::new(&["NODE", "VERSION", "STATE"]);
-        for node in &self.nodes {
+        for node in self.nodes.iter().chain(&self.untrusted) {
             let (state, style) = match node.upgraded {
                 true => ("upgraded", TextStyle::Good),
                 false if self.next == Some(node.name) => ("next", TextStyle::Warn),
+                false if node.version.is_empty() => ("unknown", TextStyle::Dim),
                 false => ("waits", TextStyle::Plain),
             };
             let down = if node.membership == MemberLiveness::Dead {
@@ -151,7 +165,19 @@ impl<'a> UpgradeProgress<'a> {
             let state = TableCell::styled(format!("{state}{down}"), style);
             table.row([node.name.into(), version.into(), state]);
         }
+        // The leader learns the version of an untrusted node only when that connects.
+        let (unknown, behind): (Vec<_>, Vec<_>) = self
+            .untrusted
+            .iter()
+            .filter(|node| !node.upgraded)
+            .partition(|node| node.version.is_empty());
         let sum = match self.next {
+            None if !behind.is_empty() => format!(
+                "every trusted node runs {};\ninstall it on {}, too\n",
+                self.newest,
+                counted(behind.len() as u64, "untrusted node", "untrusted nodes")
+            ),
+            None if !unknown.is_empty() => format!("every trusted node runs {}\n", self.newest),
             None if self.unfinished.is_none() => format!("every node runs {}\n", self.newest),
             None => String::new(),
             Some(next) => format!(
@@ -166,7 +192,7 @@ impl<'a> UpgradeProgress<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::status::tests::example;
+    use crate::commands::status::tests::{example, untrusted};
     use crate::output::assert_fits;
 
     #[test]
@@ -181,6 +207,21 @@ mod tests {
         assert_eq!(order, ["node-3", "node-1", "node-2"]);
         let text = UpgradeProgress::of(&seen).render(false);
         assert!(text.ends_with(&format!("every node runs {VERSION}\n")), "{text}");
+    }
+
+    #[test]
+    fn an_untrusted_node_is_listed_and_does_not_decide_the_newest_version() {
+        let mut seen = example();
+        seen.nodes
+            .iter_mut()
+            .for_each(|node| VERSION.clone_into(&mut node.version));
+        seen.untrusted = vec![untrusted("u-1", "0.1.0"), untrusted("u-2", "99.0.0")];
+        let text = UpgradeProgress::of(&seen).render(false);
+        assert!(text.contains("\nu-1     0.1.0    waits\n"), "{text}");
+        assert!(
+            text.ends_with(&format!("runs {VERSION};\ninstall it on 1 untrusted node, too\n")),
+            "{text}"
+        );
     }
 
     #[test]
