@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{ArgAction, Args, Parser, Subcommand};
+use clap::parser::ValueSource;
+use clap::{ArgAction, ArgMatches, Args, CommandFactory as _, Parser, Subcommand};
 
 use crate::commands;
 use crate::output::OutputFormat;
@@ -268,10 +269,29 @@ impl CliCommand {
     }
 }
 
+/// Refuses an option of `audit`, `kubeconfig` or `upgrade` before one of their subcommands, which would ignore it. clap's
+/// `args_conflicts_with_subcommands` would refuse the global options there too.
+pub fn refuse_unused_options(matches: &ArgMatches) -> Result<(), clap::Error> {
+    let Some((name @ ("audit" | "kubeconfig" | "upgrade"), given)) = matches.subcommand() else {
+        return Ok(());
+    };
+    let Some(inner) = given.subcommand_name() else {
+        return Ok(());
+    };
+    let root = Arguments::command();
+    let mut own = root
+        .find_subcommand(name)
+        .into_iter()
+        .flat_map(clap::Command::get_arguments);
+    let unused = own.find(|option| given.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine));
+    unused.and_then(clap::Arg::get_long).map_or(Ok(()), |option| {
+        let message = format!("the subcommand '{inner}' cannot be used with '--{option}'\n");
+        Err(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, message))
+    })
+}
+
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]
@@ -287,6 +307,26 @@ mod tests {
                       snapshot backup migrate chain upgrade recover drill bench key genesis completions man";
         for name in wanted.split_whitespace() {
             assert!(command.find_subcommand(name).is_some(), "{name}");
+        }
+    }
+
+    #[test]
+    fn only_global_options_may_precede_a_subcommand() {
+        let is_accepted = |line: &str| {
+            let matches = Arguments::command().try_get_matches_from(line.split(' '));
+            matches.and_then(|matches| refuse_unused_options(&matches)).is_ok()
+        };
+        for (command, own, inner) in [
+            ("upgrade", "--check", "status"),
+            ("audit", "-f", "verify x"),
+            ("kubeconfig", "--ttl 1h", "check x"),
+        ] {
+            assert!(
+                is_accepted(&format!("revoada {command} --dir d -o json {inner}")),
+                "{command}"
+            );
+            assert!(is_accepted(&format!("revoada {command} {own}")), "{command}");
+            assert!(!is_accepted(&format!("revoada {command} {own} {inner}")), "{command}");
         }
     }
 

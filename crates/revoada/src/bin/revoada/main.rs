@@ -59,7 +59,10 @@ fn main() -> ExitCode {
         return commands::etcd::main(&arguments);
     }
     let parsed = Arguments::command().try_get_matches();
-    let parsed = parsed.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches.value_source("dir"))));
+    let parsed = parsed.and_then(|matches| {
+        arguments::refuse_unused_options(&matches)?;
+        Ok((Arguments::from_arg_matches(&matches)?, matches.value_source("dir")))
+    });
     let (arguments, dir_source) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => return refuse(&help::explain(error)),

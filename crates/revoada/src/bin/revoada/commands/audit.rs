@@ -33,9 +33,7 @@ const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
 /// Shows who did what, on all nodes
 #[derive(Debug, Args)]
-#[command(
-    args_conflicts_with_subcommands = true,
-    after_help = "\
+#[command(after_help = "\
 Examples:
   revoada audit --user alice --since 2h
   revoada audit --kind Secret --since 2026-12-24T03:00:00Z
@@ -45,8 +43,7 @@ Examples:
 
 Each node records changes of users and of the cluster, refusals and, once there
 are users, changes of resources. With `audit: true` in the declaration it also
-records reads, and deletes no line."
-)]
+records reads, and deletes no line.")]
 pub struct AuditArguments {
     #[command(subcommand)]
     pub what: Option<AuditCommand>,

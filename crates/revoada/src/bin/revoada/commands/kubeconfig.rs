@@ -16,7 +16,6 @@ use crate::local::folder::write_atomically;
 
 /// Creates a kubeconfig for the Kubernetes of this cluster
 #[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "\
 Examples:
   revoada kubeconfig --out kubeconfig && export KUBECONFIG=$PWD/kubeconfig

@@ -19,7 +19,6 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Upgrades the nodes to another version
 #[derive(Debug, Args)]
 #[command(
-    args_conflicts_with_subcommands = true,
     arg_required_else_help = true,
     after_help = "\
 With --to, each node verifies that a key in strategy.content.releaseKeys has
