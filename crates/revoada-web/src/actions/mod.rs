@@ -107,7 +107,7 @@ impl PageAction {
             Self::Node(RoleRequest::Promote, _) => ("Promote", "Makes it a voter; another voter steps down for it."),
             Self::Node(RoleRequest::Demote, _) => ("Demote", "Makes it a worker; another node replaces it as a voter."),
             Self::Node(RoleRequest::Drain | RoleRequest::MayDrain, _) => {
-                ("Drain", "Moves its work and its vote to other nodes, for maintenance.")
+                ("Drain", "Moves its work to other nodes and keeps it out of the voters.")
             }
             Self::Node(RoleRequest::Quarantine, _) => {
                 ("Quarantine", "Keeps it out of the voters until it is restored.")

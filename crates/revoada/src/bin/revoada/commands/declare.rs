@@ -221,7 +221,10 @@ pub fn changes(planned: &PlannedDeclaration) -> String {
         let survives = planned.steps.last().map_or(planned.survives, |step| step.survives);
         let meanwhile = match survives {
             0 => "no writes while the voter restarts".to_owned(),
-            survives => format!("{} may fail meanwhile", survives - 1),
+            survives => format!(
+                "the cluster tolerates {} meanwhile",
+                super::status::tolerated(survives as u64 - 1)
+            ),
         };
         say(format!(
             "{}. the nodes restart their services, one at a time: {order}; {meanwhile}",
@@ -301,7 +304,7 @@ mod tests {
             restarts: vec!["node-1".to_owned()],
             warnings: Vec::new(),
         };
-        assert!(changes(&planned).contains("node-1; 1 may fail meanwhile"));
+        assert!(changes(&planned).contains("node-1; the cluster tolerates 1 failure meanwhile"));
         planned.steps.push(RehearsedStep {
             leader: None,
             enter: Vec::new(),
@@ -309,6 +312,6 @@ mod tests {
             voters: 3,
             survives: 1,
         });
-        assert!(changes(&planned).contains("node-1; 0 may fail meanwhile"));
+        assert!(changes(&planned).contains("node-1; the cluster tolerates no failure meanwhile"));
     }
 }

@@ -271,7 +271,7 @@ async fn resume(
     }
     if contacts.is_empty() {
         note(format!(
-            "{} is already a member, and is running with {}",
+            "{} is already a member; its node now runs with {}",
             config.name,
             folders.config().display()
         ));

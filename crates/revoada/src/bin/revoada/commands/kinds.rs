@@ -185,7 +185,9 @@ impl ResolvedKind {
         match self.kind.kind.to_lowercase().as_str() {
             _ if self.is_there => None,
             "node" => Some("`revoada status` shows the nodes; `revoada remove` removes one"),
-            "cluster" | "clusters" => Some("`revoada get Cluster` prints the cluster's declaration"),
+            "cluster" | "clusters" => {
+                Some("`revoada get Cluster` prints the cluster's declaration, and `revoada apply` changes it")
+            }
             _ => None,
         }
     }

@@ -61,8 +61,7 @@ async fn journal(name: &str, wanted: LogOptions) -> CommandOutcome {
     if wanted.follow {
         command.arg("--follow");
     }
-    let elsewhere =
-        || format!("run this on the machine of {name}, or name the folder of a cluster that `up` started by --dir");
+    let elsewhere = || format!("run this on the machine of {name}, with --dir if its node has a folder of its own");
     let cannot_run =
         |error| CliError::because(ErrorKind::Unavailable, "cannot run journalctl", &error).hint(elsewhere());
     if !wanted.follow {

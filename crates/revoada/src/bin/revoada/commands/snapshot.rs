@@ -211,8 +211,10 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
         users,
     } = verified;
     if with_users && users.is_none() {
-        let message = format!("{} holds no users; nothing was changed", path.display());
-        return Err(CliError::invalid(message).hint("without --with-users, the present users stay"));
+        let message = format!("{} holds no users of revoada; nothing was changed", path.display());
+        return Err(
+            CliError::invalid(message).hint("without --with-users, the present ones stay; users of etcd need no flag")
+        );
     }
     let within = held(inspection.entries, keys);
     let RespondingNode { client, status } = context.find().await?;

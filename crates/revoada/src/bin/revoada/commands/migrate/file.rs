@@ -47,7 +47,7 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> Comm
     must_know(arguments, &plan.left_behind)?;
     if !new {
         let message = format!(
-            "{} is at revision {}: revisions are kept only in a cluster to which nothing was ever written",
+            "the target cluster {} is at revision {}: revisions are kept only in a cluster to which nothing was ever written",
             cluster.name, cluster.revision
         );
         return Err(CliError::new(ErrorKind::Conflict, message).hint(

@@ -225,7 +225,7 @@ fn must_know(arguments: &MigrateArguments, left_behind: &[String]) -> Result<(),
         return Ok(());
     }
     let mut error = CliError::invalid("this etcd has users or roles, which are not copied")
-        .hint("pass --without-users, and create them here with `etcdctl user add` and `role add`");
+        .hint("pass --without-users, and create them here with `etcdctl user add` and `role add`; `revoada snapshot restore` restores a snapshot with them");
     error.failure.causes = left_behind.to_vec();
     Err(error)
 }
