@@ -30,14 +30,21 @@ pub(super) struct TopologyProgress {
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Returns true if the node has the requested state and no change is in progress.
-    pub(super) fn is_done(&self, node: &NodeId, wish: RoleRequest) -> bool {
-        let raft = self.driver.consensus.view();
-        let votes = raft.voters.contains(node);
-        let state = self
-            .driver
-            .consensus
-            .read(|state| state.roles().get(node).map(|record| record.state()));
-        let settled = !raft.changing && !matches!(state, None | Some(NodeState::Promoting | NodeState::Demoting));
+    pub(super) async fn is_done(&self, node: &NodeId, wish: RoleRequest) -> bool {
+        let consensus = &self.driver.consensus;
+        let (votes, state, is_changing) = match self.status_if_left_out().await {
+            Some(status) => {
+                let seen = status.nodes.iter().find(|seen| seen.id == *node);
+                let state = seen.map_or(NodeState::Evicted, |seen| seen.state);
+                (seen.is_some_and(|seen| seen.voter), Some(state), false)
+            }
+            None => {
+                let raft = consensus.view();
+                let state = consensus.read(|state| state.roles().get(node).map(|record| record.state()));
+                (raft.voters.contains(node), state, raft.changing)
+            }
+        };
+        let settled = !is_changing && !matches!(state, None | Some(NodeState::Promoting | NodeState::Demoting));
         settled
             && match wish {
                 RoleRequest::Promote => votes,
@@ -75,7 +82,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let mut stuck_since = None;
         loop {
             let now = InstantOf::<R>::now();
-            let done = self.is_done(id, wish);
+            let done = self.is_done(id, wish).await;
             let shape = self.shape().await;
             if done && shape.whole {
                 return Ok(Vec::new());

@@ -34,7 +34,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let (done, why) = if wait {
             (true, self.wait_until_done(&id, &name, wish).await?)
         } else {
-            (self.is_done(&id, wish), Vec::new())
+            (self.is_done(&id, wish).await, Vec::new())
         };
         Ok(GrantedRoleRequest {
             node: name,

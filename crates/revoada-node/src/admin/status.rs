@@ -70,6 +70,19 @@ impl<R: Runtime> NodeAdmin<R> {
         self.holds_no_data(&status).then_some(status)
     }
 
+    /// Returns the leader's status if this node does not replicate, so that its own roles are old or empty.
+    pub(super) async fn status_if_left_out(&self) -> Option<ClusterStatus> {
+        let consensus = &self.driver.consensus;
+        let is_silent = consensus.leader_silence() > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX);
+        let raft = consensus.view();
+        if raft.leads || !(is_silent || raft.applied == 0) {
+            return None;
+        }
+        self.status_of_leader()
+            .await
+            .filter(|status| self.holds_no_data(status))
+    }
+
     /// Waits briefly until this node has applied what is committed, so that a restarted node does not answer with old
     /// data. Returns false if it has not.
     pub(super) async fn catch_up(&self) -> bool {

@@ -80,6 +80,12 @@ async fn a_node_without_a_replica_knows_if_the_cluster_has_a_quorum() {
         }
     };
     check(worker).await;
+    // It has no roles of its own in which it could see the change.
+    let (client, name) = (cluster.nodes[worker].client(), cluster.nodes[worker].name());
+    for request in [RoleRequest::Drain, RoleRequest::Restore] {
+        let granted = tokio::time::timeout(PATIENCE, client.request_role(name, request, true)).await;
+        assert!(granted.unwrap().unwrap().done);
+    }
     let (client, name) = (cluster.nodes[leader].client(), cluster.nodes[drained].name());
     client.request_role(name, RoleRequest::Drain, true).await.unwrap();
     check(drained).await;
