@@ -473,7 +473,11 @@ impl<R: Runtime> NodeAdmin<R> {
                         &name,
                         since_ms,
                         facts,
-                        problems::OutageContext { needed, reaches_nobody },
+                        problems::OutageContext {
+                            needed,
+                            reaches_nobody,
+                            has_roster: driver.declaration().topology_ref().has_roster(),
+                        },
                     )
                 }),
                 quarantine: record.and_then(|record| self.quarantine(record)),

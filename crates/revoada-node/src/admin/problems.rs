@@ -22,6 +22,8 @@ pub(super) struct OutageContext {
     pub needed: bool,
     /// This node reaches no other, so the fault is probably its own.
     pub reaches_nobody: bool,
+    /// Clients of etcd manage the members.
+    pub has_roster: bool,
 }
 
 /// Describes the outage of a node that is down since `since_ms`.
@@ -29,7 +31,11 @@ pub(super) fn outage(
     name: &str,
     since_ms: u64,
     facts: Option<&NodeFacts>,
-    OutageContext { needed, reaches_nobody }: OutageContext,
+    OutageContext {
+        needed,
+        reaches_nobody,
+        has_roster,
+    }: OutageContext,
 ) -> NodeOutage {
     let disk_free = facts.and_then(|facts| facts.disk_free_bytes);
     // `revoada up` and `revoada start` configure the nodes that they start in this way.
@@ -37,6 +43,16 @@ pub(super) fn outage(
         true => format!("`revoada start {name}` starts it"),
         false if disk_free.is_some_and(|free| free < limits::DISK_FREE_BYTES_MIN) => {
             "its disk was almost full: free space there, and start its machine if the node does not return by itself".to_owned()
+        }
+        false if has_roster && reaches_nobody => {
+            "this machine reaches no other member: start them, or check its network. If they are lost for good, restart this \
+             member with --force-new-cluster".to_owned()
+        }
+        false if has_roster && needed => {
+            "start its member. If too many members are lost for good, restart a surviving one with --force-new-cluster".to_owned()
+        }
+        false if has_roster => {
+            "start its member. If it is lost for good, replace it with `etcdctl member remove` and `member add`".to_owned()
         }
         false if reaches_nobody => {
             "this machine reaches no other node: start them, or check its network. If they have new addresses, `revoada \

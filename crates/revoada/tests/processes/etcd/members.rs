@@ -386,6 +386,29 @@ async fn one_member_accepts_the_largest_requests_and_all_keep_them() {
 }
 
 #[tokio::test]
+async fn revoadas_commands_read_the_declaration_of_a_member() {
+    let mut members = match Members::new(1, &[], "http") {
+        Ok(members) => members,
+        Err(missing) => return not_run("the declaration of a member", &missing),
+    };
+    members.start_all(&[0]);
+    members.ready(0, 1).await;
+    for (arguments, expected) in [
+        (["upgrade", "--check"], "this version can read it"),
+        (["get", "Cluster"], "kind: as-asked"),
+    ] {
+        let mut command = Command::new(program());
+        let output = command
+            .args(arguments)
+            .arg("--endpoint")
+            .arg(members.folder(0))
+            .output()
+            .unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_log_in_a_folder_of_its_own_is_never_begun_anew() {
     let mut members = match Members::new(1, &[], "http") {
         Ok(members) => members,

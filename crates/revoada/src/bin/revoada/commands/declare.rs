@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_core::FeatureLevel;
 use revoada_core::declaration::{self, API_VERSION, ClusterDeclaration, DeclarationFormat, KIND};
+use revoada_core::declaration::{DeclarationSyntaxError, DeclarationValidation, FindingSeverity};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::KindSelector;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::topology::{AsAsked, TopologyStrategy as _};
 use revoada_store::ApplyAction;
 use revoada_store::admin::ClusterStatus;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{check, declaration_file, files, kinds};
@@ -122,16 +125,27 @@ pub async fn compare(context: &CommandContext, request: &DeclarationRequest) -> 
         .await
 }
 
+/// Reads the declaration that a cluster reports. That of `revoada etcd` has a topology which no file may name.
+pub fn read_reported(value: &Value) -> Result<DeclarationValidation, DeclarationSyntaxError> {
+    let (text, format) = (value.to_string(), Some(DeclarationFormat::Json));
+    match value["topology"]["kind"] == AsAsked.name() {
+        true => declaration::check_with(text.as_bytes(), format, &[Arc::new(AsAsked)]),
+        false => declaration::check_existing(text.as_bytes(), format),
+    }
+}
+
 /// Returns the declaration in force.
 pub async fn in_force(context: &CommandContext) -> Result<ClusterDeclaration, CliError> {
     let value = context.call(async |client| client.declaration().await).await?;
-    let read = declaration::check_existing(value.to_string().as_bytes(), Some(DeclarationFormat::Json));
-    read.ok().and_then(|read| read.declaration).ok_or_else(|| {
-        CliError::new(
-            ErrorKind::Unsupported,
-            "the cluster runs a newer version than this program, which cannot read its declaration",
-        )
-    })
+    read_reported(&value)
+        .ok()
+        .and_then(|read| read.declaration)
+        .ok_or_else(|| {
+            CliError::new(
+                ErrorKind::Unsupported,
+                "the cluster runs a newer version than this program, which cannot read its declaration",
+            )
+        })
 }
 
 /// Returns the message that a living node cannot start with the declaration, if there is one.

@@ -163,7 +163,9 @@ fn version() -> String {
 }
 
 fn help() -> String {
-    let mut text = format!("{USAGE}\nFlags, each with its default:\n");
+    let mut text = format!(
+        "{USAGE}\nIf neither is set, --heartbeat-interval is 50 ms and --election-timeout 150 ms.\n\nFlags, each with etcd's default:\n"
+    );
     for flag in flags::FLAGS {
         let treatment = match flag.treatment {
             flags::FlagTreatment::Honoured => String::new(),

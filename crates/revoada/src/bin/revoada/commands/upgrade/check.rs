@@ -6,12 +6,12 @@ use revoada::client::Client;
 use revoada::node::config::NodeConfig;
 use revoada::node::rollout::version_order;
 use revoada_core::FeatureLevel;
-use revoada_core::declaration::{self, DeclarationFormat};
 use revoada_core::error::ErrorChain;
 use revoada_store::HealthCheck;
 use revoada_store::admin::ClusterStatus;
 use serde::Serialize;
 
+use super::super::declare::read_reported;
 use super::super::health::table;
 use super::VERSION;
 use crate::connect::{CommandContext, RespondingNode};
@@ -163,8 +163,7 @@ fn former_upgrade(status: &ClusterStatus) -> HealthCheck {
 /// Checks that this version can read the declaration with which the cluster runs.
 async fn declaration_in_force(client: &Client) -> Result<HealthCheck, CliError> {
     let value = client.declaration().await?;
-    let read = declaration::check_existing(value.to_string().as_bytes(), Some(DeclarationFormat::Json));
-    let problem = match read {
+    let problem = match read_reported(&value) {
         Err(error) => Some(ErrorChain(&error).to_string()),
         Ok(read) => {
             let errors = read.findings.iter().filter(|finding| finding.is_error());
