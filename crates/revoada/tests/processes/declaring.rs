@@ -64,6 +64,15 @@ async fn a_running_cluster_gets_another_topology() {
     first.does(&["apply", "-f", "-", "--yes"], &before);
     voters(3).await;
 
+    let hasty = before
+        .replace("electionTimeout: 150ms", "electionTimeout: 2ms")
+        .replace("heartbeat: 50ms", "heartbeat: 1ms");
+    let unconfirmed = first.refuses(&["apply", "-f", "-"], &hasty);
+    assert!(
+        unconfirmed.contains("a slow disk may need longer than 2ms"),
+        "{unconfirmed}"
+    );
+
     let renamed = before.replacen("name: lab", "name: other", 1);
     let refused = first.refuses(&["apply", "-f", "-", "--yes"], &renamed);
     assert!(

@@ -1,6 +1,6 @@
 //! The declaration of a running cluster: `apply -f cluster.yaml` changes it, and `get Cluster` prints it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +33,8 @@ const RESTART_LIMIT: Duration = Duration::from_secs(200);
 const REFUSAL_LASTS: Duration = Duration::from_secs(1);
 /// Time for which a node that was due to restart may seem dead: it closes its port meanwhile.
 const RETURN_LIMIT: Duration = Duration::from_secs(30);
+/// Time for which a node may be down before the command says so.
+const OUTAGE_SILENT_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the declaration among the files of `apply`, if there is one.
@@ -62,6 +64,7 @@ pub async fn run(context: &CommandContext, file: &Path, dry_run: bool, yes: bool
     let request = DeclarationRequest::dry_run(&next);
     let planned = compare(context, &request).await?;
     let is_changed = !planned.differences.is_empty();
+    warn_of_timing(&next, &planned);
     if is_changed && !dry_run {
         note(changes(&planned).trim_end());
         context
@@ -104,6 +107,24 @@ pub async fn run(context: &CommandContext, file: &Path, dry_run: bool, yes: bool
         format!("{shown}Cluster {} {}{what}\n", next.name(), action.name())
     })?;
     Ok(CommandExit::Done)
+}
+
+/// Repeats the notes of `check` about changed fields as warnings: a cluster that keeps no leader cannot undo the change.
+fn warn_of_timing(next: &ClusterDeclaration, planned: &PlannedDeclaration) {
+    let notes = next
+        .findings()
+        .iter()
+        .filter(|finding| finding.severity == FindingSeverity::Note);
+    for finding in notes {
+        let path = finding.path.to_string();
+        if planned
+            .differences
+            .iter()
+            .any(|difference| difference.to_string().contains(&path))
+        {
+            note(format!("warning: {path}: {}; {}", finding.message, finding.remedy));
+        }
+    }
 }
 
 /// Reads the next declaration of a cluster that exists.
@@ -173,6 +194,55 @@ impl AwaitedRestarts {
     }
 }
 
+/// Follows a dead node while others have yet to restart.
+#[derive(Default)]
+struct NodeOutageWatch {
+    /// Its name, and the time since which it is dead.
+    down: Option<(String, Instant)>,
+    is_reported: bool,
+    /// The nodes that were up during the wait. A worker that was dead before the change delays nothing.
+    were_up: BTreeSet<String>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum OutageVerdict {
+    Wait,
+    /// The node is down for longer than a restart takes.
+    Report(String),
+    /// The node votes, and the leader restarts no node while a voter is down.
+    Blocked(String),
+}
+
+impl NodeOutageWatch {
+    fn check(&mut self, status: &ClusterStatus, now: Instant) -> OutageVerdict {
+        let (dead, up): (Vec<_>, Vec<_>) = status
+            .nodes
+            .iter()
+            .partition(|node| node.membership == MemberLiveness::Dead);
+        self.were_up.extend(up.iter().map(|node| node.name.clone()));
+        let awaited = dead
+            .into_iter()
+            .filter(|node| node.voter || self.were_up.contains(&node.name));
+        let node = awaited.max_by_key(|node| node.voter);
+        if self
+            .down
+            .take_if(|(name, _)| node.is_none_or(|node| node.name != *name))
+            .is_some()
+        {
+            self.is_reported = false;
+        }
+        let Some(node) = node else { return OutageVerdict::Wait };
+        let lasts = now - self.down.get_or_insert_with(|| (node.name.clone(), now)).1;
+        if node.voter && lasts >= RETURN_LIMIT {
+            return OutageVerdict::Blocked(node.name.clone());
+        }
+        match lasts >= OUTAGE_SILENT_MAX && !std::mem::replace(&mut self.is_reported, true) {
+            true => OutageVerdict::Report(node.name.clone()),
+            false => OutageVerdict::Wait,
+        }
+    }
+}
+
 /// Waits until `restarts` nodes have restarted with the changed declaration.
 ///
 /// # Errors
@@ -181,7 +251,7 @@ pub async fn until_restarted(context: &CommandContext, restarts: usize) -> Resul
     let limit = RESTART_LIMIT * u32::try_from(restarts).unwrap_or(u32::MAX);
     let deadline = Instant::now() + limit;
     let mut refused_since = None;
-    let mut down = None;
+    let mut outage = NodeOutageWatch::default();
     let mut awaited = AwaitedRestarts::default();
     while Instant::now() < deadline {
         if let Ok(RespondingNode { status, .. }) = context.find().await {
@@ -191,10 +261,18 @@ pub async fn until_restarted(context: &CommandContext, restarts: usize) -> Resul
             if pending.count() == 0 && refusal.is_none() {
                 return Ok(());
             }
-            let mut nodes = status.nodes.iter();
-            down = nodes
-                .find(|node| node.membership == MemberLiveness::Dead)
-                .map(|node| node.name.clone());
+            match outage.check(&status, Instant::now()) {
+                OutageVerdict::Wait => {}
+                OutageVerdict::Report(node) => note(format!(
+                    "{node} is down, which may delay the restarts: start it, or run `revoada remove {node}`"
+                )),
+                OutageVerdict::Blocked(node) => {
+                    note(format!(
+                        "the nodes restart once {node} is back: start it, or run `revoada remove {node}`"
+                    ));
+                    return Ok(());
+                }
+            }
             let since = *refused_since.get_or_insert_with(Instant::now);
             match refusal {
                 Some(why) if since.elapsed() >= REFUSAL_LASTS => {
@@ -206,12 +284,7 @@ pub async fn until_restarted(context: &CommandContext, restarts: usize) -> Resul
         }
         tokio::time::sleep(PAUSE).await;
     }
-    match down {
-        Some(node) => note(format!(
-            "the nodes restart once {node} is back: start it, or run `revoada remove {node}`"
-        )),
-        None => note("the nodes still restart: `revoada status` shows them"),
-    }
+    note("not all nodes have restarted yet: `revoada status` shows them");
     Ok(())
 }
 
@@ -327,5 +400,23 @@ mod tests {
             survives: 1,
         });
         assert!(changes(&planned).contains("node-1; the cluster tolerates no failure meanwhile"));
+    }
+
+    #[test]
+    fn a_dead_node_is_reported_once_and_a_dead_voter_ends_the_wait() {
+        let (mut status, start) = (super::super::status::tests::example(), Instant::now());
+        let (mut watch, name) = (NodeOutageWatch::default(), "node-2".to_owned());
+        let mut after = |status: &ClusterStatus, seconds| watch.check(status, start + Duration::from_secs(seconds));
+        assert_eq!(after(&status, 0), OutageVerdict::Wait);
+        assert_eq!(after(&status, 10), OutageVerdict::Report(name.clone()));
+        assert_eq!(after(&status, 11), OutageVerdict::Wait);
+        assert_eq!(after(&status, 30), OutageVerdict::Blocked(name));
+        status.nodes[1].voter = false;
+        for seconds in [31, 99] {
+            assert_eq!(after(&status, seconds), OutageVerdict::Wait, "this worker was never up");
+        }
+        status.nodes[2].membership = MemberLiveness::Dead;
+        assert_eq!(after(&status, 100), OutageVerdict::Wait);
+        assert_eq!(after(&status, 110), OutageVerdict::Report("node-3".to_owned()));
     }
 }
