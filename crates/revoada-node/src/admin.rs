@@ -553,7 +553,9 @@ impl<R: Runtime> NodeAdmin<R> {
                 } else {
                     0
                 },
-                survives: survives(&raft.voters, |id| dead(id) || silent.contains(id)).unwrap_or(0) as u64,
+                survives: survives(&raft.voters, |id| dead(id) || silent.contains(id))
+                    .filter(|_| !lacks_quorum)
+                    .unwrap_or(0) as u64,
             },
             feature_level: Some(driver.consensus.read(|state| state.feature_level().number())),
             upgrade: upgrade::status(driver),

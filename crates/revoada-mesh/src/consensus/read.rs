@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::error::LinearizableReadError as ReadRefusal;
 use openraft::{Instant as _, ReadPolicy};
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
@@ -232,7 +233,14 @@ impl<R: Runtime> ReadConfirmer<R> {
         let linearizer = R::timeout(limit, self.raft.get_read_linearizer(ReadPolicy::ReadIndex))
             .await
             .map_err(late)?
-            .map_err(|error| LinearizableReadError::Unavailable(ErrorChain(&error).to_string()))?;
+            .map_err(|error| {
+                // openraft's own messages have the debug output of the whole membership.
+                LinearizableReadError::Unavailable(match error.api_error() {
+                    Some(ReadRefusal::QuorumNotEnough(_)) => "no quorum confirmed the leader".to_owned(),
+                    Some(ReadRefusal::ForwardToLeader(_)) => "the leader has changed".to_owned(),
+                    None => ErrorChain(&error).to_string(),
+                })
+            })?;
         Ok(ConfirmedRead {
             index: linearizer.read_log_id().index(),
             leader_ms: self.uptime.ms(),
