@@ -410,6 +410,13 @@ impl CommandContext {
         }
     }
 
+    /// Records that this command has changed the CA or the endpoints. A context tolerates only a few missed rotations.
+    pub fn expire_login(&self) {
+        if let Ok(Some(login)) = self.chosen_login() {
+            login.expire();
+        }
+    }
+
     /// Warns before a stale read on a node whose data is old or empty.
     pub async fn warn_if_without_data(&self) -> Result<(), CliError> {
         if self.out.is_json() {

@@ -299,3 +299,30 @@ async fn a_user_logs_in_once_and_works_until_the_user_is_removed() {
         "revoada context delete work && revoada context use operator && revoada status",
     );
 }
+
+#[tokio::test]
+async fn a_context_follows_the_rotations_that_it_requests() {
+    let Some(ada) = Workstation::start("a_context_follows_the_rotations_that_it_requests").await else {
+        return;
+    };
+    let cluster = TestCluster::start("solo", 1).await;
+    let client = cluster.nodes[0].client();
+    until("the cluster has a CA", PATIENCE, async || {
+        let info = client.login_info().await.map_err(|error| error.to_string())?;
+        (!info.ca.is_empty() && !info.endpoints.is_empty())
+            .then_some(())
+            .ok_or(format!("{info:?}"))
+    })
+    .await;
+    ada.run(0, "ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519");
+    let folder = cluster.nodes[0].config.folder.display();
+    let login = ada.run(
+        0,
+        &format!("revoada user add ada --key .ssh/id_ed25519.pub --role admin --endpoint {folder}"),
+    );
+    ada.run(0, &format!("{} --no-registry", login.trim_end()));
+    for _ in 0..revoada::core::limits::HTTPS_FORMER_AUTHORITIES_MAX + 2 {
+        ada.run(0, "revoada certs rotate --https --yes");
+    }
+    ada.run(0, "revoada status");
+}

@@ -109,6 +109,7 @@ pub async fn run(context: &CommandContext, arguments: &CertsArguments) -> Comman
                 .confirm_target("the CA of the HTTPS API will be replaced", *yes)
                 .await?;
             let rotated = context.call(async |client| client.rotate_https_certs().await).await;
+            context.expire_login();
             (None, Some(if_served(rotated)?.ok_or_else(too_old)?))
         }
         Some(CertsCommand::Rotate { overlap, yes, .. }) => {

@@ -201,6 +201,7 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     if granted.done && !context.out.is_json() {
         warn_of_consequences(context, voters_before).await;
     }
+    context.expire_login();
     Ok(CommandExit::Done)
 }
 

@@ -74,6 +74,13 @@ impl ActiveLogin {
         Ok(Endpoint::with_login(url, Arc::new(login)).map_err(ClientError::Endpoint)?)
     }
 
+    /// Makes the next command read the endpoints and the CAs again. A failure does not concern this command.
+    pub fn expire(&self) {
+        if let Err(error) = self.folder.expire(&self.name) {
+            tracing::info!(error = error.failure.message, "cannot mark the context as outdated");
+        }
+    }
+
     /// Reads the endpoints and the CAs again if they are old, or lack one of the `reported` URLs. A failure does not
     /// concern the command.
     pub async fn refresh(&self, client: &Client, reported: &[&str]) {

@@ -195,7 +195,16 @@ impl ContextFolder {
 
     /// Records that a context is up to date.
     pub fn touch(&self, name: &str) -> Result<(), CliError> {
-        let touched = fs::File::open(self.file(name)?).and_then(|file| file.set_modified(SystemTime::now()));
+        self.set_refreshed(name, SystemTime::now())
+    }
+
+    /// Makes the next command refresh a context.
+    pub fn expire(&self, name: &str) -> Result<(), CliError> {
+        self.set_refreshed(name, SystemTime::UNIX_EPOCH)
+    }
+
+    fn set_refreshed(&self, name: &str, time: SystemTime) -> Result<(), CliError> {
+        let touched = fs::File::open(self.file(name)?).and_then(|file| file.set_modified(time));
         touched.map_err(|error| CliError::file(format!("cannot update the context {name}"), &error))
     }
 }
