@@ -13,6 +13,7 @@ mod joining;
 mod pinned;
 mod problems;
 mod progress;
+mod recovery;
 mod refusal;
 mod role_request;
 mod status;
@@ -647,35 +648,11 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
     }
 
     async fn recover(&self, reason: &str) -> Result<(), AdminError> {
-        let cluster = self.figures(&BTreeSet::new()).cluster;
-        // A node that does not replicate has no contact with the leader either, but can ask it.
-        let elsewhere = self.status_of_another().await;
-        let has_quorum = |cluster: &ClusterSummary| cluster.state == QuorumState::Formed;
-        if has_quorum(&cluster) || elsewhere.as_ref().is_some_and(|status| has_quorum(&status.cluster)) {
+        if let Some(why) = self.recovery_refusal().await {
             return Err(AdminError::Refused {
                 node: self.name.clone(),
                 wanted: "recovered",
-                why: "the cluster has a quorum: use promote, demote or drain instead".to_owned(),
-            });
-        }
-        let nodes = elsewhere.iter().flat_map(|status| &status.nodes);
-        let up = nodes.filter(|node| node.membership != MemberLiveness::Dead);
-        if let Some(best) = up.max_by_key(|node| (node.applied, node.voter)) {
-            return Err(AdminError::Refused {
-                node: self.name.clone(),
-                wanted: "recovered",
-                why: format!(
-                    "it has old data or none: recover from {}, which has applied most",
-                    best.name
-                ),
-            });
-        }
-        if cluster.state == QuorumState::Forming {
-            return Err(AdminError::Refused {
-                node: self.name.clone(),
-                wanted: "recovered",
-                why: "it holds no data: recover from a voter or a standby, or start a majority of the initial members if \
-                      the cluster was never bootstrapped".to_owned(),
+                why,
             });
         }
         tracing::warn!(reason, "an operator has made this node the only voter");

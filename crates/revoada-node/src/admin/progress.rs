@@ -32,7 +32,14 @@ impl<R: Runtime> NodeAdmin<R> {
     /// Returns true if the node has the requested state and no change is in progress.
     pub(super) async fn is_done(&self, node: &NodeId, wish: RoleRequest) -> bool {
         let consensus = &self.driver.consensus;
-        let (votes, state, is_changing) = match self.status_if_left_out().await {
+        let mut of_leader = None;
+        if self.is_out_of_contact() {
+            let Some(status) = self.status_of_leader().await else {
+                return false;
+            };
+            of_leader = self.holds_no_data(&status).then_some(status);
+        }
+        let (votes, state, is_changing) = match of_leader {
             Some(status) => {
                 let seen = status.nodes.iter().find(|seen| seen.id == *node);
                 let state = seen.map_or(NodeState::Evicted, |seen| seen.state);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::consensus::LinearizableReadError;
@@ -11,6 +12,7 @@ use revoada_store::admin::{ClusterStatus, QuorumState};
 
 use super::problems::silent_voters;
 use super::{NodeAdmin, STATUS, StatusReadings};
+use crate::driver::NamedMember;
 
 /// The request for the status of a node that need not lead. Older versions ignore it, and answer only as the leader.
 const OF_ANY_NODE: &[u8] = b"any";
@@ -54,33 +56,39 @@ impl<R: Runtime> NodeAdmin<R> {
         if let Some(status) = self.status_of_leader().await {
             return Some(status);
         }
-        let replica = {
-            let (view, applied) = (self.driver.view.borrow(), self.driver.consensus.view().applied);
-            let alive = view.iter().filter(|(_, peer)| peer.membership == MemberLiveness::Alive);
-            let ahead = alive.filter(|(_, peer)| peer.facts.applied > applied);
-            *ahead.max_by_key(|(_, peer)| peer.facts.applied)?.0
-        };
-        let (limit, request) = (
-            Duration::from_millis(limits::STATUS_MS_MAX),
-            bytes::Bytes::from_static(OF_ANY_NODE),
-        );
-        let answer = self.driver.consensus.ask(replica, STATUS, request, limit);
-        let answer = R::timeout(limit, answer).await.ok()?.ok()?;
-        let status = serde_json::from_slice::<Option<ClusterStatus>>(&answer).ok()??;
+        let status = self.status_of(self.node_ahead()?.id).await?;
         self.holds_no_data(&status).then_some(status)
     }
 
-    /// Returns the leader's status if this node does not replicate, so that its own roles are old or empty.
-    pub(super) async fn status_if_left_out(&self) -> Option<ClusterStatus> {
+    /// Returns the node that is up and has applied most, if that is more than this node has.
+    pub(super) fn node_ahead(&self) -> Option<NamedMember> {
+        let (view, applied) = (self.driver.view.borrow(), self.driver.consensus.view().applied);
+        let alive = view.iter().filter(|(_, peer)| peer.membership == MemberLiveness::Alive);
+        let ahead = alive.filter(|(_, peer)| peer.facts.applied > applied);
+        let (id, peer) = ahead.max_by_key(|(_, peer)| peer.facts.applied)?;
+        Some(NamedMember {
+            id: *id,
+            name: peer.facts.name.clone(),
+        })
+    }
+
+    /// Asks any node for the status. Returns none if it does not answer in time, or is of an older version.
+    pub(super) async fn status_of(&self, node: NodeId) -> Option<ClusterStatus> {
+        let limit = Duration::from_millis(limits::STATUS_MS_MAX);
+        let answer = self
+            .driver
+            .consensus
+            .ask(node, STATUS, bytes::Bytes::from_static(OF_ANY_NODE), limit);
+        let answer = R::timeout(limit, answer).await.ok()?.ok()?;
+        serde_json::from_slice::<Option<ClusterStatus>>(&answer).ok()?
+    }
+
+    /// Returns true if no leader has sent this node anything lately, so that its own roles may be old or empty.
+    pub(super) fn is_out_of_contact(&self) -> bool {
         let consensus = &self.driver.consensus;
         let is_silent = consensus.leader_silence() > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX);
         let raft = consensus.view();
-        if raft.leads || !(is_silent || raft.applied == 0) {
-            return None;
-        }
-        self.status_of_leader()
-            .await
-            .filter(|status| self.holds_no_data(status))
+        !raft.leads && (is_silent || raft.applied == 0)
     }
 
     /// Waits briefly until this node has applied what is committed, so that a restarted node does not answer with old
