@@ -164,7 +164,10 @@ impl ProgramFolder {
 
     /// Creates an empty folder for a program, durably.
     pub(super) fn make_room(&self, address: ContentAddress) -> io::Result<()> {
-        durable_file::create_folder(&self.0.join(address.to_string()), FileReaders::Everyone)
+        // An interrupted attempt may have left the folder without its sync, so this syncs even if it exists.
+        fs::create_dir_all(self.0.join(address.to_string()))?;
+        durable_file::sync_folder(&self.0)?;
+        durable_file::sync_folder(durable_file::folder_of(&self.0))
     }
 
     /// Deletes all programs but those that the choice names.
