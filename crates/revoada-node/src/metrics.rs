@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::time::Duration;
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::runtime::Runtime;
 
@@ -18,13 +16,12 @@ use crate::driver::Driver;
 
 /// Returns true if gossip reports a live leader from which this node receives no log entries, or a log that this node has
 /// never had.
-fn is_left_out<R: Runtime>(driver: &Driver<R>) -> bool {
-    let raft = driver.consensus.view();
-    let is_silent = driver.consensus.leader_silence() > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX);
-    let view = driver.view.borrow();
+fn is_left_out<R: Runtime>(admin: &NodeAdmin<R>) -> bool {
+    let is_empty = admin.driver.consensus.view().applied == 0;
+    let is_out_of_contact = admin.is_out_of_contact();
+    let view = admin.driver.view.borrow();
     let mut alive = view.values().filter(|peer| peer.membership == MemberLiveness::Alive);
-    let is_empty = raft.applied == 0;
-    !raft.leads && (is_silent || is_empty) && alive.any(|peer| peer.facts.leads || (is_empty && peer.facts.applied > 0))
+    is_out_of_contact && alive.any(|peer| peer.facts.leads || (is_empty && peer.facts.applied > 0))
 }
 
 /// The text of `/metrics`.
@@ -105,7 +102,7 @@ pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) ->
         );
     });
     let StatusReadings { mut nodes, cluster } = admin.figures(&BTreeSet::new());
-    if is_left_out(driver) {
+    if is_left_out(admin) {
         // Its roles and positions are missing or outdated, and would raise false alerts.
         nodes.clear();
     } else {

@@ -117,11 +117,7 @@ fn warn_of_timing(next: &ClusterDeclaration, planned: &PlannedDeclaration) {
         .filter(|finding| finding.severity == FindingSeverity::Note);
     for finding in notes {
         let path = finding.path.to_string();
-        if planned
-            .differences
-            .iter()
-            .any(|difference| difference.to_string().contains(&path))
-        {
+        if planned.differences.iter().any(|difference| difference.path == path) {
             note(format!("warning: {path}: {}; {}", finding.message, finding.remedy));
         }
     }
