@@ -26,8 +26,8 @@ pub fn unserved(declaration: &ClusterDeclaration, nodes: usize) -> Option<String
     }
     match backend {
         kind @ (BackendKind::Memory | BackendKind::Folder) if nodes != 1 => Some(format!(
-            "the backend {} stores its data on a single node, but this cluster has {nodes} nodes: declare the topology \
-             solo, or the backend openraft",
+            "the backend {} stores its data on a single node, but this cluster has {nodes} nodes: use one node, or \
+             the backend openraft",
             kind.name()
         )),
         _ => None,

@@ -14,6 +14,7 @@ use revoada_store::{BackendHealth, HealthCheck, KeyspaceRoom};
 
 use super::NodeAdmin;
 use crate::features::ComponentApi;
+use crate::joining::admit::single_node_backend;
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Returns the problems of the cluster as a whole, as opposed to those of a single node or component.
@@ -28,8 +29,16 @@ impl<R: Runtime> NodeAdmin<R> {
         });
         let refused = self.peers.transport().refused_by_others();
         let refused = (!refused.is_empty()).then(|| wrong("refused", refused.join("; ")));
+        let split = single_node_backend(&self.driver).filter(|_| nodes.len() > 1).map(|backend| {
+            format!(
+                "with the backend {backend}, each of the {} nodes has other resources: copy them to one node with `revoada \
+                 migrate`, and remove the other nodes",
+                nodes.len()
+            )
+        });
         clocks
             .into_iter()
+            .chain(split.map(|detail| wrong("backend", detail)))
             .chain(refused)
             .chain(disks.map(|detail| wrong("disks", detail)))
             .chain(of_features)

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use revoada_attest::{Block, BlockBody, NodeId, Role, Transition, TransitionKind};
+use revoada_core::declaration::BackendKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::joining::{JoinPermit, JoinPermitChange, JoinTerms, NodeJoin};
 use revoada_core::machine::{ClusterCommand, CommandRefused, ReplicatedState};
@@ -68,12 +69,27 @@ pub(crate) fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
         let why = "clients of etcd manage the members of this cluster: use `etcdctl member add`";
         return Some(LeaderRefusal::new(ErrorKind::Unsupported, why));
     }
+    if let Some(backend) = single_node_backend(driver) {
+        let why = format!(
+            "the backend {backend} stores its data on a single node, so no machine can join: create a cluster with the \
+             backend openraft, and copy the resources with `revoada migrate`"
+        );
+        return Some(LeaderRefusal::new(ErrorKind::Unsupported, why));
+    }
     let level = driver.consensus.read(ReplicatedState::feature_level);
     if level < FeatureLevel::JOINS {
         let why = "machines can join once the upgrade of the cluster is finished: run `revoada upgrade finish`";
         return Some(LeaderRefusal::new(ErrorKind::Conflict, why));
     }
     None
+}
+
+/// Returns the backend if each node opens a store of its own. Several initial members start only if the program that embeds
+/// them gives them one store.
+pub(crate) fn single_node_backend<R: Runtime>(driver: &Driver<R>) -> Option<BackendKind> {
+    let backend = driver.genesis.declaration().backend().kind();
+    let is_shared = driver.genesis.initial_members().len() > 1;
+    (matches!(backend, BackendKind::Memory | BackendKind::Folder) && !is_shared).then_some(backend)
 }
 
 /// Finds a node by its name or its key.

@@ -132,3 +132,25 @@ async fn a_node_that_cannot_start_with_a_change_keeps_the_others_from_restarting
     })
     .await;
 }
+
+/// Returns the declaration of a cluster of one node with this backend.
+fn solo(backend: &str) -> String {
+    format!(
+        "apiVersion: revoada.dev/v1\nkind: Cluster\nname: lab\nstrategy: {{consensus: {{size: 1}}}}\n\
+         face: {{kind: pure-raft}}\ntopology: {{kind: solo}}\nbackend: {backend}\n"
+    )
+}
+
+const INIT: [&str; 3] = ["init", "--declaration", "/dev/stdin"];
+
+#[test]
+fn no_machine_joins_a_cluster_whose_backend_is_on_one_node() {
+    let site = Site::new();
+    for (name, backend) in [("memory", "{kind: memory}"), ("folder", "{kind: folder, path: data}")] {
+        let machine = site.machine(name);
+        let printed = machine.does(&INIT, &solo(backend));
+        let refusal = machine.refuses(&["join-token", "create"], "");
+        assert!(refusal.contains(&format!("the backend {name} stores")), "{refusal}");
+        assert!(!printed.contains("join"), "{printed}");
+    }
+}

@@ -115,6 +115,9 @@ pub fn run(context: &CommandContext, arguments: &ClusterFileArguments) -> Comman
 
 fn create(context: &CommandContext, arguments: &ClusterFileCreateArguments) -> CommandOutcome {
     let declaration = declaration_file::accept(check::read(&arguments.declaration)?)?;
+    if let Some(what) = revoada::node::unserved(&declaration, arguments.members.len()) {
+        return Err(CliError::new(ErrorKind::Unsupported, what));
+    }
     let token = arguments.token.as_deref().map(token_digest).transpose()?;
     let members = arguments
         .members

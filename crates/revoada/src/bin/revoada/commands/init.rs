@@ -215,10 +215,12 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
         result: &value,
         environment: nomad.as_ref(),
     };
+    let next = match revoada::node::unserved(genesis.declaration(), 2) {
+        None => "to add a machine, run `revoada join-token create` here and `revoada join` there\n",
+        Some(_) => "",
+    };
     context.out.value(&value, || {
-        format!(
-            "{cluster}: this machine is {FIRST_NODE}\n{exports}to add a machine, run `revoada join-token create` here and `revoada join` there\n"
-        )
+        format!("{cluster}: this machine is {FIRST_NODE}\n{exports}{next}")
     })?;
     Ok(CommandExit::Done)
 }

@@ -11,8 +11,8 @@ use clap::Args;
 use revoada::node::config::JobsConfig;
 use revoada_core::Role;
 use revoada_core::declaration::{
-    BackendConfig, BackendSpec, ContainerRuntime, DeclarationValidation, DraftDeclaration, FabricFace, FaceKind,
-    FaceSpec, prescribed_for,
+    BackendConfig, BackendKind, BackendSpec, ContainerRuntime, DeclarationValidation, DraftDeclaration, FabricFace,
+    FaceKind, FaceSpec, prescribed_for,
 };
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
@@ -70,7 +70,7 @@ contains nodes/NAME/config.yaml, node.log and node.key; genesis.json, which is
 the cluster file; and token. The nodes share the registry localhost:5555, or one
 with another port if that is in use.")]
 pub struct UpArguments {
-    /// Number of nodes [default: 5]
+    /// Number of nodes [default: 5; 1 for the backends folder and memory]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     pub nodes: Option<u16>,
     /// Topology: solo, pair, quorum-3m, cluster-3m-nw, mesh-all-peers or phalanx [default: cluster-3m-nw]
@@ -187,7 +187,7 @@ fn plan(
     arguments: &UpArguments,
     read: fn(&Path) -> Result<DeclarationValidation, CliError>,
 ) -> Result<make::LocalClusterPlan, CliError> {
-    let nodes = arguments.nodes.map_or(NODES_DEFAULT, usize::from);
+    let mut nodes = arguments.nodes.map_or(NODES_DEFAULT, usize::from);
     let declaration = match &arguments.declaration {
         Some(file) => {
             let declaration = declaration_file::accept(read(file)?)?;
@@ -211,6 +211,10 @@ fn plan(
         }
     };
     let least = check::nodes_min(&declaration);
+    let has_one_node = matches!(declaration.backend().kind(), BackendKind::Memory | BackendKind::Folder);
+    if has_one_node && arguments.nodes.is_none() {
+        nodes = least;
+    }
     if nodes < least {
         let message = format!("{} needs at least {least} nodes, not {nodes}", declaration.id());
         return Err(CliError::invalid(message).hint(format!("--nodes {least}")));
