@@ -6,7 +6,7 @@
 //! that is.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use axum::Router;
@@ -92,16 +92,20 @@ pub(crate) struct NodeBackend {
     pub audit: AuditLog,
 }
 
+/// The backend `memory` of a node. It outlives restarts of the node's services, as after a change of the declaration.
+pub(crate) type KeptMemory = OnceLock<Arc<MemoryBackend>>;
+
 /// Opens the declared backend, or uses the one that several nodes share.
 pub(crate) async fn open(
     options: &NodeOptions,
     genesis: &Genesis,
     keyspace: Arc<RaftKeyspace>,
+    memory: &KeptMemory,
 ) -> Result<NodeBackend, BootError> {
     let declaration = genesis.declaration();
     let opened = match &options.store {
         Some(store) => OpenedBackend::plain(store.clone()),
-        None => open_declared(options, genesis, keyspace).await?,
+        None => open_declared(options, genesis, keyspace, memory).await?,
     };
     if declaration.backend().kind().is_foreign() {
         let seen = check_reachability(&*opened.store).await;
@@ -150,6 +154,7 @@ async fn open_declared(
     options: &NodeOptions,
     genesis: &Genesis,
     keyspace: Arc<RaftKeyspace>,
+    memory: &KeptMemory,
 ) -> Result<OpenedBackend, BootError> {
     let declaration = genesis.declaration();
     if let Some(what) = unserved(declaration, genesis.initial_members().len()) {
@@ -157,7 +162,7 @@ async fn open_declared(
     }
     let store: Arc<dyn StoreBackend> = match &declaration.backend().config {
         BackendConfig::Openraft => Arc::new(KeyspaceBackend::on("openraft", RAFT_CAPABILITIES, keyspace)),
-        BackendConfig::Memory => Arc::new(MemoryBackend::new()),
+        BackendConfig::Memory => memory.get_or_init(|| Arc::new(MemoryBackend::new())).clone(),
         BackendConfig::Folder { path } => {
             let path = options.config.folder.join(path);
             let opened = task::spawn_blocking(move || FolderBackend::open(&FolderConfig { path }))

@@ -33,7 +33,7 @@ pub use start_log::START_LOG_TARGET;
 use trial::AlternateStarts;
 use untrusted::UntrustedOutcome;
 
-use crate::backends::Backends;
+use crate::backends::{Backends, KeptMemory};
 use crate::boot::BootError;
 use crate::config::NodeConfig;
 use crate::faces::NodeApis;
@@ -157,6 +157,7 @@ impl ClusterNode {
             let mut reason = NodeStartReason::Started;
             let mut retry = NodeRetry::new(&options, &slot);
             let mut starts = AlternateStarts::default();
+            let memory = KeptMemory::new();
             let stopped = loop {
                 // Not a failure: a supervisor must not start it again and again.
                 if options.config.folder.join(REMOVED_FILE).exists() {
@@ -182,7 +183,7 @@ impl ClusterNode {
                     continue;
                 }
                 let booted = match retry.check_disk().await {
-                    Ok(()) => NodeServices::boot(&options, &slot, &reason).await,
+                    Ok(()) => NodeServices::boot(&options, &slot, &reason, &memory).await,
                     Err(error) => Err(error),
                 };
                 let services = match booted {

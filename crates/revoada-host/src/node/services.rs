@@ -36,7 +36,7 @@ use super::listeners::{NodeListener, etcd_listeners};
 use super::retry::ServicesFailure;
 
 use crate::addresses::{self, ConfiguredAddresses};
-use crate::backends::{self, NodeBackend};
+use crate::backends::{self, KeptMemory, NodeBackend};
 use crate::backup;
 use crate::boot::BootError;
 use crate::config::{EtcdApiConfig, EtcdBounds};
@@ -122,7 +122,12 @@ pub(super) struct NodeServices {
 }
 
 impl NodeServices {
-    pub async fn boot(options: &NodeOptions, slot: &ServiceSlot, reason: &NodeStartReason) -> Result<Self, BootError> {
+    pub async fn boot(
+        options: &NodeOptions,
+        slot: &ServiceSlot,
+        reason: &NodeStartReason,
+        memory: &KeptMemory,
+    ) -> Result<Self, BootError> {
         let config = &options.config;
         let folder = &config.folder;
         let genesis = read_genesis(config, &options.topologies)?;
@@ -232,7 +237,7 @@ impl NodeServices {
             start,
             directory,
         };
-        let booted = Self::serve(options, slot, serving, reason).await;
+        let booted = Self::serve(options, slot, serving, reason, memory).await;
         if booted.is_err() {
             // A node that reports that it could not start must not keep voting.
             member.stop().await;
@@ -245,6 +250,7 @@ impl NodeServices {
         slot: &ServiceSlot,
         serving: OpenedNode,
         reason: &NodeStartReason,
+        memory: &KeptMemory,
     ) -> Result<Self, BootError> {
         let OpenedNode {
             genesis,
@@ -304,7 +310,7 @@ impl NodeServices {
             store,
             mut routes,
             audit,
-        } = backends::open(options, &genesis, keyspace.clone()).await?;
+        } = backends::open(options, &genesis, keyspace.clone(), memory).await?;
         let (stopping, stopping_seen) = watch::channel(false);
         let backups = backup::of(config, &genesis, started_ms);
         let bounds = match (&kubernetes, &config.etcd) {

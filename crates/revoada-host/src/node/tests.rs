@@ -441,7 +441,7 @@ async fn an_evicted_node_loses_the_connections_that_it_has() {
     options.config.listen = reserved_address();
     fs::create_dir_all(&options.config.folder).unwrap();
     let slot: ServiceSlot = Arc::new(RwLock::new(Router::new()));
-    let services = NodeServices::boot(&options, &slot, &NodeStartReason::Started)
+    let services = NodeServices::boot(&options, &slot, &NodeStartReason::Started, &KeptMemory::new())
         .await
         .unwrap();
     let consensus = services.member.consensus().clone();
@@ -512,7 +512,7 @@ async fn form(all: &[NodeOptions]) -> Vec<NodeServices> {
     let mut nodes = Vec::new();
     for options in all {
         nodes.push(
-            NodeServices::boot(options, &slot, &NodeStartReason::Started)
+            NodeServices::boot(options, &slot, &NodeStartReason::Started, &KeptMemory::new())
                 .await
                 .unwrap(),
         );
@@ -563,9 +563,14 @@ async fn a_recovered_node_that_cannot_open_the_keys_of_kubernetes_says_so_in_the
     consensus.newest().await.unwrap();
     stop(nodes).await;
 
-    let left = NodeServices::boot(&all[0], &slot, &NodeStartReason::Recovered("a fire".to_owned()))
-        .await
-        .unwrap();
+    let left = NodeServices::boot(
+        &all[0],
+        &slot,
+        &NodeStartReason::Recovered("a fire".to_owned()),
+        &KeptMemory::new(),
+    )
+    .await
+    .unwrap();
     let consensus = left.member.consensus().clone();
     let forgotten = async {
         while consensus.newest().await.is_err() || revoada_kubernetes::is_locked_out(&consensus, &key(1)) {

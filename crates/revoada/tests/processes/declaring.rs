@@ -154,3 +154,14 @@ fn no_machine_joins_a_cluster_whose_backend_is_on_one_node() {
         assert!(!printed.contains("join"), "{printed}");
     }
 }
+
+#[test]
+fn resources_in_memory_outlive_a_change_that_restarts_the_services() {
+    let site = Site::new();
+    let machine = site.machine("memory");
+    machine.does(&INIT, &solo("{kind: memory}"));
+    machine.does(&["apply", "-f", "-"], "{kind: ConfigMap, metadata: {name: kept}}");
+    machine.does(&["apply", "-f", "-", "--yes"], &solo("{kind: memory, audit: true}"));
+    assert!(machine.folder.join("audit.log").exists(), "the node has restarted");
+    machine.does(&["get", "ConfigMap", "kept"], "");
+}
