@@ -41,6 +41,16 @@ pub struct BackendPlace {
     pub clock_ms: WallClock,
 }
 
+impl BackendPlace {
+    pub(crate) fn of(options: &NodeOptions) -> Self {
+        Self {
+            node: options.config.name.clone(),
+            folder: options.config.folder.clone(),
+            clock_ms: options.clock_ms.clone(),
+        }
+    }
+}
+
 /// A backend that was opened.
 #[derive(Clone)]
 pub struct OpenedBackend {
@@ -175,12 +185,7 @@ async fn open_declared(
         | BackendConfig::SystemdDbus { .. }
         | BackendConfig::SupervisedSystemd { .. }
         | BackendConfig::Etcd { .. } => {
-            let place = BackendPlace {
-                node: options.config.name.clone(),
-                folder: options.config.folder.clone(),
-                clock_ms: options.clock_ms.clone(),
-            };
-            let opened = options.backends.open(declaration, &place).await;
+            let opened = options.backends.open(declaration, &BackendPlace::of(options)).await;
             return opened.map_err(BootError::Backend);
         }
     };

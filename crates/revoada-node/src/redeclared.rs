@@ -30,7 +30,13 @@ impl<R: Runtime> Driver<R> {
         if !self.declared.needs_restart(&self.consensus) || self.declared.refusal().is_some() {
             return;
         }
-        let checked = (self.check_declaration)(self.declaration()).await;
+        let declaration = self.declaration();
+        let digest = declaration.digest();
+        let checked = (self.check_declaration)(declaration).await;
+        // The result says nothing about a declaration that has arrived meanwhile. The leader asks again.
+        if self.declaration().digest() != digest {
+            return;
+        }
         if let Err(why) = &checked {
             tracing::error!(
                 why,

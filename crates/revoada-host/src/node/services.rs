@@ -357,7 +357,7 @@ impl NodeServices {
             features,
             bounds_history: options.faces.bounds_history(&bounds),
             room: serves_etcd.then(|| Arc::new(look) as LooksForRoom),
-            check_declaration: trial::check(options, genesis.declaration()),
+            check_declaration: trial::check(options, genesis.declaration(), plain.clone()),
         });
         let metrics: Arc<dyn Fn() -> String + Send + Sync> = Arc::new(move || process_metrics::text() + &metrics());
         let access = access::open(options, member.consensus(), keyspace.clone(), api_token);

@@ -11,14 +11,17 @@ use std::time::Duration;
 
 use revoada_core::declaration::{ClusterDeclaration, DeclarationFinding, FaceSpec};
 use revoada_core::error::{ErrorChain, causes};
+use revoada_core::limits::RESTART_MS_MAX;
 use revoada_core::payloads::{ProgramSeen, ProgramState};
 use revoada_net::task;
+use revoada_node::backend_health::check_reachability;
 use revoada_node::joining::directory::StoredDirectory;
 use revoada_node::member::{DeclarationCheck, RunsPrograms};
+use revoada_store::StoreBackend;
 
 use super::NodeOptions;
 use super::retry::is_of_disk;
-use crate::backends::AUDIT_LOG;
+use crate::backends::{AUDIT_LOG, BackendPlace, Backends};
 use crate::boot::BootError;
 
 /// Interval at which the components are looked at.
@@ -27,17 +30,57 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const FAILURES_MAX: u32 = 15;
 /// Number of looks until all components have to be ready.
 const LOOKS_MAX: u32 = 180;
+/// Time limit for a backend to answer with new credentials: half of the time for which the leader awaits the restart.
+const ACCESS_WAIT_MAX: Duration = Duration::from_millis(RESTART_MS_MAX / 2);
+const ACCESS_PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns the check of a node that runs with the declaration `running`.
-pub(super) fn check(options: &NodeOptions, running: &ClusterDeclaration) -> DeclarationCheck {
-    let (folder, running) = (options.config.folder.clone(), running.clone());
+/// Returns the check of a node that runs with the declaration `running` and the backend `store`.
+pub(super) fn check(
+    options: &NodeOptions,
+    running: &ClusterDeclaration,
+    store: Arc<dyn StoreBackend>,
+) -> DeclarationCheck {
+    let (place, backends, running) = (BackendPlace::of(options), options.backends.clone(), running.clone());
     Arc::new(move |next| {
-        let (folder, running) = (folder.clone(), running.clone());
+        let (place, backends, running, store) = (place.clone(), backends.clone(), running.clone(), store.clone());
         Box::pin(async move {
-            let checked = task::spawn_blocking(move || check_files(&folder, &running, &next)).await;
-            checked.unwrap_or_else(|error| Err(error.to_string()))
+            let has_other_access = next.backend().config != running.backend().config;
+            let (folder, declared) = (place.folder.clone(), next.clone());
+            let checked = task::spawn_blocking(move || check_files(&folder, &running, &declared)).await;
+            checked.unwrap_or_else(|error| Err(error.to_string()))?;
+            if !has_other_access {
+                return Ok(());
+            }
+            let (checked, is_in_use) = tokio::join!(check_access(&*backends, &next, &place), is_in_use(&*store));
+            // A node that has never reached the backend has nothing to lose, and must not hold up the others.
+            if is_in_use { checked } else { Ok(()) }
         })
     })
+}
+
+/// Returns false if the backend is unreachable and this node has no resources of it for stale reads.
+async fn is_in_use(store: &dyn StoreBackend) -> bool {
+    let seen = async { check_reachability(store).await.ok || store.health().await.resource_count > 0 };
+    tokio::time::timeout(ACCESS_WAIT_MAX, seen).await.unwrap_or(true)
+}
+
+/// Checks that the backend accepts the credentials of the next declaration. A patient node would start without them.
+async fn check_access(backends: &dyn Backends, next: &ClusterDeclaration, place: &BackendPlace) -> Result<(), String> {
+    let mut why = "it does not answer".to_owned();
+    let reached = async {
+        let opened = backends.open(next, place).await;
+        let store = opened.map_err(|error| ErrorChain(&*error).to_string())?.store;
+        loop {
+            match check_reachability(&*store).await {
+                seen if seen.ok => return Ok(()),
+                seen => why = seen.detail,
+            }
+            tokio::time::sleep(ACCESS_PAUSE).await;
+        }
+    };
+    let reached = tokio::time::timeout(ACCESS_WAIT_MAX, reached).await;
+    let reached = reached.unwrap_or(Err(why));
+    reached.map_err(|why| format!("the backend is unreachable with the new settings: {why}"))
 }
 
 /// Checks that the files exist that a node in `folder` needs for the next declaration, and did not need before.

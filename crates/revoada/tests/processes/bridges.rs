@@ -17,8 +17,9 @@ use revoada::{
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::declaring::solo_declaration;
 use crate::etcd::backup::RealEtcd;
-use crate::support::{PATIENCE, TestCluster, not_run, program, until};
+use crate::support::{PATIENCE, Site, TestCluster, not_run, program, until};
 
 #[path = "../../../revoada-bridges/tests/kube/support.rs"]
 #[allow(dead_code, reason = "the tests of the bridge need all of it")]
@@ -103,6 +104,33 @@ async fn a_node_whose_etcd_has_to_be_there_does_not_start_without_it() {
     })
     .await;
     assert!(why.contains(&etcd.address()), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_refuses_a_declaration_with_a_wrong_password_for_its_etcd() {
+    let etcd = match RealEtcd::start() {
+        Ok(etcd) => etcd,
+        Err(missing) => return not_run("a wrong password for etcd", &missing),
+    };
+    let ctl = etcd.ctl().await.unwrap();
+    ctl.run(&["user", "add", "root:right"]);
+    ctl.run(&["auth", "enable"]);
+    let site = Site::new();
+    let declared = |file: &str, password: &str| {
+        let file = site.folder.path().join(file);
+        std::fs::write(&file, password).unwrap();
+        let backend = serde_json::json!({
+            "kind": "etcd", "endpoints": [format!("http://{}", etcd.address())], "user": "root", "passwordFile": file,
+        });
+        solo_declaration(&backend.to_string())
+    };
+    let machine = site.machine("a");
+    machine.does(&["init", "--declaration", "/dev/stdin"], &declared("first", "right"));
+    let refusal = machine.refuses(&["apply", "--yes", "-f", "-"], &declared("second", "wrong"));
+    assert!(refusal.contains("authentication failed"), "{refusal}");
+    machine.does(&["apply", "-f", "-"], "{kind: ConfigMap, metadata: {name: written}}");
+    machine.does(&["apply", "--yes", "-f", "-"], &declared("second", "right"));
+    machine.does(&["get", "ConfigMap", "written"], "");
 }
 
 #[tokio::test(flavor = "multi_thread")]

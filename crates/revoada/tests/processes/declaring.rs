@@ -134,7 +134,7 @@ async fn a_node_that_cannot_start_with_a_change_keeps_the_others_from_restarting
 }
 
 /// Returns the declaration of a cluster of one node with this backend.
-fn solo(backend: &str) -> String {
+pub fn solo_declaration(backend: &str) -> String {
     format!(
         "apiVersion: revoada.dev/v1\nkind: Cluster\nname: lab\nstrategy: {{consensus: {{size: 1}}}}\n\
          face: {{kind: pure-raft}}\ntopology: {{kind: solo}}\nbackend: {backend}\n"
@@ -148,7 +148,7 @@ fn no_machine_joins_a_cluster_whose_backend_is_on_one_node() {
     let site = Site::new();
     for (name, backend) in [("memory", "{kind: memory}"), ("folder", "{kind: folder, path: data}")] {
         let machine = site.machine(name);
-        let printed = machine.does(&INIT, &solo(backend));
+        let printed = machine.does(&INIT, &solo_declaration(backend));
         let refusal = machine.refuses(&["join-token", "create"], "");
         assert!(refusal.contains(&format!("the backend {name} stores")), "{refusal}");
         assert!(!printed.contains("join"), "{printed}");
@@ -159,9 +159,12 @@ fn no_machine_joins_a_cluster_whose_backend_is_on_one_node() {
 fn resources_in_memory_outlive_a_change_that_restarts_the_services() {
     let site = Site::new();
     let machine = site.machine("memory");
-    machine.does(&INIT, &solo("{kind: memory}"));
+    machine.does(&INIT, &solo_declaration("{kind: memory}"));
     machine.does(&["apply", "-f", "-"], "{kind: ConfigMap, metadata: {name: kept}}");
-    machine.does(&["apply", "-f", "-", "--yes"], &solo("{kind: memory, audit: true}"));
+    machine.does(
+        &["apply", "-f", "-", "--yes"],
+        &solo_declaration("{kind: memory, audit: true}"),
+    );
     assert!(machine.folder.join("audit.log").exists(), "the node has restarted");
     machine.does(&["get", "ConfigMap", "kept"], "");
 }
