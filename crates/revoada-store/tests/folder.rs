@@ -233,6 +233,21 @@ async fn a_symlink_is_never_followed_out_of_the_folder() {
 }
 
 #[tokio::test]
+async fn health_fails_while_the_folder_is_moved_or_deleted() {
+    let (parent, path) = closed().await;
+    let folder = open(&path);
+    let is_healthy = async || folder.health().await.checks.iter().all(|check| check.ok);
+    let moved = parent.path().join("moved");
+    fs::rename(&path, &moved).unwrap();
+    assert!(!is_healthy().await);
+    fs::rename(&moved, &path).unwrap();
+    assert!(is_healthy().await);
+    fs::remove_dir_all(path.join("resources-1")).unwrap();
+    fs::create_dir(path.join("resources-1")).unwrap();
+    assert!(!is_healthy().await);
+}
+
+#[tokio::test]
 async fn what_a_crash_left_behind_is_cleared_away() {
     let (_parent, path) = closed().await;
     fs::write(path.join("folder.json.tmp"), "{\"for").unwrap();

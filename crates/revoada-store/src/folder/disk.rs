@@ -62,6 +62,12 @@ impl FolderHandle {
         }
     }
 
+    /// Returns true if `path` still leads to this folder.
+    pub(super) fn is_at(&self, path: &std::path::Path) -> bool {
+        let (open, named) = (rustix::fs::fstat(&self.0), rustix::fs::stat(path));
+        matches!((open, named), (Ok(open), Ok(named)) if (open.st_dev, open.st_ino) == (named.st_dev, named.st_ino))
+    }
+
     /// Returns the user id of its owner.
     pub(super) fn owner(&self) -> io::Result<u32> {
         Ok(rustix::fs::fstat(&self.0)?.st_uid)

@@ -136,20 +136,11 @@ impl Keyspace for FolderKeyspace {
     }
 
     async fn checks(&self) -> Vec<HealthCheck> {
-        let (ok, detail) = match self.local.with_durability(|files| files.broken.clone()) {
-            None => (true, format!("writes go to {}", self.path.display())),
-            Some(why) => (
-                false,
-                format!(
-                    "{} accepts no writes until revoada is restarted: {why}",
-                    self.path.display()
-                ),
-            ),
-        };
+        let problem = self.local.with_durability(|files| files.problem(&self.path));
         vec![HealthCheck {
             name: "folder".to_owned(),
-            ok,
-            detail,
+            ok: problem.is_none(),
+            detail: problem.unwrap_or_else(|| format!("writes go to {}", self.path.display())),
         }]
     }
 }
@@ -216,6 +207,23 @@ fn not_done(error: io::Error) -> ChangeFailed {
 }
 
 impl FolderFiles {
+    /// Returns the reason why writes fail or would be lost at the next start. `path` is where the folder was opened.
+    fn problem(&self, path: &Path) -> Option<String> {
+        if let Some(why) = &self.broken {
+            return Some(format!(
+                "{} accepts no writes until revoada is restarted: {why}",
+                path.display()
+            ));
+        }
+        let resources = path.join(self.state.resources());
+        (!self.resources.is_at(&resources)).then(|| {
+            format!(
+                "{} was deleted or moved: move it back, or run `revoada snapshot save` before the node stops",
+                resources.display()
+            )
+        })
+    }
+
     fn change(&mut self, event: &KeyspaceEvent) -> Result<(), ChangeFailed> {
         let reference = parse_key(&event.key).ok_or(ChangeFailed::NoResource)?;
         let place = ResourceFilePath::of(&reference);
