@@ -649,6 +649,18 @@ fn an_up_with_fewer_nodes_names_those_that_it_removes_and_declares_a_witness_at_
 }
 
 #[test]
+fn an_up_that_adds_a_witness_gives_the_node_its_name() {
+    let cluster = Cluster::up(&["--topology", "pair", "--nodes", "2"]);
+    let pair = r#"{"apiVersion": "revoada.dev/v1", "kind": "Cluster", "name": "homelab", "strategy": "homelab-3node",
+        "face": {"kind": "pure-raft"}, "topology": {"kind": "pair", "witness": "tiny"}}"#;
+    let arguments = ["up", "--detach", "--nodes", "3", "--declaration", "/dev/stdin", "--yes"];
+    let changed = cluster.run_with(&arguments, pair);
+    assert_eq!(changed.code, 0, "{}", changed.stderr);
+    let status = cluster.json(&["status"]);
+    assert!(nodes(&status).iter().any(|node| node["name"] == "tiny"), "{status}");
+}
+
+#[test]
 fn a_removal_warns_of_lost_voters_and_up_replaces_a_node_that_was_removed_while_it_was_down() {
     let cluster = Cluster::up(&["--topology", "quorum-3m", "--nodes", "3"]);
     let status = cluster.whole();

@@ -45,13 +45,18 @@ fn compare(
     in_force: &ClusterDeclaration,
     next: &ClusterDeclaration,
     nodes: usize,
+    has_node: impl Fn(&str) -> bool,
 ) -> Result<Vec<DeclaredDifference>, LeaderRefusal> {
     let differences = differences(in_force, next);
     let mut refused = refusals(&differences);
-    if next.witness().is_some() && next.witness() != in_force.witness() && nodes != PAIR_AND_WITNESS {
-        refused.push(format!(
+    match next.witness().filter(|_| next.witness() != in_force.witness()) {
+        Some(_) if nodes != PAIR_AND_WITNESS => refused.push(format!(
             "topology.witness: a pair and its witness are {PAIR_AND_WITNESS} nodes, and the cluster has {nodes}"
-        ));
+        )),
+        Some(witness) if !has_node(witness) => refused.push(format!(
+            "topology.witness: no node is called {witness}; `revoada status` lists the nodes"
+        )),
+        _ => {}
     }
     let is_known = |path: &str| in_force.not_served().any(|finding| finding.path == path);
     let not_served = next.not_served().filter(|finding| !is_known(&finding.path));
@@ -76,7 +81,8 @@ fn prepare<R: Runtime>(
     let in_force = driver.declaration();
     let observed = driver.observe();
     let nodes = planned.count_after(observed.roles.staying());
-    let differences = compare(&in_force, next, nodes)?;
+    let has_node = |name: &str| observed.roles.by_name(name).is_some() || planned.added.iter().any(|one| one == name);
+    let differences = compare(&in_force, next, nodes, has_node)?;
     if next.face().kind() == FaceKind::Nomad
         && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::JOBS
     {

@@ -29,6 +29,9 @@ async fn a_running_cluster_gets_another_topology() {
     let before = first.does(&["get", "Cluster"], "");
     assert!(before.contains("kind: cluster-3m-nw"), "{before}");
     assert_eq!(second.does(&["apply", "-f", "-"], &before), "Cluster lab unchanged\n");
+    let pair = with_topology(&before, "pair\n  witness: nobody");
+    let refusal = second.refuses(&["apply", "-f", "-", "--yes"], &pair);
+    assert!(refusal.contains("no node is called nobody"), "{refusal}");
     let solo = with_topology(&before, "solo").replacen("size: 3", "size: 1", 1);
     let tried = second.does(&["apply", "-f", "-", "--dry-run"], &solo);
     assert!(

@@ -165,6 +165,12 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     }
     folders.must_be_unused()?;
     let declaration = declaration(arguments)?;
+    if let Some(witness) = declaration.witness().filter(|witness| *witness != FIRST_NODE) {
+        return Err(CliError::invalid(format!("the witness {witness} has not joined yet")).hint(
+            "declare the topology quorum-3m, in which the same three machines vote; or add the witness with `revoada \
+             apply` after it has joined",
+        ));
+    }
     let mut config = arguments.machine.config(&folders, FIRST_NODE);
     if declaration.face().kind() == FaceKind::Nomad && !ports::is_free(JobsConfig::USUAL_ADDRESS) {
         // Another program has the usual port, such as a Nomad agent, and must not receive this cluster's token.

@@ -156,7 +156,7 @@ impl ReshapedCluster<'_> {
         let taken: BTreeSet<&str> = status.nodes.iter().map(|node| node.name.as_str()).collect();
         let is_free = |name: &String| !taken.contains(name.as_str()) && !self.folder.node(name).exists();
         let names = (1..).map(|number| format!("node-{number}")).filter(is_free);
-        let added: Vec<String> = names.take(wanted.saturating_sub(present)).collect();
+        let mut added: Vec<String> = names.take(wanted.saturating_sub(present)).collect();
         let surplus = present.saturating_sub(wanted);
         let in_force = declare::in_force(self.context).await?;
         let next = next_declaration(&in_force, arguments, wanted)?.filter(|next| next.digest() != in_force.digest());
@@ -171,6 +171,13 @@ impl ReshapedCluster<'_> {
         }
         if added.is_empty() && surplus == 0 && next.is_none() {
             return Ok(None);
+        }
+        // As in a new cluster, a witness of another name is the last node.
+        let witness = declared.witness().map(str::to_owned);
+        if let Some(witness) = witness.filter(|name| is_free(name) && !added.contains(name))
+            && let Some(last) = added.last_mut()
+        {
+            *last = witness;
         }
         let nodes = self.record.nodes.iter().rev().map(|node| node.name.clone());
         let removable = nodes.filter(|name| Some(name.as_str()) != declared.witness());
