@@ -344,7 +344,8 @@ impl BridgePeer for EtcdPeer {
                 name: "etcd-keys".to_owned(),
                 ok: false,
                 detail: format!(
-                    "{} keys below the prefix hold no resource and are not shown; the first is {}: {why}",
+                    "keys below the prefix that hold no resource are not shown, {} in all: correct or delete them with \
+                     etcdctl; the first is {}: {why}",
                     unreadable.len(),
                     key.escape_ascii()
                 ),

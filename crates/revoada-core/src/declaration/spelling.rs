@@ -1,13 +1,16 @@
 //! Finds the most similar name for a remedy: `phalanxx` is probably `phalanx`.
 
 /// Returns the name with the fewest edits (insert, delete, replace, swap of neighbours) from `given`, the first of
-/// equals.
+/// equals. The end of a name may be missing, which counts as one edit: `password` is probably `passwordFile`.
 pub(crate) fn nearest<'n>(given: &str, names: impl IntoIterator<Item = &'n str>) -> Option<&'n str> {
     // The first characters decide for a name that is far longer than any candidate.
     let given: Vec<char> = given.chars().take(64).flat_map(char::to_lowercase).collect();
-    names
-        .into_iter()
-        .min_by_key(|name| distance(&given, &name.chars().flat_map(char::to_lowercase).collect::<Vec<_>>()))
+    names.into_iter().min_by_key(|name| {
+        let name: Vec<char> = name.chars().flat_map(char::to_lowercase).collect();
+        let whole = distance(&given, &name);
+        let beginnings = (given.len()..name.len()).map(|length| distance(&given, &name[..length]) + 1);
+        (beginnings.fold(whole, usize::min), whole)
+    })
 }
 
 /// Returns the optimal string alignment distance.
@@ -45,6 +48,7 @@ mod tests {
         for (given, meant) in cases {
             assert_eq!(nearest(given, topologies), Some(meant), "{given}");
         }
+        assert_eq!(nearest("pasword", ["patient", "passwordFile"]), Some("passwordFile"));
         assert_eq!(nearest("x", []), None);
     }
 
