@@ -54,6 +54,29 @@ async fn etcdctl_saves_no_resource_and_a_restore_of_its_file_deletes_none() {
 }
 
 #[tokio::test]
+async fn a_restore_that_disables_authentication_says_so() {
+    let cluster = TestCluster::start_with_etcd("solo", 1).await;
+    let ctl = match Etcdctl::of(&cluster) {
+        Ok(ctl) => ctl,
+        Err(missing) => return not_run("a restore without authentication", &missing),
+    };
+    let socket = cluster.sockets()[0].display().to_string();
+    let snapshot = async |verb: &[&str], name: &str| {
+        let file = cluster.path().join(name).display().to_string();
+        let (succeeded, message) = revoada(&[&["--endpoint", &socket, "snapshot"], verb, &[&file]].concat()).await;
+        assert!(succeeded, "{message}");
+        message.contains("authentication is now disabled")
+    };
+    snapshot(&["save"], "open").await;
+    ctl.run(&["user", "add", "root:secret"]).await;
+    ctl.run(&["auth", "enable"]).await;
+    snapshot(&["save"], "closed").await;
+    assert!(!snapshot(&["restore", "--yes"], "closed").await);
+    assert!(snapshot(&["restore", "--yes"], "open").await);
+    assert!(!snapshot(&["restore", "--yes"], "open").await);
+}
+
+#[tokio::test]
 async fn what_etcdctl_saved_is_whole_and_is_restored_into_another_cluster() {
     let source = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let target = TestCluster::start_with_etcd("solo", 1).await;

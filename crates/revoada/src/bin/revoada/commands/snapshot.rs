@@ -252,6 +252,10 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
             held_users(count)
         );
     }
+    let had_auth = contents.contains(&SnapshotContent::EtcdUsers) && etcd::is_auth_enabled(context).await == Some(true);
+    if had_auth {
+        what += "; etcd's authentication stays enabled only if it is in the snapshot";
+    }
     context.confirm(&what, yes).await?;
     let restored = match with_users {
         true => client.restore_file_with_users(file).await,
@@ -268,6 +272,12 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
             false => error,
         }
     })?;
+    if had_auth && etcd::is_auth_enabled(context).await == Some(false) {
+        note(
+            "warning: etcd's authentication is now disabled, as in the snapshot: every client may do everything\n\
+             hint: run `etcdctl auth enable`, after `etcdctl user add root` if that user is missing",
+        );
+    }
     if users.is_some() && !with_users {
         note("the present users, roles and tokens stay; --with-users replaces them by those of the snapshot");
     }

@@ -62,6 +62,12 @@ pub async fn export(context: &CommandContext, path: &Path) -> CommandOutcome {
     Ok(CommandExit::Done)
 }
 
+/// Returns true if clients of the cluster's etcd API have to log in; none if that is unknown, as it is over HTTPS.
+pub async fn is_auth_enabled(context: &CommandContext) -> Option<bool> {
+    let (_, _, is_enabled) = etcd_of(context).await.ok()?.users().await.ok()?;
+    Some(is_enabled)
+}
+
 /// Returns true if the cluster declares an API that stores no keys of etcd.
 async fn lacks_etcd_api(context: &CommandContext) -> bool {
     let declaration = context.call(async |client| client.declaration().await).await;
