@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 use revoada_attest::planted::{Bug, is_planted};
@@ -33,6 +34,8 @@ pub(crate) struct NodeGate<R: Runtime = Tokio> {
     /// Members that this node received when it joined. They may connect until its log has caught up to its own
     /// joining.
     pub acquaintances: BTreeSet<NodeId>,
+    /// An operator has given up all of them, so they count as removed before that is committed.
+    pub has_left_acquaintances: AtomicBool,
     /// The members, for a node whose log is older than that.
     pub directory: Arc<StoredDirectory>,
     pub untrusted: Arc<UntrustedPeers>,
@@ -228,7 +231,10 @@ impl<R: Runtime> NodeGate<R> {
             },
             |standing| (standing.member, standing.known),
         );
-        match (member, known) {
+        let is_left = self.has_left_acquaintances.load(Ordering::Relaxed)
+            && *peer != self.me
+            && self.acquaintances.contains(peer);
+        match (member && !is_left, known || is_left) {
             (true, _) => Ok(()),
             (false, false) if self.acquaintances.contains(peer) && self.is_arriving() => Ok(()),
             (false, true) => Err(NodeRefusal {
@@ -360,6 +366,7 @@ mod tests {
                 folder.join("positions.json"),
             )),
             acquaintances: BTreeSet::new(),
+            has_left_acquaintances: AtomicBool::new(false),
             directory: Arc::new(
                 StoredDirectory::open(Arc::new(SystemFiles::default()), folder.join("directory.json")).unwrap(),
             ),
@@ -472,6 +479,10 @@ mod tests {
         // Its log is older than what it was told.
         assert_eq!(decided(&gate, NOBODY), Ok(()));
         assert_eq!(decided(&gate, EVICTED), Err(NodeRefusalKind::Evicted));
+        gate.has_left_acquaintances.store(true, Ordering::Relaxed);
+        for standing in [None, VOTER] {
+            assert_eq!(decided(&gate, standing), Err(NodeRefusalKind::Evicted));
+        }
     }
 
     #[test]

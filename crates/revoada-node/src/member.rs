@@ -10,6 +10,7 @@ mod pinned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -125,6 +126,7 @@ impl<R: Runtime> OpenedMember<R> {
             book: book.clone(),
             positions: positions.clone(),
             acquaintances: options.acquaintances,
+            has_left_acquaintances: AtomicBool::new(false),
             directory: options.directory,
             opened_at: opened.position(),
             untrusted: Arc::default(),
@@ -154,6 +156,12 @@ impl<R: Runtime> OpenedMember<R> {
     /// Makes it the only voter of its group; see [`OpenedConsensus::make_sole_voter`].
     pub async fn make_sole_voter(&mut self) -> Result<(), ConsensusOpenError> {
         self.opened.make_sole_voter().await
+    }
+
+    /// Refuses the members in [`MemberOptions::acquaintances`] as removed. A leader that they elect among themselves would
+    /// overwrite the log of this node.
+    pub fn leave_acquaintances(&self) {
+        self.gate.has_left_acquaintances.store(true, Ordering::Relaxed);
     }
 
     /// Starts consensus.

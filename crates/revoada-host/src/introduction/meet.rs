@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use http_body_util::Full;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
@@ -252,18 +253,22 @@ fn same_members(group: &InitialCluster, members: &[RosterMember]) -> Result<(), 
     }
 }
 
-/// Asks the other members if this one still belongs to the cluster. Returns the first answer that is not
-/// [`MembershipStatus::Unknown`].
+/// Asks the other members if this one still belongs to the cluster. One answer that it was removed decides: a removal is
+/// final, and the others may be behind, or removed themselves.
 pub async fn standing(pins: &MemberIdentity, node: NodeId, tls: &PeerTls) -> MembershipStatus {
     let word = MembershipQuery { id: pins.id, node };
     let others = pins.members.iter().filter(|member| member.id != pins.id);
     let asked = others.map(|member| ask_any::<_, MembershipStatus>(tls, &member.peer_urls, STANDING, &word));
-    let answers = join_all(asked).await;
-    let known = answers
-        .into_iter()
-        .flatten()
-        .find(|standing| *standing != MembershipStatus::Unknown);
-    known.unwrap_or(MembershipStatus::Unknown)
+    let mut asked: FuturesUnordered<_> = asked.collect();
+    let mut standing = MembershipStatus::Unknown;
+    while let Some(answer) = asked.next().await {
+        match answer {
+            Ok(MembershipStatus::Removed) => return MembershipStatus::Removed,
+            Ok(MembershipStatus::Member) => standing = MembershipStatus::Member,
+            Ok(MembershipStatus::Unknown) | Err(_) => {}
+        }
+    }
+    standing
 }
 
 /// Tries one URL after the other until one answers. Returns a refusal rather than a connection error.

@@ -9,6 +9,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -78,6 +79,8 @@ pub(crate) struct AdmittingMember {
     pub consensus: Consensus,
     pub genesis: Arc<Genesis>,
     pub token: String,
+    /// The members that `--force-new-cluster` removes.
+    pub left_out: BTreeSet<NodeId>,
 }
 
 impl IntroductionServer {
@@ -189,15 +192,22 @@ impl IntroductionServer {
         })
     }
 
-    /// Reads the committed state of a member that was introduced before.
-    async fn standing(&self, word: MembershipQuery) -> Result<MembershipStatus, IntroductionRefusal> {
+    /// Reads the applied state of a member that was introduced before. It waits for no quorum, because the member asks
+    /// before it votes.
+    fn standing(&self, word: MembershipQuery) -> Result<MembershipStatus, IntroductionRefusal> {
         let host = self.hosted()?;
-        let later = |error: &dyn std::error::Error| refuse(IntroductionRefusalKind::Later, error.to_string());
-        host.consensus.newest().await.map_err(|error| later(&error))?;
-        let standing = host.consensus.read(|state| match state.roles().roster.get(word.id) {
-            Some(member) if member.node == Some(word.node) => MembershipStatus::Member,
-            None if state.roles().roster.was_removed(word.id) => MembershipStatus::Removed,
-            _ => MembershipStatus::Unknown,
+        if host.left_out.contains(&word.node) {
+            return Ok(MembershipStatus::Removed);
+        }
+        let standing = host.consensus.read(|state| {
+            let roles = state.roles();
+            // Another cluster that was started with the same flags has the same ids, but other keys.
+            let is_known = roles.get(&word.node).is_some() || host.genesis.initial_members().contains_key(&word.node);
+            match roles.roster.get(word.id) {
+                Some(member) if member.node == Some(word.node) => MembershipStatus::Member,
+                None if is_known && roles.roster.was_removed(word.id) => MembershipStatus::Removed,
+                _ => MembershipStatus::Unknown,
+            }
         });
         let raft = host.consensus.view();
         if raft.voters.contains(&word.node) || raft.learners.contains(&word.node) {
@@ -233,7 +243,7 @@ fn router(introductions: Arc<IntroductionServer>) -> Router {
         )
         .route(
             STANDING,
-            post(async |State(us): Us, Json(word): Json<MembershipQuery>| answer(us.standing(word).await)),
+            post(async |State(us): Us, Json(word): Json<MembershipQuery>| answer(us.standing(word))),
         )
         .layer(DefaultBodyLimit::max(limits::INTRODUCTION_BYTES_MAX))
         .layer(from_fn(ListenerOrigins::refuse_pages))

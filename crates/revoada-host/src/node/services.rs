@@ -213,6 +213,9 @@ impl NodeServices {
         if reason.recovery().is_some() || alone {
             found.make_sole_voter().await.map_err(BootError::Consensus)?;
         }
+        if alone {
+            found.leave_acquaintances();
+        }
 
         let listener = NodeListener::open(as_member, config.listen).await?;
         let origins = ListenerOrigins::of(options);
@@ -502,18 +505,19 @@ impl NodeServices {
             // For operators, who need no etcd user on the control socket.
             routes = routes.nest_service(listen::ETCD_PATH, service_fn(move |call| served(call)));
         }
-        let mut removed = evicted;
+        let mut removed = evicted.clone();
         if let Some(as_member) = &options.as_member {
             removed = CancellationToken::new();
             as_member.introductions.host(AdmittingMember {
                 consensus: member.consensus().clone(),
                 genesis: genesis.clone(),
                 token: as_member.pins.token.clone(),
+                left_out: as_member.left_out(),
             });
             let word = as_member.word(config.folder.clone());
             let (consensus, on_removal) = (member.consensus().clone(), removed.clone());
             tasks.spawn_boxed(async move {
-                roster::keep(word, me, consensus).await;
+                roster::keep(word, me, consensus, evicted).await;
                 on_removal.cancel();
             });
         }

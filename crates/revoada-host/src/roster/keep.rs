@@ -9,14 +9,39 @@ use revoada_core::machine::ClusterCommand;
 use revoada_core::roster::{Roster, RosterChange, RosterMember};
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
+use tokio_util::sync::CancellationToken;
 
 use super::MemberPublication;
 use crate::introduction::MembershipStatus;
 use crate::introduction::meet::standing;
 
-/// Runs until the member was removed and the membership is without it.
-pub(crate) async fn keep<R: Runtime>(word: MemberPublication, me: NodeId, consensus: Consensus<R>) {
-    make_known(&word, &consensus).await;
+/// Pause before a member that is refused as removed asks the others again.
+const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+
+/// Runs until the member was removed and the membership is without it. `evicted` is cancelled when a member refuses this
+/// one as removed.
+pub(crate) async fn keep<R: Runtime>(
+    word: MemberPublication,
+    me: NodeId,
+    consensus: Consensus<R>,
+    evicted: CancellationToken,
+) {
+    let confirmed = async {
+        evicted.cancelled().await;
+        // Only the members at their listed URLs count: a forced copy of a data-dir elsewhere refuses this one too.
+        while standing(&word.pins, me, word.introductions.tls()).await != MembershipStatus::Removed {
+            R::sleep(REFUSED_PAUSE).await;
+        }
+    };
+    tokio::select! {
+        () = follow(&word, me, &consensus) => {}
+        () = confirmed => {}
+    }
+}
+
+/// Runs until the member's own log shows its removal.
+async fn follow<R: Runtime>(word: &MemberPublication, me: NodeId, consensus: &Consensus<R>) {
+    make_known(word, consensus).await;
     word.ready.cancel();
     let mut pins = word.pins.clone();
     let mut removed_since = None;

@@ -66,6 +66,11 @@ impl EtcdMemberSettings {
         }
     }
 
+    /// Returns the members that this one gives up, if it continues alone.
+    pub(crate) fn left_out(&self) -> BTreeSet<NodeId> {
+        self.pins.acquaintances().filter(|_| self.alone).collect()
+    }
+
     pub(crate) fn acquaintances(&self) -> BTreeSet<NodeId> {
         self.pins.acquaintances().collect()
     }

@@ -8,6 +8,8 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use revoada::attest::TransitionKind;
+use revoada::client::{Client, ClientOptions, Endpoint};
 use revoada_etcd_api::etcdserverpb::kv_client::KvClient;
 use revoada_etcd_api::etcdserverpb::{PutRequest, RangeRequest};
 use serde_json::Value;
@@ -101,6 +103,18 @@ impl Members {
                 message if message >= times => Ok(()),
                 _ => Err(std::fs::read_to_string(self.log(member)).unwrap_or_default()),
             }
+        })
+        .await;
+    }
+
+    /// Waits until the chain of a member has this many transitions of a kind.
+    async fn has_recorded(&self, member: usize, kind: TransitionKind, count: usize) {
+        let socket = Endpoint::socket(self.folder(member).join("control.sock"));
+        let client = Client::new(socket, ClientOptions::default()).unwrap();
+        until(&format!("the chain has {count} of {kind:?}"), PATIENCE, async || {
+            let items = client.history().await.map_err(|error| error.to_string())?.items;
+            let found = items.iter().filter(|item| item.transition == kind).count();
+            (found == count).then_some(()).ok_or(format!("{items:?}"))
         })
         .await;
     }
@@ -336,6 +350,48 @@ async fn a_member_is_added_votes_and_is_removed_for_good() {
     put_and_get(&members, 0, "d", 2);
     let (found, message) = members.try_ctl(0, &["member", "remove", &removed]);
     assert!(!found && message.contains("member not found"), "{message}");
+}
+
+#[tokio::test]
+async fn the_members_that_a_forced_new_cluster_left_out_stop_also_if_they_are_a_majority() {
+    let mut members = match Members::new(3, &[], "http") {
+        Ok(members) => members,
+        Err(missing) => return not_run("--force-new-cluster", &missing),
+    };
+    let all = [0, 1, 2];
+    members.start_all(&all);
+    for member in all {
+        members.ready(member, 1).await;
+    }
+    members.has_recorded(0, TransitionKind::Admit, 3).await;
+    for member in all {
+        members.kill(member);
+    }
+    members.flags.push("--force-new-cluster".to_owned());
+    members.start(0, &all, "existing");
+    members.flags.pop();
+    members.ready(0, 2).await;
+    members.has_recorded(0, TransitionKind::Evict, 2).await;
+    // A commit is durable with the next write.
+    put_and_get(&members, 0, "a", 0);
+    // They do not hear of their removal at their start, and continue as a cluster of their own.
+    members.kill(0);
+    members.start(1, &all, "existing");
+    members.start(2, &all, "existing");
+    members.ready(1, 2).await;
+    members.start(0, &all, "existing");
+    for member in [1, 2] {
+        assert!(members.ended(member).await.success());
+    }
+    // Now they hear of it before they vote.
+    let served = members.ready_lines(1);
+    members.start(1, &all, "existing");
+    members.start(2, &all, "existing");
+    for member in [1, 2] {
+        assert!(members.ended(member).await.success());
+    }
+    assert_eq!(members.ready_lines(1), served);
+    put_and_get(&members, 0, "b", 0);
 }
 
 #[tokio::test]

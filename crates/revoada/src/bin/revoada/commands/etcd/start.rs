@@ -33,6 +33,9 @@ const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 /// Pause before this member's own name is looked up again.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(500);
 
+/// Time for which a start waits for the others to say that this member was removed. A later answer still stops it.
+const STANDING_WAIT_MAX: Duration = Duration::from_millis(250);
+
 /// The reason for which a running member stopped.
 #[derive(Debug, PartialEq, Eq)]
 pub enum MemberExit {
@@ -125,7 +128,12 @@ pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Res
     );
     let removed = CancellationToken::new();
     let asking = ask_standing(pins.clone(), key.clone(), introductions.clone(), removed.clone());
-    let asking = task::spawn(stop.clone().run_until_cancelled_owned(asking));
+    let mut asking = task::spawn(stop.clone().run_until_cancelled_owned(asking));
+    // The members that --force-new-cluster has left out may be a majority, and would elect a leader of their own.
+    drop(tokio::time::timeout(STANDING_WAIT_MAX, &mut asking).await);
+    if removed.is_cancelled() {
+        return Ok(MemberExit::Removed);
+    }
     let Some((options, ready)) = stop
         .run_until_cancelled(options(settings, pins, port, introductions, clients))
         .await
@@ -197,8 +205,7 @@ async fn introduced(
     Ok(meet::founders(folder, group, &urls, key, us).await?)
 }
 
-/// Asks the other members if this one was removed while it was down. Nothing else would show it: members do not talk to
-/// a removed one.
+/// Asks the other members if this one was removed while it was down.
 async fn ask_standing(pins: MemberIdentity, key: NodeKey, us: Arc<IntroductionServer>, removed: CancellationToken) {
     if meet::standing(&pins, key.id(), us.tls()).await == MembershipStatus::Removed {
         removed.cancel();
