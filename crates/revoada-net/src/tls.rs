@@ -1,28 +1,29 @@
 //! TLS with certificates in files or in PEM, for servers and clients.
 //!
-//! A server reads its certificate again when the file has changed, as etcd does, so that a renewal needs no restart. If
-//! the new file is not valid, the log says so, and the old certificate stays in use. Rejected: a configuration beside each
+//! Certificates and revocation lists are read again when their files change, as in etcd, so that a renewal needs no
+//! restart. If a new file is not valid, the log says so, and the old one stays in use. Rejected: a configuration beside each
 //! caller; two of them disagreed about a file without a certificate. Nodes use no certificates between each other:
 //! `revoada_mesh::transport` sets up TLS with raw public keys.
 
 mod certificate;
 mod provider;
+mod reloading;
+mod revocation;
 mod roots_file;
 mod verifier;
 
 use std::error::Error;
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use parking_lot::Mutex;
+use rustls::client::ResolvesClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme, SupportedProtocolVersion,
@@ -30,6 +31,8 @@ use rustls::{
 
 use self::certificate::readable;
 pub use self::provider::provider;
+use self::reloading::ReloadingValue;
+use self::revocation::ReloadingRevocations;
 use self::roots_file::ReloadingRoots;
 pub use self::verifier::{AllowedNames, NODE_ISSUER};
 use self::verifier::{ClientCertificateVerifier, ServerCertificateVerifier, TrustedCertificates};
@@ -248,15 +251,6 @@ fn certified_key(
     Ok(certified)
 }
 
-/// Reads a revocation list in PEM or DER, because etcd accepts both.
-fn revoked(path: &Path) -> Result<CertificateRevocationListDer<'static>, TlsError> {
-    let bytes = fs::read(path).map_err(|error| unusable(path, error))?;
-    if bytes.starts_with(b"-----BEGIN") {
-        return CertificateRevocationListDer::from_pem_slice(&bytes).map_err(|error| unusable(path, error));
-    }
-    Ok(CertificateRevocationListDer::from(bytes))
-}
-
 impl CertificateFiles {
     /// Creates a key and a self-signed certificate for `hosts`, and replaces the files. The certificate never expires if
     /// `valid` is none.
@@ -282,16 +276,21 @@ impl CertificateFiles {
             .map_err(|error| unusable(&self.cert, error))
     }
 
-    /// Returns the newer modification time of the two files.
-    fn changed(&self) -> io::Result<SystemTime> {
-        let changed = |path: &Path| fs::metadata(path)?.modified();
-        Ok(changed(&self.cert)?.max(changed(&self.key)?))
-    }
-
     fn read(&self, provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, TlsError> {
-        let key = PrivateKeyDer::from_pem_file(&self.key).map_err(|error| unusable(&self.key, error))?;
-        let certified = certified_key(certificates(&self.cert)?, key, provider);
-        certified.map(Arc::new).map_err(|error| unusable(&self.cert, error))
+        let shown = certificates(&self.cert)?;
+        let key = PrivateKeyDer::from_pem_file(&self.key).map_err(|error| match error {
+            pem::Error::NoItemsFound => unusable(&self.key, "it contains no private key, or an encrypted one"),
+            error => unusable(&self.key, error),
+        })?;
+        certified_key(shown, key, provider)
+            .map(Arc::new)
+            .map_err(|error| match error {
+                rustls::Error::General(_) => unusable(
+                    &self.key,
+                    "the key is not supported: use RSA with 2048 bits or more, ECDSA or Ed25519",
+                ),
+                error => unusable(&self.cert, error),
+            })
     }
 }
 
@@ -300,7 +299,7 @@ impl CertificateFiles {
 pub struct ReloadingCertificate {
     files: CertificateFiles,
     provider: Arc<CryptoProvider>,
-    current: Mutex<(Option<SystemTime>, Arc<CertifiedKey>)>,
+    current: ReloadingValue<Arc<CertifiedKey>>,
 }
 
 impl ReloadingCertificate {
@@ -309,37 +308,34 @@ impl ReloadingCertificate {
     /// # Errors
     /// [`TlsError::File`].
     pub fn open(files: CertificateFiles, provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
-        let changed = files.changed().map_err(|error| unusable(&files.cert, error))?;
-        let current = files.read(&provider)?;
+        let paths = vec![files.cert.clone(), files.key.clone()];
+        let current = ReloadingValue::open(paths, || files.read(&provider))?;
         Ok(Self {
             files,
             provider,
-            current: Mutex::new((Some(changed), current)),
+            current,
         })
     }
 
     /// Returns the last valid content of the files.
     pub fn newest(&self) -> Arc<CertifiedKey> {
-        let mut current = self.current.lock();
-        let changed = self.files.changed().ok();
-        if changed != current.0 {
-            // Tried once for each change.
-            current.0 = changed;
-            match self.files.read(&self.provider) {
-                Ok(read) => current.1 = read,
-                Err(error) => {
-                    let error = &error as &dyn Error;
-                    tracing::warn!(error, "cannot use a changed certificate: the old one stays in use");
-                }
-            }
-        }
-        current.1.clone()
+        self.current.newest(|| self.files.read(&self.provider))
     }
 }
 
 impl ResolvesServerCert for ReloadingCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.newest())
+    }
+}
+
+impl ResolvesClientCert for ReloadingCertificate {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(self.newest())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
     }
 }
 
@@ -391,14 +387,21 @@ impl ServerTls {
         let builder = match &self.client_ca {
             None => builder.with_no_client_auth(),
             Some(path) => {
-                let revoked = self.revoked.as_deref().map(revoked).transpose()?;
                 let allowed = self.rules.allowed_names.clone();
-                let verifier = ClientCertificateVerifier::of_clients(trusted(path)?, revoked, allowed, &provider);
-                builder.with_client_cert_verifier(Arc::new(verifier.map_err(|error| unusable(path, error))?))
+                let verifier = ClientCertificateVerifier::of_clients(trusted(path)?, None, allowed, &provider);
+                let verifier = verifier.map_err(|error| unusable(path, error))?;
+                builder.with_client_cert_verifier(match &self.revoked {
+                    Some(list) => Arc::new(ReloadingRevocations::open(verifier, list.clone(), provider.clone())?),
+                    None => Arc::new(verifier),
+                })
             }
         };
         let resolver = ReloadingCertificate::open(self.shown.clone(), provider)?;
         let mut config = builder.with_cert_resolver(Arc::new(resolver));
+        if self.revoked.is_some() {
+            // A client that resumes a session shows no certificate.
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+        }
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
         Ok(Arc::new(config))
     }
@@ -457,7 +460,9 @@ impl ClientTls {
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         let mut config = match &self.shown {
             None => builder.with_no_client_auth(),
-            Some(files) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(files.read(&provider)?))),
+            Some(files) => {
+                builder.with_client_cert_resolver(Arc::new(ReloadingCertificate::open(files.clone(), provider)?))
+            }
         };
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
         Ok(Arc::new(config))
@@ -651,5 +656,29 @@ mod tests {
         // A certificate that cannot be read leaves the one before it in use.
         fs::write(&made.cert, "nothing").unwrap();
         assert_eq!(renewed.newest().cert[0], after);
+    }
+
+    #[test]
+    fn servers_and_clients_show_a_certificate_that_is_moved_in_after_its_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let [used, next] = ["used", "next"].map(|name| self_signed(&dir.path().join(name), Vec::new(), 1).unwrap());
+        let expected = certificates(&next.cert).unwrap();
+        let older = fs::File::options().write(true).open(&next.cert).unwrap();
+        older.set_modified(SystemTime::now() - DAY).unwrap();
+        let of_server = ReloadingCertificate::open(used.clone(), Arc::new(provider())).unwrap();
+        let client = ClientTls {
+            shown: Some(used.clone()),
+            trust: ServerTrust::Anyone,
+            rules: TlsRules::default(),
+        };
+        let client = client.config(&[]).unwrap();
+        let shown = || {
+            let of_client = client.client_auth_cert_resolver.resolve(&[], &[]).unwrap();
+            [of_server.newest(), of_client].map(|shown| shown.cert == expected)
+        };
+        fs::rename(&next.key, &used.key).unwrap();
+        assert_eq!(shown(), [false, false]);
+        fs::rename(&next.cert, &used.cert).unwrap();
+        assert_eq!(shown(), [true, true]);
     }
 }

@@ -1,50 +1,30 @@
 //! A file with CAs that is renewed while connections to servers are opened.
-//!
-//! It is looked at before each handshake. Rejected: reading it once a minute, in which a renewed server is refused.
 
-use std::error::Error;
-use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, SignatureScheme};
 
-use super::{TlsError, certificates, server_verifier, unusable};
+use super::reloading::ReloadingValue;
+use super::{TlsError, certificates, server_verifier};
 
 /// Verifies servers by the newest certificates of a file.
 #[derive(Debug)]
 pub(super) struct ReloadingRoots {
     path: PathBuf,
-    current: Mutex<(Option<SystemTime>, Arc<dyn ServerCertVerifier>)>,
+    current: ReloadingValue<Arc<dyn ServerCertVerifier>>,
 }
 
 impl ReloadingRoots {
     pub fn open(path: PathBuf) -> Result<Self, TlsError> {
-        let changed = fs::metadata(&path).and_then(|file| file.modified());
-        let changed = changed.map_err(|error| unusable(&path, error))?;
-        let current = Mutex::new((Some(changed), server_verifier(certificates(&path)?)?));
+        let current = ReloadingValue::open(vec![path.clone()], || server_verifier(certificates(&path)?))?;
         Ok(Self { path, current })
     }
 
     fn newest(&self) -> Arc<dyn ServerCertVerifier> {
-        let mut current = self.current.lock();
-        let changed = fs::metadata(&self.path).and_then(|file| file.modified()).ok();
-        if changed != current.0 {
-            // Tried once for each change.
-            current.0 = changed;
-            match certificates(&self.path).and_then(server_verifier) {
-                Ok(read) => current.1 = read,
-                Err(error) => {
-                    let error = &error as &dyn Error;
-                    tracing::warn!(error, "cannot use changed CAs: the old ones stay in use");
-                }
-            }
-        }
-        current.1.clone()
+        self.current.newest(|| server_verifier(certificates(&self.path)?))
     }
 }
 

@@ -72,7 +72,7 @@ impl AllowedNames {
 }
 
 /// The certificates of a file with CAs.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct TrustedCertificates {
     certificates: Vec<CertificateDer<'static>>,
     /// Those that may sign others.
@@ -149,6 +149,15 @@ impl ServerCertificateVerifier {
 }
 
 impl ClientCertificateVerifier {
+    /// Returns a verifier with the same CAs and names that refuses the certificates in `list`.
+    pub fn with_revoked(
+        &self,
+        list: CertificateRevocationListDer<'static>,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Self, VerifierError> {
+        Self::of_clients(self.trusted.clone(), Some(list), self.allowed.clone(), provider)
+    }
+
     pub fn of_clients(
         trusted: TrustedCertificates,
         revoked: Option<CertificateRevocationListDer<'static>>,

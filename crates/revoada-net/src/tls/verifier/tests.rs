@@ -14,10 +14,12 @@ use rcgen::{
 };
 use rustls::pki_types::{AlgorithmIdentifier, alg_id};
 use rustls::sign::public_key_to_spki;
-use rustls::{ClientConnection, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 use sha2::{Digest as _, Sha256};
 use x509_cert::der::asn1::AnyRef;
 use x509_cert::der::{Encode as _, Tag};
+
+use crate::durable_file::{self, FileReaders};
 
 use super::super::certificate::{elements, sequence};
 use super::super::{CertificateFiles, ClientTls, ServerTls, ServerTrust, TlsRules};
@@ -136,9 +138,13 @@ fn files(folder: &Path, name: &str, shown: &[&Made]) -> CertificateFiles {
 
 /// Shakes hands in memory. Returns the error of the side that refuses the other.
 fn shake_hands(server: &ServerTls, client: &ClientTls, name: &str) -> Result<(), rustls::Error> {
+    connect(server.config(&[]).unwrap(), client.config(&[]).unwrap(), name)
+}
+
+fn connect(server: Arc<ServerConfig>, client: Arc<ClientConfig>, name: &str) -> Result<(), rustls::Error> {
     let name = ServerName::try_from(name.to_owned()).unwrap();
-    let mut client = ClientConnection::new(client.config(&[]).unwrap(), name).unwrap();
-    let mut server = ServerConnection::new(server.config(&[]).unwrap()).unwrap();
+    let mut client = ClientConnection::new(client, name).unwrap();
+    let mut server = ServerConnection::new(server).unwrap();
     while client.is_handshaking() || server.is_handshaking() {
         let mut sent = Vec::new();
         while client.wants_write() {
@@ -433,13 +439,14 @@ fn a_key_of_another_certificate_is_refused() {
 }
 
 #[test]
-fn a_trusted_certificate_can_be_revoked() {
+fn a_trusted_certificate_can_be_revoked_while_the_server_runs() {
     let dir = tempfile::tempdir().unwrap();
     let mut ca = TestAuthority::new("ca");
     ca.0.key_usages = vec![rcgen::KeyUsagePurpose::KeyCertSign, rcgen::KeyUsagePurpose::CrlSign];
     ca.0.serial_number = Some(SerialNumber::from(7));
     let now = SystemTime::now();
-    let revoked = |serial: u64| {
+    let path = dir.path().join("revoked.crl");
+    let revoke = |serial: u64| {
         let list = rcgen::CertificateRevocationListParams {
             this_update: (now - DAY).into(),
             next_update: (now + DAY).into(),
@@ -454,24 +461,27 @@ fn a_trusted_certificate_can_be_revoked() {
             key_identifier_method: rcgen::KeyIdMethod::Sha256,
         };
         let list = list.signed_by(&Issuer::from_params(&ca.0, &ca.1)).unwrap();
-        let path = dir.path().join("revoked.crl");
-        fs::write(&path, list.pem().unwrap()).unwrap();
-        let shown = files(dir.path(), "itself", &[&ca.shown()]);
-        let server = ServerTls {
-            shown: shown.clone(),
-            client_ca: Some(shown.cert.clone()),
-            revoked: Some(path),
-            rules: TlsRules::default(),
-        };
-        let client = ClientTls {
-            shown: Some(shown),
-            trust: ServerTrust::Anyone,
-            rules: TlsRules::default(),
-        };
-        shake_hands(&server, &client, "localhost")
+        durable_file::write(&path, list.pem().unwrap().as_bytes(), FileReaders::Owner).unwrap();
     };
-    revoked(8).unwrap();
-    refuses(revoked(7), "Revoked");
+    let shown = files(dir.path(), "itself", &[&ca.shown()]);
+    let server = ServerTls {
+        shown: shown.clone(),
+        client_ca: Some(shown.cert.clone()),
+        revoked: Some(path.clone()),
+        rules: TlsRules::default(),
+    };
+    let client = ClientTls {
+        shown: Some(shown),
+        trust: ServerTrust::Anyone,
+        rules: TlsRules::default(),
+    };
+    revoke(8);
+    // The client would resume its first session if the server let it.
+    let (running, of_client) = (server.config(&[]).unwrap(), client.config(&[]).unwrap());
+    connect(running.clone(), of_client.clone(), "localhost").unwrap();
+    revoke(7);
+    refuses(connect(running, of_client, "localhost"), "Revoked");
+    refuses(shake_hands(&server, &client, "localhost"), "Revoked");
 }
 
 #[test]

@@ -1,0 +1,73 @@
+//! Values that are read from files, and read again when one of the files changes.
+//!
+//! The files are looked at before each handshake. Rejected: reading them once a minute, in which a renewed server is
+//! refused and a revoked client is accepted.
+
+use std::error::Error;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+
+use super::TlsError;
+
+/// The properties by which a change of a file shows. The modification time alone would miss a rename.
+#[derive(Debug, PartialEq, Eq)]
+struct FileStamp {
+    inode: u64,
+    bytes: u64,
+    changed_s: i64,
+    changed_ns: i64,
+}
+
+impl FileStamp {
+    fn of(path: &Path) -> Option<Self> {
+        let file = fs::metadata(path).ok()?;
+        Some(Self {
+            inode: file.ino(),
+            bytes: file.len(),
+            changed_s: file.ctime(),
+            changed_ns: file.ctime_nsec(),
+        })
+    }
+}
+
+/// The last valid content of some files.
+#[derive(Debug)]
+pub(super) struct ReloadingValue<T> {
+    paths: Vec<PathBuf>,
+    current: Mutex<(Vec<Option<FileStamp>>, T)>,
+}
+
+impl<T: Clone> ReloadingValue<T> {
+    pub fn open(paths: Vec<PathBuf>, read: impl FnOnce() -> Result<T, TlsError>) -> Result<Self, TlsError> {
+        // The stamps come first, so that a change during the read is not missed.
+        let current = Mutex::new((stamps(&paths), read()?));
+        Ok(Self { paths, current })
+    }
+
+    /// Calls `read` once for each change of the files. If that fails, the former value stays.
+    pub fn newest(&self, read: impl FnOnce() -> Result<T, TlsError>) -> T {
+        let mut current = self.current.lock();
+        let stamps = stamps(&self.paths);
+        if stamps != current.0 {
+            current.0 = stamps;
+            match read() {
+                Ok(read) => current.1 = read,
+                Err(error) => {
+                    let error = &error as &dyn Error;
+                    tracing::warn!(
+                        error,
+                        "cannot use a changed file for TLS: its former content stays in use"
+                    );
+                }
+            }
+        }
+        current.1.clone()
+    }
+}
+
+fn stamps(paths: &[PathBuf]) -> Vec<Option<FileStamp>> {
+    paths.iter().map(|path| FileStamp::of(path)).collect()
+}
