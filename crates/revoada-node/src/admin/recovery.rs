@@ -8,7 +8,7 @@ use revoada_store::admin::QuorumState;
 
 use super::NodeAdmin;
 
-const HAS_QUORUM: &str = "the cluster has a quorum: use promote, demote or drain instead";
+const HAS_QUORUM: &str = "the cluster has a quorum, or had one seconds ago: use promote, demote or drain, or try again";
 const HAS_NO_DATA: &str = "it holds no data: recover from a voter or a standby, or start a majority of the initial members \
                            if the cluster was never bootstrapped";
 

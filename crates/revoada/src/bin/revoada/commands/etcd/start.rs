@@ -53,8 +53,9 @@ pub enum MemberStartError {
     Folder(#[source] std::io::Error),
     /// The data-dir is another program's.
     #[error(
-        "the data-dir {0} belongs to etcd itself, whose files cannot be read: start with an empty one, and migrate the keys \
-         with a snapshot"
+        "the data-dir {0} belongs to etcd itself, whose files cannot be read: start with an empty one, and load a \
+         snapshot of etcd with `revoada --endpoint DATA-DIR snapshot restore FILE`, or with `migrate --from FILE`, which keeps \
+         revisions but no users"
     )]
     OfEtcd(String),
     /// The log is not where `--wal-dir` says, or cannot be created there.

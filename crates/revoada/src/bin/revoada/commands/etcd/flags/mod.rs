@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Map, Number, Value};
+use serde_saphyr::options::DuplicateKeyPolicy;
 
 pub use table::{EtcdFlag, FLAGS, FlagTreatment};
 pub use values::go_duration;
@@ -209,7 +210,10 @@ impl EtcdFlagValues {
         let failed =
             |what: String| FlagError::Invalid(format!("cannot use the config file {}: {what}", path.display()));
         let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-        let tree: Value = serde_saphyr::from_str(&text).map_err(|error| failed(error.to_string()))?;
+        // As in etcd, a key that is given twice has its last value.
+        let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
+        let tree: Value =
+            serde_saphyr::from_str_with_options(&text, options).map_err(|error| failed(error.to_string()))?;
         let mut given = Self {
             in_file: true,
             ..Self::default()
@@ -228,31 +232,42 @@ impl EtcdFlagValues {
                 _ => None,
             };
             match (section, value) {
-                (Some(prefix), Value::Object(fields)) => {
-                    for (field, value) in fields {
-                        let name = match field.as_str() {
-                            "allowed-cn" => "cert-allowed-cn",
-                            "allowed-hostname" if prefix.is_empty() => "client-cert-allowed-hostname",
-                            "allowed-hostname" => "cert-allowed-hostname",
-                            field => field,
-                        };
-                        let name = format!("{prefix}{name}");
-                        if is_empty(&value) {
-                            continue;
-                        }
-                        // These settings restrict access, so an unknown one must not be ignored.
-                        if find(&name).is_none() {
-                            return Err(failed(format!("{field} of {key} is not supported")));
-                        }
-                        given.field(&name, &value).map_err(failed)?;
-                    }
-                }
+                (Some(prefix), Value::Object(fields)) => given.section(&key, prefix, &fields).map_err(failed)?,
                 (Some(_), Value::Null) => {}
                 (Some(_), _) => return Err(failed(format!("invalid {key}"))),
+                // Many files have the value `proxy` from etcd's former sample. It counts only with `discovery`.
+                (None, _) if key == "discovery-fallback" => {}
                 (None, value) => given.field(&key, &value).map_err(failed)?,
             }
         }
         Ok(given)
+    }
+
+    /// Reads the fields of the section `key`, whose flags begin with `prefix`.
+    fn section(&mut self, key: &str, prefix: &str, fields: &Map<String, Value>) -> Result<(), String> {
+        let has_ca = fields.get("trusted-ca-file").is_some_and(|file| !is_empty(file));
+        for (field, value) in fields.iter().filter(|(_, value)| !is_empty(value)) {
+            let name = match field.as_str() {
+                "allowed-cn" => "cert-allowed-cn",
+                "allowed-hostname" if prefix.is_empty() => "client-cert-allowed-hostname",
+                "allowed-hostname" => "cert-allowed-hostname",
+                field => field,
+            };
+            let name = format!("{prefix}{name}");
+            if find(&name).is_some() {
+                self.field(&name, value)?;
+                continue;
+            }
+            // These settings restrict access, so an unknown one is ignored only if it would add no restriction. With
+            // trusted CAs, every client needs a certificate of them.
+            let is_covered = has_ca && matches!(field.as_str(), "ca-file" | "peer-client-cert-auth");
+            if !is_covered && *value != Value::Bool(false) {
+                return Err(format!("{field} of {key} is not supported"));
+            }
+            self.warnings
+                .push(format!("the config file has {field} in {key}, which is ignored"));
+        }
+        Ok(())
     }
 
     fn field(&mut self, name: &str, value: &Value) -> Result<(), String> {
@@ -267,8 +282,9 @@ impl EtcdFlagValues {
             Value::String(text) if text.is_empty() => return Ok(()),
             Value::String(text) => text.clone(),
             // In a file durations are numbers of nanoseconds.
-            Value::Number(number) if flag.is_duration() => format!("{number}ns"),
-            Value::Bool(_) | Value::Number(_) => value.to_string(),
+            Value::Number(number) if flag.is_duration() => format!("{}ns", number_text(number)),
+            Value::Number(number) => number_text(number),
+            Value::Bool(_) => value.to_string(),
             Value::Array(items) => {
                 let texts = items
                     .iter()
@@ -309,6 +325,12 @@ impl EtcdFlagValues {
         }
         Ok(())
     }
+}
+
+/// Writes a number without an exponent, and a whole one without a fraction: Helm renders 8 GiB as `8.589934592e+09`.
+fn number_text(number: &Number) -> String {
+    let float = number.as_f64().filter(|_| number.is_f64());
+    float.map_or_else(|| number.to_string(), |float| float.to_string())
 }
 
 /// Returns true for a field of a config file that sets nothing.
@@ -442,6 +464,28 @@ mod tests {
         }
         let missing = read(&["--config-file=/nowhere.yaml"], &[]).unwrap_err();
         assert!(missing.to_string().contains("/nowhere.yaml"), "{missing}");
+    }
+
+    #[test]
+    fn a_config_file_may_have_what_etcd_overlooks_unless_that_would_open_access() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcd.yaml");
+        let of = |text: &str| {
+            std::fs::write(&path, text).unwrap();
+            read(&["--config-file", &path.to_string_lossy()], &[])
+        };
+        let given = of("name: a\nname: b\ndiscovery-fallback: proxy\nquota-backend-bytes: 8.589934592e+09\n").unwrap();
+        assert_eq!(given.text("name"), "b");
+        assert_eq!(given.number::<i64>("quota-backend-bytes"), Ok(8 << 30));
+        for field in ["ca-file: ca.pem", "peer-client-cert-auth: true"] {
+            let given = of(&format!(
+                "peer-transport-security: {{ {field}, trusted-ca-file: ca.pem }}"
+            ))
+            .unwrap();
+            assert!(given.warnings[0].contains("ignored"), "{given:?}");
+            of(&format!("peer-transport-security: {{ {field} }}")).unwrap_err();
+        }
+        of("peer-transport-security: { peer-client-cert-auth: false }").unwrap();
     }
 
     #[test]
