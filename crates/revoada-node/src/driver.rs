@@ -328,11 +328,12 @@ impl<R: Runtime> Driver<R> {
                 // Over a connection from before its refusal, a node may still answer heartbeats, but gets no entries.
                 let distrusted = self.positions.distrusted_since(id).is_some();
                 let reachable = !distrusted && raft.answered.get(id).is_some_and(|answered| *answered < failsafe);
+                let is_near = lag <= limits::CAUGHT_UP_LAG_MAX && !raft.before_recovery.contains(id);
                 (
                     *id,
                     ReplicationStatus {
                         reachable,
-                        caught_up: (reachable && lag <= limits::CAUGHT_UP_LAG_MAX) || is_planted(Bug::PromotesLaggards),
+                        caught_up: (reachable && is_near) || is_planted(Bug::PromotesLaggards),
                         lag,
                     },
                 )

@@ -155,7 +155,7 @@ impl<R: Runtime> OpenedMember<R> {
 
     /// Makes it the only voter of its group; see [`OpenedConsensus::make_sole_voter`].
     pub async fn make_sole_voter(&mut self) -> Result<(), ConsensusOpenError> {
-        self.opened.make_sole_voter().await
+        self.opened.make_sole_voter((self.clock_ms)()).await
     }
 
     /// Refuses the members in [`MemberOptions::acquaintances`] as removed. A leader that they elect among themselves would

@@ -65,6 +65,11 @@ impl<R: Runtime> SharedAppliedState<R> {
         look(position.last_applied.map_or(0, |id| id.index), &position.state)
     }
 
+    /// Returns the id of the last applied entry.
+    pub fn last_applied(&self) -> Option<LogId> {
+        self.state.read().last_applied
+    }
+
     /// Returns a receiver of the state machine's progress, whose present value counts as seen.
     pub fn applied(&self) -> WatchedValue<R, AppliedProgress> {
         let mut applied = self.applied.clone();
@@ -120,7 +125,7 @@ impl<R: Runtime> ClusterStateMachine<R> {
 
     /// Returns the id of the last applied entry.
     pub fn last_applied(&self) -> Option<LogId> {
-        self.shared.state.read().last_applied
+        self.shared.last_applied()
     }
 
     /// The applied state, for readers.

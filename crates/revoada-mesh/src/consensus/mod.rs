@@ -16,6 +16,7 @@ mod appending;
 mod bootstrap;
 mod checkpoint;
 mod checkpoint_schedule;
+mod epochs;
 mod forward;
 mod log_store;
 mod machine;
@@ -38,8 +39,9 @@ mod tests;
 mod time;
 mod timers;
 mod types;
+mod view;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -47,8 +49,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::error::Fatal;
-use openraft::{Config, Instant as _, ServerState, SnapshotPolicy, StorageHelper};
+use openraft::{Config, Instant as _, SnapshotPolicy, StorageHelper};
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::declaration::RaftPosition;
@@ -68,6 +69,7 @@ use crate::transport::link::LinkCallError;
 use appending::OnTheirWay;
 use checkpoint::CheckpointFolder;
 use checkpoint_schedule::CheckpointKeeper;
+use epochs::EpochGuard;
 use log_store::LogStore;
 use machine::{ClusterStateMachine, SharedAppliedState};
 use network::RaftPeerNetwork;
@@ -91,22 +93,12 @@ pub use queues::QueueLength;
 pub use read::LinearizableReadError;
 pub use renewals::ExpiredLeases;
 pub use seats::VoterSeat;
+pub use view::{ConsensusSummary, RaftView};
 
 /// The longest time that a node waits for its leader before it stands for election, and a leader's lease, in
 /// milliseconds: a tenth more than the declared timeout.
 pub const fn election_ms_max(timeout_ms: u64) -> u64 {
     timeout_ms + timeout_ms / 10 + 1
-}
-
-/// The state of consensus on one node, as gossip announces it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ConsensusSummary {
-    /// The current term.
-    pub term: u64,
-    /// The index of the last applied entry.
-    pub applied: u64,
-    /// This node is the leader.
-    pub leads: bool,
 }
 
 /// Returns the time after an answered append during which a node is sent no heartbeat, because that would carry nothing
@@ -173,37 +165,6 @@ pub enum ConsensusOpenError {
     },
 }
 
-/// The state of this node's Raft and, on the leader, of the other nodes.
-#[derive(Debug, Clone)]
-pub struct RaftView {
-    /// The term.
-    pub term: u64,
-    /// The leader that this node knows.
-    pub leader: Option<NodeId>,
-    /// This node is the leader.
-    pub leads: bool,
-    /// The index of the last entry of the log.
-    pub last_index: u64,
-    /// The index of the last entry that is known to be committed.
-    pub committed: u64,
-    /// The index of the last applied entry.
-    pub applied: u64,
-    /// The voters of the committed membership.
-    pub voters: BTreeSet<NodeId>,
-    /// The learners of the committed membership.
-    pub learners: BTreeSet<NodeId>,
-    /// A membership change is in progress.
-    pub changing: bool,
-    /// On the leader: the last index that each other node is known to have.
-    pub matched: BTreeMap<NodeId, u64>,
-    /// On the leader: the time since each other node last answered; absent if it never did.
-    pub answered: BTreeMap<NodeId, Duration>,
-    /// On the leader: the time since a quorum last answered.
-    pub quorum_answered: Option<Duration>,
-    /// The reason why consensus has stopped on this node, if it has.
-    pub stopped: Option<String>,
-}
-
 /// Counters of the log, for metrics and tests.
 pub use crate::log::LogStats;
 
@@ -213,6 +174,7 @@ pub struct Consensus<R: Runtime = Tokio> {
     keeping: Arc<(DropGuard, SeatListenerGuard)>,
     /// Raft's task has panicked, and so cannot report its end itself.
     gone: Arc<AtomicBool>,
+    epochs: Arc<EpochGuard<R>>,
     leader_contact: SharedLeaderContact<R>,
     me: NodeId,
     raft: Raft<R>,
@@ -235,6 +197,7 @@ impl<R: Runtime> Clone for Consensus<R> {
         Self {
             keeping: self.keeping.clone(),
             gone: self.gone.clone(),
+            epochs: self.epochs.clone(),
             leader_contact: self.leader_contact.clone(),
             me: self.me,
             raft: self.raft.clone(),
@@ -370,6 +333,7 @@ impl<R: Runtime> OpenedConsensus<R> {
         let consensus = Consensus {
             me: config.id,
             gone: Arc::default(),
+            epochs: Arc::new(EpochGuard::new(raft.clone(), shared.clone(), self.log.position().term)),
             keeping: Arc::new((stop.clone().drop_guard(), SeatListenerGuard(seats))),
             proposer: Proposer::start(
                 raft.clone(),
@@ -561,62 +525,6 @@ impl<R: Runtime> Consensus<R> {
         self.raft.metrics().borrow_watched().current_term
     }
 
-    /// Returns the present state of Raft.
-    pub fn view(&self) -> RaftView {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let committed = &metrics.committed_membership_config;
-        let joint = |membership: &types::StoredMembership| membership.membership().get_joint_config().len() > 1;
-        let matched = metrics.replication.iter().flatten();
-        let answered = metrics.heartbeat.iter().flatten();
-        RaftView {
-            term: metrics.current_term,
-            leader: metrics.current_leader,
-            leads: metrics.state == ServerState::Leader,
-            last_index: metrics.last_log_index.unwrap_or_default(),
-            committed: metrics.local_committed.map_or(0, |id| id.index),
-            applied: metrics.last_applied.map_or(0, |id| id.index),
-            voters: committed.membership().voter_ids().collect(),
-            learners: committed.membership().learner_ids().collect(),
-            changing: joint(committed)
-                || metrics.membership_config.log_id() != metrics.committed_membership_config.log_id(),
-            matched: matched.map(|(id, log)| (*id, log.map_or(0, |log| log.index))).collect(),
-            answered: answered.filter_map(|(id, at)| Some((*id, (*at)?.elapsed()))).collect(),
-            quorum_answered: metrics.last_quorum_acked.map(|at| at.elapsed()),
-            stopped: match metrics.running_state.as_ref() {
-                Err(fatal) => Some(match (fatal, self.log.engine().failure()) {
-                    (_, Some(failed)) => ErrorChain(&failed).to_string(),
-                    _ => ErrorChain(fatal).to_string(),
-                }),
-                Ok(()) if self.gone.load(Ordering::Relaxed) => Some("its task has panicked".to_owned()),
-                Ok(()) => None,
-            },
-        }
-    }
-
-    /// Returns true if consensus has stopped because this node could not read or write its files.
-    pub fn has_storage_failed(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        match metrics.running_state.as_ref() {
-            Err(Fatal::StorageError(_)) => true,
-            Err(Fatal::Panicked | Fatal::Stopped) => self.log.engine().failure().is_some(),
-            Ok(()) => false,
-        }
-    }
-
-    /// Returns the parts of the view that gossip announces.
-    pub fn summary(&self) -> ConsensusSummary {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let applied = metrics.last_applied.map_or(0, |id| id.index);
-        ConsensusSummary {
-            term: metrics.current_term,
-            applied,
-            leads: metrics.state == ServerState::Leader,
-        }
-    }
-
     /// True if a node is a voter of the committed membership.
     pub fn votes(&self, node: &NodeId) -> bool {
         let metrics = self.raft.metrics();
@@ -655,6 +563,7 @@ impl<R: Runtime> Consensus<R> {
             leader_contact: self.leader_contact.clone(),
             id: self.me,
             seats: self.log.seats().clone(),
+            epochs: self.epochs.clone(),
         };
         Arc::new(move |connection| Box::pin(network::serve(connection, served.clone())))
     }

@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::appending::{AppendStream, AppendStreamParts, InFlight, OnTheirWay};
 use super::checkpoint::{CheckpointFile, CheckpointFileError, CheckpointFolder};
+use super::epochs::EpochGuard;
 use super::peers::{LinkError, LinkLane, PeerLinks};
 use super::seats::VoterSeats;
 use super::timers::SharedLeaderContact;
@@ -403,6 +404,8 @@ pub struct RaftRequestServer<R: Runtime> {
     pub id: NodeId,
     /// Decides whether this node may lead.
     pub seats: Arc<VoterSeats>,
+    /// Keeps the logs before and after a recovery apart.
+    pub(super) epochs: Arc<EpochGuard<R>>,
 }
 
 impl<R: Runtime> Clone for RaftRequestServer<R> {
@@ -413,6 +416,7 @@ impl<R: Runtime> Clone for RaftRequestServer<R> {
             leader_contact: self.leader_contact.clone(),
             id: self.id,
             seats: self.seats.clone(),
+            epochs: self.epochs.clone(),
         }
     }
 }
@@ -427,6 +431,7 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
         leader_contact,
         id,
         seats,
+        epochs,
     } = served;
     let (sink, mut frames) = connection.frames.split();
     let (answers, queue) = mpsc::channel(limits::LINK_CALLS_MAX);
@@ -444,6 +449,13 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
                 let Ok(request) = decode::<R, AppendEntriesRequest<R>>(&body) else {
                     return;
                 };
+                let entries = request.entries.iter().map(|entry| entry.log_id);
+                if !epochs.admits(
+                    &request.vote,
+                    entries.chain(request.prev_log_id).chain(request.leader_commit),
+                ) {
+                    return;
+                }
                 leader_contact.lock().hear(&request.vote);
                 if append.as_ref().is_none_or(|(current, _)| *current != call) {
                     append = Some((call, start_append(call, &raft, &answers, &stop)));
@@ -458,6 +470,9 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
                 let Ok(mut request) = decode::<R, VoteRequest<RaftTypes<R>>>(&body) else {
                     return;
                 };
+                if !epochs.admits_candidate(&request.vote, request.last_log_id) {
+                    return;
+                }
                 if is_planted(Bug::VotesForAnybody)
                     && let Some(last) = &mut request.last_log_id
                 {
@@ -495,6 +510,9 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
                 let Ok(SnapshotBegin { vote, meta, bytes }) = decode::<R, _>(&body) else {
                     return;
                 };
+                if !epochs.admits(&vote, meta.last_log_id) {
+                    return;
+                }
                 // Drops an unfinished transfer of this connection.
                 incoming = None;
                 let checkpoints = checkpoints.clone();

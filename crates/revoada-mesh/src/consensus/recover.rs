@@ -1,7 +1,7 @@
 //! Disaster recovery: makes one node the only voter of its group, offline, after a majority is lost for good.
 //!
 //! Raft itself forbids this, because it can lose writes that only the lost nodes had acknowledged. It appends a
-//! membership entry to the log, in a term in which no other node has voted; at the next start the node elects itself.
+//! membership entry to the log, in the first term of a new epoch (`epochs`); at the next start the node elects itself.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,16 @@ use openraft::vote::RaftLeaderId;
 use openraft::{Membership, RaftLogReader};
 use revoada_attest::NodeId;
 
+use super::epochs::term_after_recovery;
 use super::seats::VoterSeat;
 use super::types::{Entry, LogId, RaftMember, RaftTypes, Vote};
 use super::{ConsensusOpenError, OpenedConsensus};
 use crate::runtime::Runtime;
 
 impl<R: Runtime> OpenedConsensus<R> {
-    /// Appends a membership of this node alone, durably. After an error the old membership still holds.
-    pub async fn make_sole_voter(&mut self) -> Result<(), ConsensusOpenError> {
+    /// Appends a membership of this node alone, durably. `now_ms` is the time since 1970. After an error it has to be
+    /// called again: the node may already refuse its former leader.
+    pub async fn make_sole_voter(&mut self, now_ms: u64) -> Result<(), ConsensusOpenError> {
         let failed = |what: String| ConsensusOpenError::Start { what };
         let io = |error: std::io::Error| failed(error.to_string());
         self.log.name_disk(self.config.new_disk).await.map_err(io)?;
@@ -34,10 +36,8 @@ impl<R: Runtime> OpenedConsensus<R> {
             self.log.purge(last).await.map_err(io)?;
         }
         let voted = self.log.read_vote().await.map_err(io)?;
-        let term = voted
-            .map_or(0, |vote| vote.leader_id().term)
-            .max(last.committed_leader_id().term)
-            + 1;
+        let voted = voted.map_or(0, |vote| vote.leader_id().term);
+        let term = term_after_recovery(voted.max(last.committed_leader_id().term), now_ms);
         let vote = Vote::new(term, self.config.id);
         self.log.save_vote(&vote).await.map_err(io)?;
         let name = self

@@ -70,6 +70,7 @@ mod tests {
     fn view(voters: &[u8], changing: bool) -> RaftView {
         let id = |n: &u8| NodeId::from_bytes([*n; 32]);
         RaftView {
+            before_recovery: BTreeSet::new(),
             term: 4,
             leader: Some(id(&1)),
             leads: true,

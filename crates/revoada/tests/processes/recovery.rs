@@ -87,3 +87,94 @@ async fn without_its_majority_a_cluster_writes_again_only_after_an_operator_has_
     assert_eq!(cluster.leader().await, left);
     assert_eq!(cluster.content(left, "after", false).await.unwrap(), "written again");
 }
+
+/// Recovers a cluster from the only node that runs, as soon as it agrees that the quorum is lost.
+async fn recover(cluster: &TestCluster, node: usize) {
+    until("the node recovers the cluster", PATIENCE, async || {
+        let recovered = cluster.nodes[node].client().recover("a fire").await;
+        recovered.map_err(|error| error.to_string())
+    })
+    .await;
+    cluster.apply_patiently(node, "after", "kept").await;
+}
+
+#[tokio::test]
+async fn a_node_that_returns_after_a_recovery_follows_unless_it_has_lost_writes() {
+    let mut cluster = TestCluster::start_steady("mesh-all-peers", 5).await;
+    cluster.settled().await;
+    cluster.apply_patiently(0, "before", "kept").await;
+    cluster.nodes[1].kill();
+    // The node that is left has more than the first one, and less than the others.
+    cluster.apply_patiently(0, "between", "kept").await;
+    cluster.contents(0).await;
+    cluster.nodes[0].kill();
+    // A commit is durable with the next write.
+    for name in ["lost-1", "lost-2", "lost-3"] {
+        cluster.apply_patiently(2, name, "lost").await;
+    }
+    cluster.kill_all();
+    cluster.nodes[0].start();
+    recover(&cluster, 0).await;
+
+    cluster.nodes[1].start();
+    cluster.nodes[2].start();
+    cluster.nodes[2].gives_up("lost in a recovery").await;
+    until("the node without lost writes follows", PATIENCE, async || {
+        cluster
+            .content(1, "after", false)
+            .await
+            .map_err(|error| error.to_string())
+    })
+    .await;
+    let (_, found) = cluster.contents(1).await;
+    assert_eq!(found.keys().collect::<Vec<_>>(), ["after", "before", "between"]);
+}
+
+#[tokio::test]
+async fn a_former_majority_that_continues_by_itself_stops_when_it_meets_the_recovered_node() {
+    let mut cluster = TestCluster::start_steady("quorum-3m", 3).await;
+    cluster.settled().await;
+    cluster.apply_patiently(0, "before", "kept").await;
+    cluster.nodes[1].kill();
+    cluster.nodes[2].kill();
+    recover(&cluster, 0).await;
+    // Its log is the longer one, so the others learn its term before they notice the contradiction.
+    for number in 0..100 {
+        cluster.apply_patiently(0, "after", &number.to_string()).await;
+    }
+
+    cluster.nodes[0].pause();
+    cluster.nodes[1].start();
+    cluster.nodes[2].start();
+    for name in ["lost-1", "lost-2", "lost-3"] {
+        cluster.apply_patiently(1, name, "lost").await;
+    }
+    cluster.nodes[0].resume();
+    for node in [1, 2] {
+        cluster.nodes[node].gives_up("lost in a recovery").await;
+    }
+    // A supervisor starts them again. With the new term, they elect nobody.
+    cluster.nodes[0].pause();
+    for node in [1, 2] {
+        cluster.nodes[node].start();
+    }
+    until("they serve stale reads", PATIENCE, async || {
+        cluster
+            .content(1, "before", true)
+            .await
+            .map_err(|error| error.to_string())?;
+        cluster
+            .content(2, "before", true)
+            .await
+            .map_err(|error| error.to_string())
+    })
+    .await;
+    cluster.apply(1, "refused", "lost").await.unwrap_err();
+    cluster.nodes[0].resume();
+    for node in [1, 2] {
+        cluster.nodes[node].gives_up("lost in a recovery").await;
+    }
+    cluster.apply_patiently(0, "later", "kept").await;
+    let (_, found) = cluster.contents(0).await;
+    assert_eq!(found.keys().collect::<Vec<_>>(), ["after", "before", "later"]);
+}

@@ -211,7 +211,7 @@ async fn a_sole_voter_is_made_where_a_majority_was_lost() {
         node.stop().await;
     }
     let mut opened: OpenedConsensus = OpenedConsensus::open(nodes.config(2)).unwrap();
-    opened.make_sole_voter().await.unwrap();
+    opened.make_sole_voter(0).await.unwrap();
     opened.log.engine().close().unwrap();
     drop(opened);
     let node = nodes.start(2).await;

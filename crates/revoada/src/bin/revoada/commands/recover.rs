@@ -21,8 +21,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Use this only if a majority of the voters is lost for good. Writes that only
-they had are lost, and a lost node that comes back has to join again. Choose
-the node that has applied most.
+they had are lost. Choose the node that has applied most. A node that comes
+back with lost writes stops; remove it and join it again. After many further
+writes it drops them instead, so copy its folder first if you need them.
 
 Example:
   revoada roles                                  shows APPLIED for each node
@@ -65,7 +66,7 @@ pub async fn run(context: &CommandContext, arguments: &RecoverArguments) -> Comm
     let answer = serde_json::json!({"recovered": true, "node": arguments.from});
     context.out.value(&answer, || {
         format!(
-            "{} leads the cluster alone; other nodes join again when they start\n",
+            "{} leads the cluster alone; other nodes join again when they start, unless they have lost writes\n",
             arguments.from
         )
     })?;
