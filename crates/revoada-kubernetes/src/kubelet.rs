@@ -16,7 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use revoada_core::limits;
 use revoada_net::durable_file::{DurableFile, FileReaders};
-use revoada_supervise::{FileStamp, FoundBinary};
+use revoada_net::file_stamp::FileStamp;
+use revoada_supervise::FoundBinary;
 use tokio::time::sleep;
 
 use super::KubernetesHost;

@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use revoada_core::declaration::{DeclarationFinding, FabricFace, FaceSpec, FindingCode};
 use revoada_core::payloads::{KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER, payloads};
-use revoada_supervise::{FileStamp, FoundBinary};
+use revoada_net::file_stamp::FileStamp;
+use revoada_supervise::FoundBinary;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 const PATH: &str = "face.programs";

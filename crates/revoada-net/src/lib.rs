@@ -6,6 +6,7 @@
 pub mod backoff;
 pub mod dial;
 pub mod durable_file;
+pub mod file_stamp;
 pub mod handshake;
 pub mod http_client;
 pub mod listener;

@@ -2,32 +2,11 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::path::PathBuf;
+
+use revoada_net::file_stamp::FileStamp;
 
 use super::FoundBinary;
-
-/// Identifies the version of a file. Its modification time alone does not, because reproducible packages have the same
-/// one for all files.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FileStamp {
-    modified: SystemTime,
-    bytes: u64,
-    inode: u64,
-}
-
-impl FileStamp {
-    /// Reads the stamp of a file.
-    pub fn of(file: &Path) -> io::Result<Self> {
-        let found = fs::metadata(file)?;
-        Ok(Self {
-            modified: found.modified()?,
-            bytes: found.len(),
-            inode: found.ino(),
-        })
-    }
-}
 
 /// Computes the fingerprint of a component from its binary, its arguments, and the contents of the files that it reads
 /// only when it starts. Of a folder, the files directly in it count.
@@ -64,7 +43,7 @@ fn described(found: &FoundBinary, stamp: FileStamp, arguments: &[String]) -> Str
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::time::{Duration, SystemTime};
 
     use super::*;
 

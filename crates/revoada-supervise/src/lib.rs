@@ -23,7 +23,6 @@ mod process;
 mod program;
 mod retry;
 
-pub use fingerprint::FileStamp;
 pub use parts::{LogPart, LogPosition, log_begin, log_part};
 pub use port_owner::port_owner;
 pub use probe::ReadinessProbe;

@@ -7,7 +7,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -20,6 +19,7 @@ use kube::client::{AuthError, Body, Client, ConfigExt as _};
 use kube::config::{AuthInfo, Config, Kubeconfig, KubeconfigError};
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
+use revoada_net::file_stamp::FileStamp;
 use revoada_net::tls::{
     TlsError, certificates, client_certificate, server_verifier, server_verifier_of, server_verifier_of_system,
 };
@@ -304,11 +304,8 @@ pub(super) fn unspoken_credentials(error: &AuthError) -> String {
 /// A bearer token in a file of its own.
 struct TokenFile {
     path: PathBuf,
-    read: Mutex<(TokenFileStamp, HeaderValue)>,
+    read: Mutex<(FileStamp, HeaderValue)>,
 }
-
-/// Inode, size and modification time of a file, which change with its contents.
-type TokenFileStamp = (u64, u64, i64, i64);
 
 impl TokenFile {
     fn read(path: &Path) -> Result<Self, OpenKubeError> {
@@ -322,8 +319,8 @@ impl TokenFile {
         })
     }
 
-    fn open(path: &Path) -> io::Result<(TokenFileStamp, HeaderValue)> {
-        let stamp = Self::stamp(path)?;
+    fn open(path: &Path) -> io::Result<(FileStamp, HeaderValue)> {
+        let stamp = FileStamp::of(path)?;
         let token = fs::read_to_string(path)?;
         let invalid = |why| io::Error::new(io::ErrorKind::InvalidData, why);
         let token = token.trim();
@@ -336,15 +333,10 @@ impl TokenFile {
         Ok((stamp, header))
     }
 
-    fn stamp(path: &Path) -> io::Result<TokenFileStamp> {
-        let file = fs::metadata(path)?;
-        Ok((file.ino(), file.size(), file.mtime(), file.mtime_nsec()))
-    }
-
     /// Returns the header with the present token. If the file is not readable, the last token is used again.
     fn header(&self) -> HeaderValue {
         let mut read = self.read.lock();
-        if Self::stamp(&self.path).is_ok_and(|stamp| stamp != read.0)
+        if FileStamp::of(&self.path).is_ok_and(|stamp| stamp != read.0)
             && let Ok(new) = Self::open(&self.path)
         {
             *read = new;

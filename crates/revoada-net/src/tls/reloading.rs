@@ -4,34 +4,12 @@
 //! refused and a revoked client is accepted.
 
 use std::error::Error;
-use std::fs;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use parking_lot::Mutex;
 
 use super::TlsError;
-
-/// The properties by which a change of a file shows. The modification time alone would miss a rename.
-#[derive(Debug, PartialEq, Eq)]
-struct FileStamp {
-    inode: u64,
-    bytes: u64,
-    changed_s: i64,
-    changed_ns: i64,
-}
-
-impl FileStamp {
-    fn of(path: &Path) -> Option<Self> {
-        let file = fs::metadata(path).ok()?;
-        Some(Self {
-            inode: file.ino(),
-            bytes: file.len(),
-            changed_s: file.ctime(),
-            changed_ns: file.ctime_nsec(),
-        })
-    }
-}
+use crate::file_stamp::FileStamp;
 
 /// The last valid content of some files.
 #[derive(Debug)]
@@ -69,5 +47,5 @@ impl<T: Clone> ReloadingValue<T> {
 }
 
 fn stamps(paths: &[PathBuf]) -> Vec<Option<FileStamp>> {
-    paths.iter().map(|path| FileStamp::of(path)).collect()
+    paths.iter().map(|path| FileStamp::of(path).ok()).collect()
 }
