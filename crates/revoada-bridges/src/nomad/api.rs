@@ -175,7 +175,7 @@ struct JobDiff {
 }
 
 impl JobPlan {
-    /// Returns true if a registration would change nothing.
+    /// Returns true if the plan shows no change.
     pub(super) fn is_unchanged(&self) -> bool {
         self.job_modify_index > 0 && self.diff.as_ref().is_some_and(|diff| diff.r#type == "None")
     }

@@ -85,6 +85,19 @@ impl NomadPeer {
         job::job(resource, job, there)
     }
 
+    /// Returns true if the spec of the mirrored resource gives the same `job` as that of `resource`.
+    async fn is_same_job(&self, resource: &Resource, job: &Value, there: &Resource) -> bool {
+        if resource.content["spec"] == there.content["spec"] {
+            return true;
+        }
+        let Ok(spec) = job::spec(there, &self.followed.namespace) else {
+            return false;
+        };
+        self.job(resource, &spec, Some(there))
+            .await
+            .is_ok_and(|present| present == *job)
+    }
+
     /// Reads a written job into the mirror, and returns its revision.
     async fn mirrored(&self, reference: &ResourceRef) -> Result<u64, StoreError> {
         let read = self.followed.read(reference).await;
@@ -153,12 +166,12 @@ impl BridgePeer for NomadPeer {
             if how.exact && plan.job_modify_index != mirrored {
                 return Err(self.conflict(reference, there, plan.job_modify_index).await);
             }
-            if plan.is_unchanged() {
-                let revision = match there.filter(|_| plan.job_modify_index == mirrored) {
-                    Some(there) => there.revision,
-                    None => self.mirrored(reference).await?,
-                };
-                return Ok(applied(ApplyAction::Unchanged, revision));
+            // A plan overlooks some blocks, such as `spread`, `migrate` and `lifecycle` (nomad/structs/diff.go).
+            if plan.is_unchanged()
+                && let Some(there) = there.filter(|_| plan.job_modify_index == mirrored)
+                && self.is_same_job(resource, &job, &there.resource).await
+            {
+                return Ok(applied(ApplyAction::Unchanged, there.revision));
             }
             let action = match plan.job_modify_index {
                 0 => ApplyAction::Created,
@@ -172,6 +185,10 @@ impl BridgePeer for NomadPeer {
                 .register(namespace, &job, &submission, plan.job_modify_index)
                 .await
             {
+                // A registration compares the whole job, and keeps the index of one that is the same.
+                Ok(index) if index == plan.job_modify_index => {
+                    return Ok(applied(ApplyAction::Unchanged, self.mirrored(reference).await?));
+                }
                 Ok(_) => return Ok(applied(action, self.mirrored(reference).await?)),
                 // Another client has changed the job: plan again.
                 Err(error) if error.is_conflict() => {}

@@ -11,7 +11,7 @@ use revoada_bridges::limits::HTTP_CONNECTIONS_MAX;
 use revoada_bridges::nomad::{NomadConfig, NomadHttpBackend};
 use revoada_store::Capability::{AnyKind, Verbatim};
 use revoada_store::conformance::run_in;
-use revoada_store::{ReadOptions, StoreBackend};
+use revoada_store::{ApplyAction, ApplyRequest, ReadOptions, StoreBackend};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -161,6 +161,32 @@ async fn a_real_nomad_does_all_that_a_backend_does_with_jobs() {
         })
     });
     report.await.assert_passed(&[Verbatim, AnyKind]);
+}
+
+#[tokio::test]
+async fn a_change_that_the_plan_of_a_real_nomad_overlooks_is_applied() {
+    let Some(nomad) = Nomad::start("a spread in a real Nomad", &[], SERVER) else {
+        return;
+    };
+    let backend = nomad.backend().await;
+    let spread = r#"spread { attribute = "${node.datacenter}" }"#;
+    for (line, dry_run, expected) in [
+        ("", false, ApplyAction::Created),
+        ("# a comment", true, ApplyAction::Unchanged),
+        (spread, true, ApplyAction::Updated),
+        (spread, false, ApplyAction::Updated),
+        (spread, false, ApplyAction::Unchanged),
+        // Nomad's default, so only the registration finds that nothing changes.
+        (&format!("{spread}\n    priority = 50"), false, ApplyAction::Unchanged),
+        ("", false, ApplyAction::Updated),
+    ] {
+        let job = parsed(&WEB.replace("type = \"batch\"", &format!("type = \"batch\"\n    {line}")));
+        let request = ApplyRequest {
+            dry_run,
+            ..ApplyRequest::one(job)
+        };
+        assert_eq!(backend.apply(request).await.unwrap()[0].action, expected, "{line}");
+    }
 }
 
 #[tokio::test]
