@@ -82,6 +82,12 @@ pub trait BridgePeer: Send + Sync + 'static {
         0
     }
 
+    /// Returns true if the system deletes other resources with this one, whoever created them. A restore keeps it.
+    fn is_container(&self, reference: &ResourceRef) -> bool {
+        let _ = reference;
+        false
+    }
+
     /// Refuses a resource that this system can never store, before anything is sent.
     fn check(&self, resource: &Resource) -> Result<(), StoreError>;
 
@@ -427,7 +433,8 @@ impl<P: BridgePeer> StoreBackend for Bridge<P> {
             }
             kept.insert(placed.into_owned());
         }
-        let mut gone: Vec<_> = ours.iter().filter(|(reference, _)| !kept.contains(reference)).collect();
+        let stays = |reference: &ResourceRef| kept.contains(reference) || self.peer.is_container(reference);
+        let mut gone: Vec<_> = ours.iter().filter(|(reference, _)| !stays(reference)).collect();
         gone.sort_by_key(|(reference, _)| Reverse(self.peer.rank(reference)));
         for alike in gone.chunk_by(|(one, _), (next, _)| self.peer.rank(one) == self.peer.rank(next)) {
             // Each resource may take long to stop, so all of one rank are deleted in parallel.

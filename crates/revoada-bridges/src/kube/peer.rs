@@ -262,6 +262,10 @@ impl BridgePeer for KubePeer {
         }
     }
 
+    fn is_container(&self, reference: &ResourceRef) -> bool {
+        self.rank(reference) < 2
+    }
+
     fn check(&self, _: &Resource) -> Result<(), StoreError> {
         // The server validates the document itself, before it writes.
         Ok(())
@@ -381,6 +385,7 @@ impl BridgePeer for KubePeer {
             Err(_) if last.deletion_timestamp.is_some() => Err(StoreError::outcome_unknown(format_args!(
                 "{reference} is marked for deletion, and still waits for: {}",
                 match last.finalizers.is_empty() {
+                    true if reference.kind == "Namespace" => "the resources in it".to_owned(),
                     true => "the node that it runs on".to_owned(),
                     false => last.finalizers.join(", "),
                 }

@@ -105,4 +105,13 @@ async fn a_snapshot_goes_into_kubernetes_and_back_with_the_same_content() {
         "jsonpath={.metadata.resourceVersion}",
     ]);
     assert_eq!(before, after);
+
+    // A namespace or a definition would take the resources of others with it.
+    let mut empty = Vec::new();
+    MemoryBackend::new().snapshot(&mut empty).await.unwrap();
+    backend.restore(&mut empty.as_slice()).await.unwrap();
+    assert!(server.kubectl(&["-n", "web", "get", "deploy", "site"]).is_err());
+    assert!(server.kubectl(&["get", "crd", "settings.example.org"]).is_ok());
+    let phase = server.kubectl(&["get", "namespace", "web", "-o", "jsonpath={.status.phase}"]);
+    assert_eq!(phase.unwrap(), "Active");
 }
