@@ -5,6 +5,7 @@
 //! reading files once a minute, as the library does; for up to a minute after each change the node would use old
 //! credentials. Error texts never include the contents of a file.
 
+use std::env;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -59,6 +60,12 @@ pub(super) fn access(config: &KubeConfig) -> Result<KubeAccess, OpenKubeError> {
         Some(file) => {
             made.auth_info = AuthInfo::default();
             Some(Arc::new(TokenFile::read(file)?))
+        }
+        // The library would send the line break at the end of the file.
+        None if made.auth_info.token.is_none() => {
+            let file = made.auth_info.token_file.take();
+            file.map(|file| TokenFile::read(file.as_ref()).map(Arc::new))
+                .transpose()?
         }
         None => None,
     };
@@ -221,11 +228,30 @@ fn located(config: &KubeConfig) -> Result<Config, OpenKubeError> {
 
 /// Reads the kubeconfig that `kubectl` would use, from `KUBECONFIG` or `~/.kube/config`; none if there is no such file.
 fn usual() -> Result<Option<Kubeconfig>, OpenKubeError> {
-    match Kubeconfig::read() {
-        Ok(kubeconfig) => Ok(Some(kubeconfig)),
+    let read = match env::var_os("KUBECONFIG").filter(|files| !files.is_empty()) {
+        Some(files) => merge(env::split_paths(&files)),
+        None => unless_missing(Kubeconfig::read()),
+    };
+    read.map_err(|error| OpenKubeError::Kubeconfig(unread(&error)))
+}
+
+/// Merges files as `kubectl` does, which skips missing ones and an empty `current-context`. The library does neither.
+fn merge(files: impl IntoIterator<Item = PathBuf>) -> Result<Option<Kubeconfig>, KubeconfigError> {
+    let mut merged: Option<Kubeconfig> = None;
+    for file in files {
+        if let Some(mut next) = unless_missing(Kubeconfig::read_from(file))? {
+            next.current_context.take_if(|context| context.is_empty());
+            merged = Some(merged.unwrap_or_default().merge(next)?);
+        }
+    }
+    Ok(merged)
+}
+
+fn unless_missing(read: Result<Kubeconfig, KubeconfigError>) -> Result<Option<Kubeconfig>, KubeconfigError> {
+    match read {
         Err(KubeconfigError::FindPath) => Ok(None),
         Err(KubeconfigError::ReadConfig(error, _)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(OpenKubeError::Kubeconfig(unread(&error))),
+        read => read.map(Some),
     }
 }
 
@@ -369,6 +395,28 @@ mod tests {
         assert_eq!(token.header(), "Bearer other");
         fs::remove_file(&path).unwrap();
         assert_eq!(token.header(), "Bearer other");
+    }
+
+    #[test]
+    fn kubeconfigs_are_read_as_kubectl_reads_them() {
+        let folder = tempfile::tempdir().unwrap();
+        let [missing, first, second, token] =
+            ["missing", "first", "second", "token"].map(|name| folder.path().join(name));
+        fs::write(&token, "secret\n").unwrap();
+        fs::write(&first, "current-context: ''\n").unwrap();
+        let text = "current-context: a\nclusters: [{name: a, cluster: {server: 'https://127.0.0.1:1'}}]\n\
+                    contexts: [{name: a, context: {cluster: a, user: a}}]\nusers: [{name: a, user: {tokenFile: token}}]\n";
+        fs::write(&second, text).unwrap();
+        assert!(merge([missing.clone()]).unwrap().is_none());
+        let merged = merge([missing, PathBuf::new(), first, second.clone()])
+            .unwrap()
+            .unwrap();
+        assert_eq!(merged.current_context.as_deref(), Some("a"));
+        let config = KubeConfig {
+            kubeconfig: Some(second),
+            ..KubeConfig::default()
+        };
+        assert_eq!(access(&config).unwrap().token.unwrap().header(), "Bearer secret");
     }
 
     #[tokio::test]
