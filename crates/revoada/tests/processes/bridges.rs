@@ -134,6 +134,41 @@ async fn a_node_refuses_a_declaration_with_a_wrong_password_for_its_etcd() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_job_is_found_without_its_namespace() {
+    let agent = nomad::Agent::start().await;
+    let site = Site::new();
+    let machine = site.machine("a");
+    let backend = format!("{{kind: nomad-http, address: '{}'}}", agent.url());
+    machine.does(&["init", "--declaration", "/dev/stdin"], &solo_declaration(&backend));
+    let job = "{kind: Job, metadata: {name: web}, spec: {TaskGroups: [{Name: all}]}}";
+    machine.does(&["apply", "-f", "-"], job);
+    machine.does(&["delete", "Job", "web"], "");
+    assert!(machine.does(&["history", "Job", "web"], "").contains("deleted"));
+    machine.does(&["undo", "Job", "web", "--yes"], "");
+    machine.does(&["get", "Job", "web"], "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_object_of_kubernetes_is_found_without_its_group_and_namespace() {
+    let Some(server) = api_server::Kubernetes::start("undo in Kubernetes").await else {
+        return;
+    };
+    let site = Site::new();
+    let machine = site.machine("a");
+    put_kubeconfig(&server, site.folder.path());
+    let backend = format!(
+        "{{kind: kube-apiserver, kubeconfig: {}/kubeconfig}}",
+        site.folder.path().display()
+    );
+    machine.does(&["init", "--declaration", "/dev/stdin"], &solo_declaration(&backend));
+    let lease = "{apiVersion: coordination.k8s.io/v1, kind: Lease, metadata: {name: a}}";
+    machine.does(&["apply", "-f", "-"], lease);
+    machine.does(&["delete", "Lease", "a"], "");
+    machine.does(&["undo", "Lease", "a", "--yes"], "");
+    server.kubectl(&["get", "lease", "a"]).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_snapshot_goes_through_raft_a_folder_memory_and_etcd() {
     let etcd = match RealEtcd::start() {
         Ok(etcd) => etcd,

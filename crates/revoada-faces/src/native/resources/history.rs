@@ -3,6 +3,7 @@
 //! The caller's own backend reads the present resource first and makes the write, so it checks and audits both as it does
 //! for `get` and `apply`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use revoada_client::versions::{ChangedBy, ListedVersion, ListedVersions, UndoChange, UndoneChange};
@@ -12,7 +13,7 @@ use revoada_core::resource::ResourceRef;
 use revoada_core::versions::Authorship;
 use revoada_store::access::CallerStanding;
 use revoada_store::versions::{ResourceHistory, time_of};
-use revoada_store::{ApplyRequest, NotFound, ReadOptions, StoreError, StoredResource};
+use revoada_store::{ApplyRequest, Capability, NotFound, ReadOptions, StoreError, StoredResource};
 
 use super::{ResourceOperations, away_if, exact, to_its_end};
 use crate::native::Failure;
@@ -110,7 +111,7 @@ impl ResourceOperations {
     ) -> Result<(ResourceRef, Option<StoredResource>), Failure> {
         match self.backend().get(&reference, read).await {
             Ok(there) => Ok((there.resource.reference.clone(), Some(there))),
-            Err(StoreError::NotFound(_)) => Ok((reference, None)),
+            Err(StoreError::NotFound(NotFound { reference })) => Ok((reference, None)),
             Err(error) => Err(error.into()),
         }
     }
@@ -129,13 +130,18 @@ impl ResourceOperations {
         if let Some(core) = recorded.iter().find(|one| one.group.is_empty()) {
             return self.present(core.clone(), read).await;
         }
+        let in_core = exact(target.clone());
         let absent = match self.find(target, read).await {
             Ok(there) => return Ok((there.resource.reference.clone(), Some(there))),
             Err(absent) if matches!(absent.kind, ErrorKind::NotFound | ErrorKind::Invalid) => absent,
             Err(error) => return Err(error),
         };
         match recorded.as_slice() {
-            [] => Err(absent),
+            [] => self
+                .deleted_in_default_namespace(in_core, &standing, read)
+                .await
+                .map(|deleted| (deleted, None))
+                .ok_or(absent),
             [one] => match self.present(one.clone(), read).await? {
                 // It is one of several that exist.
                 (_, Some(_)) if absent.kind == ErrorKind::Invalid => Err(absent),
@@ -145,5 +151,32 @@ impl ResourceOperations {
                 "both {one} and {other} match; specify the group"
             ))),
         }
+    }
+
+    /// Finds a deleted resource of any group for an address without a namespace, which another system completes.
+    async fn deleted_in_default_namespace(
+        &self,
+        given: ResourceRef,
+        standing: &CallerStanding,
+        read: ReadOptions,
+    ) -> Option<ResourceRef> {
+        if !given.namespace.is_empty() || self.backend().capabilities().has(Capability::Verbatim) {
+            return None;
+        }
+        let kinds = self.backend().kinds(read).await.unwrap_or_default();
+        let groups = kinds
+            .into_iter()
+            .filter(|one| one.kind == given.kind)
+            .map(|one| one.group);
+        for group in groups.chain([String::new()]).collect::<BTreeSet<_>>() {
+            let reference = ResourceRef { group, ..given.clone() };
+            if standing.require_on(AccessVerb::Get, &reference).is_ok()
+                && let Ok((completed, None)) = self.present(reference, read).await
+                && !self.resources.versions().versions_of(&completed).is_empty()
+            {
+                return Some(completed);
+            }
+        }
+        None
     }
 }
