@@ -134,6 +134,33 @@ async fn a_node_refuses_a_declaration_with_a_wrong_password_for_its_etcd() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn copies_warn_of_what_the_backend_cannot_read() {
+    let etcd = match RealEtcd::start() {
+        Ok(etcd) => etcd,
+        Err(missing) => return not_run("an unreadable key in etcd", &missing),
+    };
+    etcd.ctl()
+        .await
+        .unwrap()
+        .run(&["put", "/revoada//ConfigMap//broken", "{"]);
+    let site = Site::new();
+    let machine = site.machine("a");
+    let backend = format!("{{kind: etcd, endpoints: ['http://{}']}}", etcd.address());
+    machine.does(&["init", "--declaration", "/dev/stdin"], &solo_declaration(&backend));
+    let path = |name: &str| site.folder.path().join(name).display().to_string();
+    let (source, target) = (format!("etcd://{}", etcd.address()), format!("folder:{}", path("copy")));
+    for words in [
+        &["snapshot", "save", &path("lab.snap")][..],
+        &["backup", "--to", &path("backups")],
+        &["migrate", "--from", "cluster", "--to", &target, "--plan"],
+        &["migrate", "--from", &source, "--to", &target, "--plan"],
+    ] {
+        let warned = String::from_utf8(machine.run(words, "").stderr).unwrap();
+        assert!(warned.contains("resources may be missing"), "{words:?}: {warned}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_job_is_found_without_its_namespace() {
     let agent = nomad::Agent::start().await;
     let site = Site::new();

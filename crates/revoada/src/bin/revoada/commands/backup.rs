@@ -14,6 +14,7 @@ use revoada_net::task;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::backend_gaps;
 use super::status::bytes;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -164,6 +165,7 @@ async fn once(context: &CommandContext, arguments: &BackupArguments, keep: usize
         ));
         Vec::new()
     });
+    backend_gaps::warn_in_cluster(context).await;
     show(context, &backup, deleted)?;
     Ok(backup)
 }

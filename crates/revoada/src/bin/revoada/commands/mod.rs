@@ -3,6 +3,7 @@
 pub mod api_token;
 pub mod apply;
 pub mod audit;
+mod backend_gaps;
 pub mod backup;
 pub mod bench;
 pub mod can;

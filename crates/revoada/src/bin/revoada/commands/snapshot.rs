@@ -18,6 +18,7 @@ use revoada_store::{VerifiedSnapshot, describe_contents, verify_snapshot};
 use serde::Serialize;
 use serde_json::json;
 
+use super::backend_gaps;
 use super::status::bytes;
 use crate::connect::{CommandContext, RespondingNode, knows_levels};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -199,6 +200,7 @@ async fn save(context: &CommandContext, path: &Path) -> CommandOutcome {
         CliError::new(ErrorKind::Unavailable, "the node sent an incomplete snapshot").with_causes_of(error)
     })?;
     file.commit().map_err(|error| failed(&error))?;
+    backend_gaps::warn_in_cluster(context).await;
     show(context, inspection)
 }
 

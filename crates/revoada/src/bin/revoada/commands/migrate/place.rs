@@ -22,6 +22,7 @@ use revoada_store::access::users::SnapshotUsers;
 use revoada_store::{ApplyAction, ApplyRequest, MemoryBackend, StoreBackend, StoreError, read_snapshot};
 
 use super::MigrateArguments;
+use crate::commands::backend_gaps;
 use crate::commands::{check, declaration_file};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
@@ -293,6 +294,14 @@ impl<'a> MigrationSide<'a> {
             }
             MigrationStore::Backend { store, .. } => store.health().await.resource_count,
         })
+    }
+
+    /// Warns if the backend could not read everything, so that [`Self::content`] may lack resources.
+    pub async fn warn_of_gaps(&self) {
+        match &self.held {
+            MigrationStore::Cluster { context, .. } => backend_gaps::warn_in_cluster(context).await,
+            MigrationStore::Backend { store, .. } => backend_gaps::warn(&store.health().await.checks),
+        }
     }
 
     /// Returns the number of resources per call, and the number of concurrent calls.

@@ -115,6 +115,7 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, from: &
         resources: wanted,
         etcd_keys: keys_not_taken,
     } = source.content().await?;
+    source.warn_of_gaps().await;
     if wanted.is_empty() {
         let error = CliError::new(
             ErrorKind::NotFound,
