@@ -82,7 +82,7 @@ pub trait BridgePeer: Send + Sync + 'static {
         0
     }
 
-    /// Returns true if the system deletes other resources with this one, whoever created them. A restore keeps it.
+    /// Returns true if its deletion also deletes resources of other clients. A restore never deletes it.
     fn is_container(&self, reference: &ResourceRef) -> bool {
         let _ = reference;
         false
