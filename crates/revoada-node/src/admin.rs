@@ -325,7 +325,7 @@ fn refused(kind: RefusalKind, (node, name): (&str, String), wanted: &'static str
 
 impl<R: Runtime> NodeAdmin<R> {
     fn find(&self, node: &str) -> Result<NamedMember, AdminError> {
-        let (by_roles, blocks) = self.driver.consensus.read(|state| {
+        let (by_roles, chain) = self.driver.consensus.read_versioned(|chain, state| {
             let roles = state.roles();
             let record = roles
                 .by_name(node)
@@ -335,11 +335,11 @@ impl<R: Runtime> NodeAdmin<R> {
                     id: record.id,
                     name: record.name.clone(),
                 }),
-                state.chain().len(),
+                chain,
             )
         });
         let initial_members = self.driver.genesis.initial_members();
-        let by_directory = self.directory.find(node, blocks);
+        let by_directory = self.directory.find(node, chain);
         by_directory
             .or(by_roles)
             .or_else(|| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use revoada_attest::Digest;
-use revoada_core::declaration::{ClusterDeclaration, RaftPosition, differences, needs_restart};
+use revoada_core::declaration::{ClusterDeclaration, CommittedDeclaration, RaftPosition, differences, needs_restart};
 use revoada_core::error::ErrorChain;
 use revoada_core::genesis::Genesis;
 use revoada_mesh::consensus::Consensus;
@@ -48,8 +48,9 @@ impl DeclarationInForce {
 
     /// Returns true if this node has to restart to act on it, and has stored it, so that it starts with it.
     pub fn needs_restart<R: Runtime>(&self, consensus: &Consensus<R>) -> bool {
-        let applied = consensus.read(|state| state.declared().map(|declared| declared.position()));
-        let is_stored = applied.is_none_or(|applied| self.directory.declared_at() >= applied);
+        let applied = consensus.read_versioned(|chain, state| Some((chain.epoch, state.declared()?.position())));
+        let stored = (self.directory.version().epoch, self.directory.declared_at());
+        let is_stored = applied.is_none_or(|applied| stored >= applied);
         is_stored && self.newest(consensus).is_some_and(|newest| newest.needs_restart)
     }
 
@@ -92,13 +93,18 @@ impl DeclarationInForce {
     }
 
     fn newest<R: Runtime>(&self, consensus: &Consensus<R>) -> Option<ReadDeclaration> {
-        let applied = consensus.read(|state| state.declared().cloned());
+        let (chain, applied) = consensus.read_versioned(|chain, state| (chain, state.declared().cloned()));
         let applied_at = applied.as_ref().map(|declared| declared.position()).unwrap_or_default();
-        if self.directory.declared_at() > applied_at {
-            let received = self.directory.declared()?;
-            return Some(self.read(received.change.digest, &received.change.text));
-        }
-        applied.map(|applied| self.read(applied.change.digest, &applied.change.text))
+        let stored_epoch = self.directory.version().epoch;
+        let read = |declared: &CommittedDeclaration| self.read(declared.change.digest, &declared.change.text);
+        let newest = match (stored_epoch, self.directory.declared_at()) > (chain.epoch, applied_at) {
+            true => self.directory.declared().as_ref().map(read),
+            false => applied.as_deref().map(read),
+        };
+        // A recovery may have lost the change with which this node has started.
+        let first = self.genesis.first_declaration();
+        let is_lost = || stored_epoch > 0 && self.genesis.declaration().digest() != first.digest();
+        newest.or_else(|| is_lost().then(|| self.read(first.digest(), &first.canonical_json())))
     }
 
     fn read(&self, digest: Digest, text: &str) -> ReadDeclaration {

@@ -13,7 +13,7 @@ use revoada_core::genesis::Genesis;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::untrusted::TrustState;
 use revoada_mesh::addresses::{AddressBook, OwnAddress};
-use revoada_mesh::consensus::{Consensus, VoterSeat};
+use revoada_mesh::consensus::{ChainVersion, Consensus, VoterSeat};
 use revoada_mesh::disk_id::{DiskId, PresentedDisk};
 use revoada_mesh::runtime::{Runtime, Tokio, WatchedValue, newest, wait_until};
 use revoada_mesh::transport::{
@@ -188,11 +188,11 @@ struct CommittedPeerState {
 impl<R: Runtime> NodeGate<R> {
     /// Returns the standing of a machine that joined as an untrusted node, unless the directory knows better.
     fn trust_state(&self, peer: &NodeId) -> Option<TrustState> {
-        let (state, blocks) = self.consensus.read().as_ref()?.read(|state| {
+        let (state, chain) = self.consensus.read().as_ref()?.read_versioned(|chain, state| {
             let record = state.untrusted().record(peer)?;
-            Some((record.state.clone(), state.chain().len()))
+            Some((record.state.clone(), chain))
         })?;
-        match self.directory.standing(peer, blocks) {
+        match self.directory.standing(peer, chain) {
             Some(ListedStanding::Member | ListedStanding::Removed) => Some(TrustState::Trusted),
             Some(ListedStanding::Unknown) | None => Some(state),
         }
@@ -201,12 +201,12 @@ impl<R: Runtime> NodeGate<R> {
     /// Reads the committed state of a node; none before consensus runs.
     fn standing(&self, peer: &NodeId) -> Option<CommittedPeerState> {
         self.consensus.read().as_ref().map(|consensus| {
-            let (member, known, blocks) = consensus.read(|state| {
+            let (member, known, chain) = consensus.read_versioned(|chain, state| {
                 let known = state.roles().get(peer).is_some();
                 let is_mistaken = is_planted(Bug::TrustsEveryNode) && state.untrusted().get(peer).is_some();
-                (state.is_member(peer) || is_mistaken, known, state.chain().len())
+                (state.is_member(peer) || is_mistaken, known, chain)
             });
-            let (member, known) = match self.directory.standing(peer, blocks) {
+            let (member, known) = match self.directory.standing(peer, chain) {
                 Some(ListedStanding::Member) => (true, true),
                 Some(ListedStanding::Removed) => (false, true),
                 // The initial members may not all have been admitted when it was told.
@@ -225,7 +225,7 @@ impl<R: Runtime> NodeGate<R> {
     /// Refuses nodes that are not members of this cluster. Without a committed state the cluster file decides.
     fn belongs(&self, peer: &NodeId, them: &str, standing: Option<CommittedPeerState>) -> Result<(), NodeRefusal> {
         let (member, known) = standing.map_or_else(
-            || match self.directory.standing(peer, 0) {
+            || match self.directory.standing(peer, ChainVersion::default()) {
                 Some(listed) => (listed == ListedStanding::Member, listed == ListedStanding::Removed),
                 None => (self.genesis.initial_members().contains_key(peer), false),
             },

@@ -155,7 +155,8 @@ impl<R: Runtime> OpenedMember<R> {
 
     /// Makes it the only voter of its group; see [`OpenedConsensus::make_sole_voter`].
     pub async fn make_sole_voter(&mut self) -> Result<(), ConsensusOpenError> {
-        self.opened.make_sole_voter((self.clock_ms)()).await
+        let known_epoch = self.gate.directory.version().epoch;
+        self.opened.make_sole_voter((self.clock_ms)(), known_epoch).await
     }
 
     /// Refuses the members in [`MemberOptions::acquaintances`] as removed. A leader that they elect among themselves would
@@ -468,14 +469,15 @@ async fn announce_facts<R: Runtime>(
         }
         let summary = consensus.summary();
         let kept = consensus.kept();
-        let (blocks, head) = consensus.read(|state| (state.chain().len(), state.chain().head()));
+        let (chain, head) = consensus.read_versioned(|chain, state| (chain, state.chain().head()));
         facts.send_modify(|facts| {
             facts.term = summary.term;
             facts.applied = summary.applied;
             facts.leads = summary.leads;
             facts.kept_term = kept.term;
             facts.kept = kept.index;
-            facts.blocks = blocks;
+            facts.blocks = chain.blocks;
+            facts.epoch = chain.epoch;
             facts.head = head;
             facts.rss_bytes = measured.0.resident_bytes;
             facts.disk_free_bytes = measured.0.disk_free_bytes;

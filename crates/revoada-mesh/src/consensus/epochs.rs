@@ -8,6 +8,8 @@
 //!   sends a checkpoint, which replaces the node's state.
 //! - Nobody answers a message of an earlier epoch, or a candidate whose log is of one. The former voters may be a majority,
 //!   and would elect a leader that overwrites the recovered log.
+//! - A node that knows of a later epoch than its log's does not stand for election. The only voter of an earlier recovery
+//!   needs nobody's answer, and would continue its own log in the new epoch.
 //! - A learner does not count as caught up before it has an entry of the leader's epoch.
 //!
 //! Rejected: that such a node deletes its data at once. It may have the last copy of the lost writes.
@@ -19,11 +21,15 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use revoada_core::declaration::RaftPosition;
 
 use super::machine::SharedAppliedState;
+use super::seats::VoterSeats;
 use super::types::{LogId, Raft, Vote};
 use crate::runtime::Runtime;
 
 /// Number of terms in an epoch: more than elections use up in years.
-const EPOCH_TERMS: u64 = 1_000_000_000;
+const EPOCH_TERMS: u64 = 100_000_000;
+
+/// Number of epochs for each minute, so that up to ten replicas of one membership that recover at once get different ones.
+const MINUTE_EPOCHS: u64 = 10;
 
 /// Start of 2026, in minutes since 1970. Counted from there, terms stay exact in JavaScript (below 2^53) until 2043.
 const FIRST_MINUTE: u64 = 29_453_760;
@@ -35,11 +41,13 @@ pub(super) const fn epoch_of(term: u64) -> u64 {
     term / EPOCH_TERMS
 }
 
-/// Returns the term in which a node leads after a recovery at `now_ms`, if it has seen at most `term`. The epoch follows the
-/// clock, so that a second recovery also supersedes one that its node has never heard of.
-pub(super) fn term_after_recovery(term: u64, now_ms: u64) -> u64 {
+/// Returns the term in which a node leads after a recovery at `now_ms`, if it knows of `epoch`. The epoch follows the
+/// clock, so that a second recovery also supersedes one that its node has never heard of. Within a minute,
+/// `rank` decides: the place of the node among those that replicated.
+pub(super) fn term_after_recovery(epoch: u64, now_ms: u64, rank: usize) -> u64 {
     let minute = (now_ms / 60_000).saturating_sub(FIRST_MINUTE);
-    minute.max(epoch_of(term) + 1) * EPOCH_TERMS
+    let minute = minute.max(epoch / MINUTE_EPOCHS + 1);
+    (minute * MINUTE_EPOCHS + rank as u64 % MINUTE_EPOCHS) * EPOCH_TERMS
 }
 
 pub(super) fn position_of(id: LogId) -> RaftPosition {
@@ -59,16 +67,18 @@ fn contradict(one: RaftPosition, other: RaftPosition) -> bool {
 pub(super) struct EpochGuard<R: Runtime> {
     raft: Raft<R>,
     applied: Arc<SharedAppliedState<R>>,
+    seats: Arc<VoterSeats>,
     /// The term on the disk at the start, for the time before Raft first reports its own.
     first_term: u64,
     has_lost_entries: AtomicBool,
 }
 
 impl<R: Runtime> EpochGuard<R> {
-    pub fn new(raft: Raft<R>, applied: Arc<SharedAppliedState<R>>, first_term: u64) -> Self {
+    pub fn new(raft: Raft<R>, applied: Arc<SharedAppliedState<R>>, seats: Arc<VoterSeats>, first_term: u64) -> Self {
         Self {
             raft,
             applied,
+            seats,
             first_term,
             has_lost_entries: AtomicBool::new(false),
         }
@@ -86,6 +96,8 @@ impl<R: Runtime> EpochGuard<R> {
         if epoch < epoch_of(term) || self.has_lost_entries.load(Ordering::Relaxed) {
             return false;
         }
+        // Raft may hold an election between taking the term and storing it.
+        self.seats.note_term(sender.leader_id().term);
         let committed = (epoch > 0)
             .then(|| committed.max(self.applied.last_applied()))
             .flatten();
@@ -123,7 +135,7 @@ mod tests {
     #[test]
     fn entries_contradict_each_other_unless_their_terms_follow_their_order() {
         let committed = RaftPosition { term: 5, index: 100 };
-        for (term, fitting) in [(4, 99..=99), (5, 99..=101), (term_after_recovery(4, 0), 101..=101)] {
+        for (term, fitting) in [(4, 99..=99), (5, 99..=101), (term_after_recovery(0, 0, 0), 101..=101)] {
             for index in 99..=101 {
                 let is_contradiction = contradict(RaftPosition { term, index }, committed);
                 assert_eq!(
@@ -138,8 +150,9 @@ mod tests {
     #[test]
     fn a_later_recovery_has_a_later_epoch_also_without_a_clock() {
         let now_ms = 1_800_000_000_000;
-        let first = term_after_recovery(7, now_ms);
-        assert!(epoch_of(term_after_recovery(5, now_ms + 60_000)) > epoch_of(first));
-        assert!(epoch_of(term_after_recovery(first + 3, 0)) > epoch_of(first));
+        let first = term_after_recovery(0, now_ms, 9);
+        assert!(epoch_of(term_after_recovery(0, now_ms + 60_000, 0)) > epoch_of(first));
+        assert!(epoch_of(term_after_recovery(epoch_of(first), 0, 0)) > epoch_of(first));
+        assert_ne!(epoch_of(term_after_recovery(0, now_ms, 8)), epoch_of(first));
     }
 }

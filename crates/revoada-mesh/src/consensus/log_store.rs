@@ -411,6 +411,7 @@ impl<R: Runtime> RaftLogStorage<RaftTypes<R>> for LogStore<R> {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.seats.note_term(vote.leader_id().term);
         if is_planted(Bug::ForgetsTheVote) {
             *self.vote.lock() = Some(*vote);
             return Ok(());
@@ -455,6 +456,7 @@ impl<R: Runtime> RaftLogStorage<RaftTypes<R>> for LogStore<R> {
             for entry in entries {
                 if let EntryPayload::Membership(membership) = &entry.payload {
                     self.seats.append(entry.index(), membership.clone());
+                    self.seats.note_membership_term(entry.log_id.committed_leader_id().term);
                 }
                 records.push(LogEntry {
                     index: entry.index(),

@@ -61,8 +61,13 @@ impl<R: Runtime> SharedAppliedState<R> {
 
     /// As [`Self::read`], with the index of the last applied entry.
     pub fn read_at<T>(&self, look: impl FnOnce(u64, &ReplicatedState) -> T) -> T {
+        self.read_with_id(|id, state| look(id.map_or(0, |id| id.index), state))
+    }
+
+    /// As [`Self::read`], with the id of the last applied entry.
+    pub fn read_with_id<T>(&self, look: impl FnOnce(Option<LogId>, &ReplicatedState) -> T) -> T {
         let position = self.state.read();
-        look(position.last_applied.map_or(0, |id| id.index), &position.state)
+        look(position.last_applied, &position.state)
     }
 
     /// Returns the id of the last applied entry.
@@ -242,6 +247,7 @@ impl<R: Runtime> RaftStateMachine<RaftTypes<R>> for ClusterStateMachine<R> {
         if let Some(at) = next.membership.log_id() {
             let last = next.last_applied.map_or(0, |last| last.index);
             self.seats.install(last, at.index, next.membership.membership().clone());
+            self.seats.note_membership_term(at.committed_leader_id().term);
         }
         let applied = applied(&next);
         let old = std::mem::replace(&mut *self.shared.state.write(), next);

@@ -93,7 +93,7 @@ pub use queues::QueueLength;
 pub use read::LinearizableReadError;
 pub use renewals::ExpiredLeases;
 pub use seats::VoterSeat;
-pub use view::{ConsensusSummary, RaftView};
+pub use view::{ChainVersion, ConsensusSummary, RaftView};
 
 /// The longest time that a node waits for its leader before it stands for election, and a leader's lease, in
 /// milliseconds: a tenth more than the declared timeout.
@@ -286,8 +286,11 @@ impl<R: Runtime> OpenedConsensus<R> {
         for membership in [found.committed(), found.effective()] {
             if let Some(at) = membership.log_id() {
                 seats.append(at.index, membership.membership().clone());
+                seats.note_membership_term(at.committed_leader_id().term);
             }
         }
+        let first_term = self.log.position().term;
+        seats.note_term(first_term);
         let config = self.config;
         let timeout = config.election_timeout.as_millis() as u64;
         let raft_config = Config {
@@ -333,7 +336,7 @@ impl<R: Runtime> OpenedConsensus<R> {
         let consensus = Consensus {
             me: config.id,
             gone: Arc::default(),
-            epochs: Arc::new(EpochGuard::new(raft.clone(), shared.clone(), self.log.position().term)),
+            epochs: Arc::new(EpochGuard::new(raft.clone(), shared.clone(), seats.clone(), first_term)),
             keeping: Arc::new((stop.clone().drop_guard(), SeatListenerGuard(seats))),
             proposer: Proposer::start(
                 raft.clone(),

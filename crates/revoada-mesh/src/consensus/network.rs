@@ -44,6 +44,9 @@ use crate::runtime::Runtime;
 use crate::transport::NodeConnection;
 use crate::transport::link::{LinkCallError, LinkMessage, NodeLink, write};
 
+const MAY_NOT_STAND: &str =
+    "this node's disk id is not the one recorded for it as a voter, or its log lacks a recovery";
+
 pub(super) mod verb {
     pub const APPEND: u8 = 1;
     pub const VOTE: u8 = 2;
@@ -199,8 +202,9 @@ impl<R: Runtime> RaftPeerClient<R> {
         option: &RPCOption,
     ) -> Result<B, RpcError<R>> {
         if !self.seats.may_stand(&self.id) {
-            let what = "this node's disk id is not the one recorded for it as a voter";
-            return Err(RpcError::Unreachable(Unreachable::new(&io::Error::other(what))));
+            return Err(RpcError::Unreachable(Unreachable::new(&io::Error::other(
+                MAY_NOT_STAND,
+            ))));
         }
         self.call(verb, request, option).await
     }
@@ -501,7 +505,7 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
                         .handle_transfer_leader(request)
                         .await
                         .map_err(|error| ErrorChain(&error).to_string()),
-                    false => Err("this node's disk id is not the one recorded for it as a voter".to_owned()),
+                    false => Err(MAY_NOT_STAND.to_owned()),
                 };
                 reply(&answers, verb, call, &answer).await;
                 continue;

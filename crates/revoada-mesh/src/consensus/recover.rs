@@ -9,19 +9,20 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
-use openraft::{Membership, RaftLogReader};
+use openraft::{Membership, RaftLogReader, StorageHelper};
 use revoada_attest::NodeId;
 
-use super::epochs::term_after_recovery;
+use super::epochs::{epoch_of, term_after_recovery};
 use super::seats::VoterSeat;
 use super::types::{Entry, LogId, RaftMember, RaftTypes, Vote};
 use super::{ConsensusOpenError, OpenedConsensus};
 use crate::runtime::Runtime;
 
 impl<R: Runtime> OpenedConsensus<R> {
-    /// Appends a membership of this node alone, durably. `now_ms` is the time since 1970. After an error it has to be
-    /// called again: the node may already refuse its former leader.
-    pub async fn make_sole_voter(&mut self, now_ms: u64) -> Result<(), ConsensusOpenError> {
+    /// Appends a membership of this node alone, durably. `now_ms` is the time since 1970, and `known_epoch` the
+    /// latest that the node has heard of. After an error it has to be called again: the node may already refuse its former
+    /// leader.
+    pub async fn make_sole_voter(&mut self, now_ms: u64, known_epoch: u64) -> Result<(), ConsensusOpenError> {
         let failed = |what: String| ConsensusOpenError::Start { what };
         let io = |error: std::io::Error| failed(error.to_string());
         self.log.name_disk(self.config.new_disk).await.map_err(io)?;
@@ -37,7 +38,17 @@ impl<R: Runtime> OpenedConsensus<R> {
         }
         let voted = self.log.read_vote().await.map_err(io)?;
         let voted = voted.map_or(0, |vote| vote.leader_id().term);
-        let term = term_after_recovery(voted.max(last.committed_leader_id().term), now_ms);
+        let former = StorageHelper::new(&mut self.log, &mut self.machine)
+            .get_membership()
+            .await;
+        let former = former.map_err(|error| failed(error.to_string()))?;
+        let rank = former
+            .effective()
+            .nodes()
+            .filter(|(id, _)| **id < self.config.id)
+            .count();
+        let known_epoch = known_epoch.max(epoch_of(voted.max(last.committed_leader_id().term)));
+        let term = term_after_recovery(known_epoch, now_ms, rank);
         let vote = Vote::new(term, self.config.id);
         self.log.save_vote(&vote).await.map_err(io)?;
         let name = self

@@ -24,6 +24,7 @@ use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
 use serde::{Deserialize, Serialize};
 
+use super::epochs::epoch_of;
 use super::types::RaftMembership;
 use crate::disk_id::{DiskId, PresentedDisk};
 
@@ -53,6 +54,10 @@ struct VoterSeatsState {
     own: PresentedDisk,
     /// The memberships by the index of their entry, the newest last.
     memberships: BTreeMap<u64, RaftMembership>,
+    /// The latest epoch that this node has heard of.
+    known_epoch: u64,
+    /// The latest epoch of its log. Each one begins with a membership.
+    log_epoch: u64,
     /// Called whenever [`VoterSeats::may_stand`] may have changed.
     listener: Option<CandidacyListener>,
 }
@@ -74,6 +79,9 @@ impl VoterSeatsState {
     fn may_stand(&self, me: &NodeId) -> bool {
         if is_planted(Bug::CountsOtherDisks) {
             return true;
+        }
+        if self.log_epoch < self.known_epoch {
+            return false;
         }
         let votes = |membership: &&RaftMembership| membership.voter_ids().any(|voter| voter == *me);
         // A node that the newest membership removes as a voter may have to be elected once more by the one before.
@@ -124,6 +132,24 @@ impl VoterSeats {
         self.inner.lock().listener = None;
     }
 
+    /// Records a term of this node or of another one.
+    pub fn note_term(&self, term: u64) {
+        self.raise(|inner| &mut inner.known_epoch, term);
+    }
+
+    /// Records the term of a membership in the log.
+    pub fn note_membership_term(&self, term: u64) {
+        self.raise(|inner| &mut inner.log_epoch, term);
+    }
+
+    fn raise(&self, epoch: fn(&mut VoterSeatsState) -> &mut u64, term: u64) {
+        let mut inner = self.inner.lock();
+        if *epoch(&mut inner) < epoch_of(term) {
+            *epoch(&mut inner) = epoch_of(term);
+            inner.notify_listener();
+        }
+    }
+
     /// Adds the membership that is about to be written at `index`, and drops those at or behind that index.
     pub fn append(&self, index: u64, membership: RaftMembership) {
         let mut inner = self.inner.lock();
@@ -166,7 +192,8 @@ impl VoterSeats {
         counts || is_planted(Bug::CountsOtherDisks)
     }
 
-    /// True if this node may stand for election: the newest membership in which it votes names its disk.
+    /// True if this node may stand for election: the newest membership in which it votes names its disk, and it knows of no
+    /// recovery that its log lacks.
     pub fn may_stand(&self, me: &NodeId) -> bool {
         self.inner.lock().may_stand(me)
     }

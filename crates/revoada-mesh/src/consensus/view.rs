@@ -9,6 +9,7 @@ use openraft::error::Fatal;
 use openraft::{Instant as _, ServerState};
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorChain;
+use revoada_core::machine::ReplicatedState;
 
 use super::epochs::{epoch_of, position_of};
 use super::{Consensus, types};
@@ -23,6 +24,15 @@ pub struct ConsensusSummary {
     pub applied: u64,
     /// This node is the leader.
     pub leads: bool,
+}
+
+/// The age of a copy of the chain. The greater version is newer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ChainVersion {
+    /// Grows with each recovery without a majority, which may shorten the chain; 0 before the first.
+    pub epoch: u64,
+    /// Number of blocks.
+    pub blocks: u64,
 }
 
 /// The state of this node's Raft and, on the leader, of the other nodes.
@@ -98,6 +108,17 @@ impl<R: Runtime> Consensus<R> {
                     Ok(()) => None,
                 }),
         }
+    }
+
+    /// As [`Self::read`], with the version of the state's chain.
+    pub fn read_versioned<T>(&self, look: impl FnOnce(ChainVersion, &ReplicatedState) -> T) -> T {
+        self.shared.read_with_id(|id, state| {
+            let version = ChainVersion {
+                epoch: id.map_or(0, |id| epoch_of(position_of(id).term)),
+                blocks: state.chain().len(),
+            };
+            look(version, state)
+        })
     }
 
     /// Returns true if consensus has stopped because this node could not read or write its files.

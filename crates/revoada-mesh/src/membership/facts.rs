@@ -35,6 +35,8 @@ pub struct NodeFacts {
     pub kept: u64,
     /// Number of blocks in its chain.
     pub blocks: u64,
+    /// The epoch of its chain; 0 before the first recovery without a majority.
+    pub epoch: u64,
     /// The digest of its chain's head.
     pub head: Digest,
     /// Its process id.
@@ -108,12 +110,16 @@ impl NodeFacts {
         if self.feature_level > 0 {
             pairs.push(("feature-level".to_owned(), self.feature_level.to_string()));
         }
-        if self.declared > RaftPosition::default() {
+        // After a recovery, a node may have to return to the first declaration.
+        if self.declared > RaftPosition::default() || self.is_outdated || self.is_trying {
             let RaftPosition { term, index } = self.declared;
             pairs.push(("declared".to_owned(), format!("{term}:{index}")));
             pairs.push(("outdated".to_owned(), self.is_outdated.to_string()));
             pairs.push(("trying".to_owned(), self.is_trying.to_string()));
             pairs.push(("refused".to_owned(), self.refused.clone()));
+        }
+        if self.epoch > 0 {
+            pairs.push(("epoch".to_owned(), self.epoch.to_string()));
         }
         if self.restarted_itself {
             pairs.push(("restarted".to_owned(), true.to_string()));
@@ -139,6 +145,7 @@ impl NodeFacts {
                 "kept-term" => facts.kept_term = value.parse().unwrap_or_default(),
                 "kept" => facts.kept = value.parse().unwrap_or_default(),
                 "blocks" => facts.blocks = value.parse().unwrap_or_default(),
+                "epoch" => facts.epoch = value.parse().unwrap_or_default(),
                 "head" => facts.head = value.parse().unwrap_or_default(),
                 "pid" => facts.pid = value.parse().unwrap_or_default(),
                 "started" => facts.started_ms = value.parse().unwrap_or_default(),
@@ -197,6 +204,7 @@ mod tests {
             kept_term: 6,
             kept: 8,
             blocks: 3,
+            epoch: 11,
             head: Digest::from_bytes([5; 32]),
             pid: 12,
             started_ms: 99,

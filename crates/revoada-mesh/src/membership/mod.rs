@@ -159,6 +159,12 @@ impl AnnounceFacts for Gossip {
         self.chitchat
             .with_chitchat(|chitchat| {
                 let state = chitchat.self_node_state();
+                // An empty value is read as the default.
+                let keys = state.key_values().map(|(key, _)| key.to_owned());
+                let omitted: Vec<String> = keys.filter(|key| pairs.iter().all(|(kept, _)| kept != key)).collect();
+                for key in omitted {
+                    state.set(key, "");
+                }
                 for (key, value) in &pairs {
                     state.set(key, value);
                 }

@@ -472,7 +472,7 @@ fn admitted<R: Runtime>(driver: &Driver<R>, record: &NodeRecord) -> AdmittedNode
     AdmittedNode {
         name: record.name.clone(),
         location: record.location.clone(),
-        directory: driver.consensus.read(|state| MemberDirectory::since(state, 0)),
+        directory: MemberDirectory::since(&driver.consensus, 0),
         seeds: seeds(driver, &record.id),
         untrusted: None,
     }

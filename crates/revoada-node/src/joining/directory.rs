@@ -1,9 +1,11 @@
 //! The members of the cluster, for nodes that do not replicate the log.
 //!
 //! The log says who is a member, but most workers of a large cluster do not replicate it, and a machine that has just
-//! joined has no log yet. They ask a node that does, and store the answer. Its version is the number of the chain's
-//! blocks: the copy with more blocks is newer. Rejected: sending all workers the chain. It grows for ever.
+//! joined has no log yet. They ask a node that does, and store the answer. The copy with more blocks of
+//! the chain is newer, except that a copy from after a recovery replaces every one from before: the recovery may have lost
+//! blocks and changes of the declaration. Rejected: sending all workers the chain. It grows for ever.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
@@ -19,6 +21,7 @@ use revoada_core::genesis::Genesis;
 use revoada_core::limits;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::roles::MemberLiveness;
+use revoada_mesh::consensus::{ChainVersion, Consensus};
 use revoada_mesh::files::{NodeFileSystem, read_whole, replace_durably};
 use revoada_mesh::runtime::{PeriodicTimer, Runtime};
 use revoada_mesh::transport::NodeTransport;
@@ -39,6 +42,9 @@ pub struct MemberDirectory {
     /// The declaration in force, if it was ever changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<CommittedDeclaration>,
+    /// The epoch of the chain; 0 before the first recovery without a majority.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub epoch: u64,
 }
 
 /// The declaration with which a node works, while it does not work with the newest one.
@@ -65,6 +71,10 @@ enum DeclarationTrial {
     Refused(String),
 }
 
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
 /// The content of the file. Only the directory is sent to other nodes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct StoredContent {
@@ -86,8 +96,11 @@ impl StoredContent {
 
     /// Notes that the declaration has changed, on a node that runs with `running`.
     fn redeclare(&mut self, running: &Genesis) {
-        let newest = self.directory.declared.as_ref();
-        let newest = newest.and_then(|declared| running.read_declaration(&declared.change.text).ok());
+        let newest = match &self.directory.declared {
+            Some(declared) => running.read_declaration(&declared.change.text).ok(),
+            // A recovery has lost all changes.
+            None => Some(running.first_declaration().clone()),
+        };
         let restarts = newest.is_some_and(|newest| needs_restart(&differences(running.declaration(), &newest)));
         let is_trying = self.is_trying();
         if !restarts {
@@ -113,10 +126,15 @@ pub(crate) enum ListedStanding {
 }
 
 impl MemberDirectory {
-    /// Returns what has changed since the chain had `since` blocks.
-    pub(crate) fn since(state: &ReplicatedState, since: u64) -> Self {
+    /// Returns what has changed since this node's chain had `since` blocks.
+    pub(crate) fn since<R: Runtime>(consensus: &Consensus<R>, since: u64) -> Self {
+        consensus.read_versioned(|chain, state| Self::of_state(chain, state, since))
+    }
+
+    fn of_state(chain: ChainVersion, state: &ReplicatedState, since: u64) -> Self {
         let mut changes = Self {
-            blocks: state.chain().len(),
+            epoch: chain.epoch,
+            blocks: chain.blocks,
             declared: state.declared().map(|declared| (**declared).clone()),
             ..Self::default()
         };
@@ -130,6 +148,23 @@ impl MemberDirectory {
             }
         }
         changes
+    }
+
+    /// Returns the version of the chain that it describes.
+    pub(crate) fn version(&self) -> ChainVersion {
+        ChainVersion {
+            epoch: self.epoch,
+            blocks: self.blocks,
+        }
+    }
+
+    /// Takes the whole directory of a later epoch in place of this one, on the node `me`.
+    fn replace(&mut self, later: Self, me: NodeId) {
+        let former = std::mem::replace(self, later);
+        // A node cannot start without its own entry, and the sender may not have applied that yet.
+        if let Some(name) = former.members.get(&me).filter(|_| !self.removed.contains(&me)) {
+            self.members.entry(me).or_insert_with(|| name.clone());
+        }
     }
 
     fn add(&mut self, node: NodeId, name: String) {
@@ -207,10 +242,10 @@ impl StoredDirectory {
         self.known.read().directory.removed.contains(node)
     }
 
-    /// Finds a member by its name or its key, if this is newer than a state with `blocks` blocks.
-    pub(crate) fn find(&self, node: &str, blocks: u64) -> Option<NamedMember> {
+    /// Finds a member by its name or its key, if this is newer than `chain`.
+    pub(crate) fn find(&self, node: &str, chain: ChainVersion) -> Option<NamedMember> {
         let known = &self.known.read().directory;
-        if known.blocks <= blocks {
+        if known.version() <= chain {
             return None;
         }
         let mut members = known.members.iter();
@@ -221,10 +256,10 @@ impl StoredDirectory {
         })
     }
 
-    /// Returns what it says about a node, if it is newer than a state with `blocks` blocks.
-    pub(crate) fn standing(&self, node: &NodeId, blocks: u64) -> Option<ListedStanding> {
+    /// Returns what it says about a node, if it is newer than `chain`.
+    pub(crate) fn standing(&self, node: &NodeId, chain: ChainVersion) -> Option<ListedStanding> {
         let known = &self.known.read().directory;
-        (known.blocks > blocks).then(|| {
+        (known.version() > chain).then(|| {
             if known.members.contains_key(node) {
                 ListedStanding::Member
             } else if known.removed.contains(node) {
@@ -235,8 +270,9 @@ impl StoredDirectory {
         })
     }
 
-    fn blocks(&self) -> u64 {
-        self.known.read().directory.blocks
+    /// Returns the version of the chain that it describes.
+    pub(crate) fn version(&self) -> ChainVersion {
+        self.known.read().directory.version()
     }
 
     /// Returns the position of the newest change of the declaration that it holds; zeros if there was none.
@@ -352,13 +388,17 @@ impl StoredDirectory {
         })
     }
 
-    /// Stores changes durably, and then uses them. Blocks.
-    fn update(&self, changes: MemberDirectory) -> io::Result<()> {
+    /// Stores changes durably on the node `me`, and then uses them. Those of a later epoch have to be complete. Blocks.
+    fn update(&self, changes: MemberDirectory, me: NodeId) -> io::Result<()> {
         let running = self.running.read().clone();
         self.change(|next| {
             let before = next.directory.declared_at();
-            next.directory.merge(changes);
-            if let Some(running) = running.filter(|_| next.directory.declared_at() > before) {
+            match changes.epoch.cmp(&next.directory.epoch) {
+                Ordering::Less => {}
+                Ordering::Equal => next.directory.merge(changes),
+                Ordering::Greater => next.directory.replace(changes, me),
+            }
+            if let Some(running) = running.filter(|_| next.directory.declared_at() != before) {
                 next.redeclare(&running);
             }
         })
@@ -378,9 +418,9 @@ impl StoredDirectory {
 /// The leader's, or any replicating node's, answer to a node that knows `since` blocks.
 pub(crate) fn answer<R: Runtime>(driver: &Driver<R>, directory: &StoredDirectory, since: &Bytes) -> Bytes {
     let since = since[..].try_into().map_or(0, u64::from_le_bytes);
-    let mut changes = driver.consensus.read(|state| MemberDirectory::since(state, since));
+    let mut changes = MemberDirectory::since(&driver.consensus, since);
     let known = &directory.known.read().directory;
-    if known.declared_at() > changes.declared_at() {
+    if known.epoch >= changes.epoch && known.declared_at() > changes.declared_at() {
         changes.declared.clone_from(&known.declared);
     }
     serde_json::to_vec(&changes)
@@ -396,54 +436,98 @@ pub(crate) async fn keep<R: Runtime>(
 ) {
     let mut ticks = PeriodicTimer::<R>::every(Duration::from_millis(limits::DIRECTORY_LOOK_MS));
     let mut behind = false;
+    // The newest node may be a member that this one does not know yet, and refuses.
+    let mut failed = BTreeSet::new();
     loop {
         ticks.tick().await;
-        let (blocks, declared) = driver
-            .consensus
-            .read(|state| (state.chain().len(), state.declared().cloned()));
-        // A node that replicates stores the declaration too, because it needs it before it can read its log.
-        if let Some(declared) = declared.filter(|declared| declared.position() > directory.declared_at()) {
-            let changes = MemberDirectory {
-                declared: Some((*declared).clone()),
-                ..MemberDirectory::default()
-            };
-            store::<R>(&directory, changes).await;
+        if let Some(changes) = changes_of_log(&driver.consensus, &directory) {
+            store(&driver, &directory, changes).await;
         }
-        let (blocks, declared_at) = (blocks.max(directory.blocks()), directory.declared_at());
-        let newest = {
-            let view = driver.view.borrow();
-            let alive = view.iter().filter(|(_, peer)| peer.membership != MemberLiveness::Dead);
-            let newer = alive.filter(|(_, peer)| peer.facts.blocks > blocks || peer.facts.declared > declared_at);
-            newer
-                .map(|(id, peer)| (peer.facts.declared, peer.facts.blocks, *id))
-                .max()
-        };
+        let newest = newest_peer(&driver, &directory, &failed);
+        if newest.is_none() {
+            failed.clear();
+        }
         // A node that replicates has the block a moment later by itself.
         let was_behind = std::mem::replace(&mut behind, newest.is_some());
-        let Some((_, _, peer)) = newest.filter(|_| was_behind) else {
+        let Some(peer) = newest.filter(|_| was_behind) else {
             continue;
         };
-        let since = Bytes::copy_from_slice(&directory.blocks().to_le_bytes());
+        let known = directory.version();
+        let since = if peer.epoch > known.epoch { 0 } else { known.blocks };
+        let request = Bytes::copy_from_slice(&since.to_le_bytes());
         let limit = Duration::from_millis(limits::STATUS_MS_MAX);
-        let changes = match driver.consensus.ask(peer, MEMBERS, since, limit).await {
+        let changes = match driver.consensus.ask(peer.id, MEMBERS, request, limit).await {
             Ok(answer) => serde_json::from_slice::<MemberDirectory>(&answer),
             Err(error) => {
                 tracing::debug!(%error, "cannot ask another node for the members");
+                failed.insert(peer.id);
                 continue;
             }
         };
         // Older versions answer with something else.
-        let Ok(changes) = changes else { continue };
-        if store::<R>(&directory, changes).await {
+        let Some(changes) = changes.ok().filter(|changes| changes.epoch == peer.epoch) else {
+            failed.insert(peer.id);
+            continue;
+        };
+        if store(&driver, &directory, changes).await {
             transport.review();
         }
     }
 }
 
+/// Returns what a node that replicates has to store of its own log. It needs the declaration before it can read the log.
+fn changes_of_log<R: Runtime>(consensus: &Consensus<R>, directory: &StoredDirectory) -> Option<MemberDirectory> {
+    let (chain, declared) = consensus.read_versioned(|chain, state| (chain, state.declared().cloned()));
+    let declared = declared.filter(|declared| declared.position() > directory.declared_at());
+    match chain.epoch.cmp(&directory.version().epoch) {
+        Ordering::Less => None,
+        Ordering::Equal => declared.map(|declared| MemberDirectory {
+            declared: Some((*declared).clone()),
+            epoch: chain.epoch,
+            ..MemberDirectory::default()
+        }),
+        // The others ask a node that knows more: their own log may be older than their directory.
+        Ordering::Greater => {
+            (declared.is_some() || consensus.summary().leads).then(|| MemberDirectory::since(consensus, 0))
+        }
+    }
+}
+
+/// A node that knows more than this one. The greatest knows most.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct NewerPeer {
+    epoch: u64,
+    declared: RaftPosition,
+    blocks: u64,
+    id: NodeId,
+}
+
+fn newest_peer<R: Runtime>(
+    driver: &Driver<R>,
+    directory: &StoredDirectory,
+    skipped: &BTreeSet<NodeId>,
+) -> Option<NewerPeer> {
+    let applied = driver.consensus.read_versioned(|chain, _| chain);
+    let (stored, declared) = (directory.version(), directory.declared_at());
+    let known = stored.max(applied);
+    let view = driver.view.borrow();
+    let alive = view.iter().filter(|(_, peer)| peer.membership != MemberLiveness::Dead);
+    alive
+        .map(|(id, peer)| NewerPeer {
+            epoch: peer.facts.epoch,
+            declared: peer.facts.declared,
+            blocks: peer.facts.blocks,
+            id: *id,
+        })
+        .filter(|peer| peer.epoch >= known.epoch && peer.id != driver.me && !skipped.contains(&peer.id))
+        .filter(|peer| peer.epoch > stored.epoch || peer.blocks > known.blocks || peer.declared > declared)
+        .max()
+}
+
 /// Stores changes. Returns false if that fails; the next check tries again.
-async fn store<R: Runtime>(directory: &Arc<StoredDirectory>, changes: MemberDirectory) -> bool {
-    let stored = directory.clone();
-    match R::blocking(move || stored.update(changes)).await {
+async fn store<R: Runtime>(driver: &Driver<R>, directory: &Arc<StoredDirectory>, changes: MemberDirectory) -> bool {
+    let (stored, me) = (directory.clone(), driver.me);
+    match R::blocking(move || stored.update(changes, me)).await {
         Ok(Ok(())) => return true,
         Ok(Err(error)) => tracing::warn!(%error, "cannot store the members"),
         Err(error) => tracing::warn!(%error, "the task that stores the members has failed"),
@@ -521,7 +605,14 @@ mod tests {
                 }),
                 ..MemberDirectory::default()
             };
-            self.directory.update(changes).unwrap();
+            self.receive(0, changes);
+        }
+
+        fn receive(&self, epoch: u64, directory: MemberDirectory) {
+            let me = NodeId::from_bytes([1; 32]);
+            self.directory
+                .update(MemberDirectory { epoch, ..directory }, me)
+                .unwrap();
         }
 
         /// Restarts it because the leader says so.
@@ -598,5 +689,33 @@ mod tests {
             assert!(node.directory.turn("why".to_owned()).unwrap());
         }
         assert_eq!(starts, [0, 1, 0, 1]);
+    }
+
+    #[test]
+    fn a_directory_from_after_a_recovery_replaces_a_longer_one_from_before() {
+        let [me, lost, joined] = [1, 2, 3].map(|byte| NodeId::from_bytes([byte; 32]));
+        let listing = |blocks, members: &[NodeId]| MemberDirectory {
+            blocks,
+            members: members.iter().map(|id| (*id, id.short())).collect(),
+            ..MemberDirectory::default()
+        };
+        let mut node = TestNode::new();
+        node.receive(0, listing(9, &[me, lost]));
+        node.declare(1, 0);
+        assert_eq!(node.restart(), 1);
+        node.directory.accept().unwrap();
+
+        node.receive(7, listing(4, &[joined]));
+        node.receive(0, listing(10, &[lost]));
+        assert_eq!(
+            (node.start(), node.restart()),
+            (1, 0),
+            "the change of the declaration was lost too"
+        );
+        let standing = |id, epoch, blocks| node.directory.standing(&id, ChainVersion { epoch, blocks });
+        assert_eq!(standing(joined, 0, 10), Some(ListedStanding::Member));
+        assert_eq!(standing(lost, 0, 10), Some(ListedStanding::Unknown));
+        assert_eq!(standing(me, 7, 3), Some(ListedStanding::Member));
+        assert_eq!(standing(joined, 7, 4), None);
     }
 }

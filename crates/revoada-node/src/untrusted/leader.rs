@@ -378,7 +378,7 @@ fn admitted<R: Runtime>(driver: &Driver<R>, record: &UntrustedRecord) -> Admitte
     AdmittedNode {
         name: record.name.clone(),
         location: record.location.clone(),
-        directory: driver.consensus.read(|state| MemberDirectory::since(state, 0)),
+        directory: MemberDirectory::since(&driver.consensus, 0),
         seeds: admit::seeds(driver, &record.id),
         untrusted: Some(MemberContacts::of(driver, driver.consensus.book())),
     }

@@ -218,11 +218,11 @@ impl UntrustedNode {
         let MemberReply { member: id, answer } = asked.map_err(|error| ErrorChain(&error).to_string())?;
         let name = self.member_name(&id);
         let name = name.ok_or_else(|| format!("the node at {address} is not in this node's list of members"))?;
-        let blocks = self.known.read().directory.blocks;
+        let known = self.known.read().directory.version();
         match serde_json::from_slice(&answer) {
             Err(_) => Err(format!("{name} runs another version of revoada")),
             Ok(StandingAnswer::Later(why)) => Err(format!("{name} answers: {why}")),
-            Ok(StandingAnswer::Untrusted(received)) if received.directory.blocks < blocks => {
+            Ok(StandingAnswer::Untrusted(received)) if received.directory.version() < known => {
                 Err(format!("{name} is behind"))
             }
             Ok(answer) => Ok((ContactedNode { name, id, address }, answer)),

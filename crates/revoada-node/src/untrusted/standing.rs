@@ -150,7 +150,7 @@ fn standing<R: Runtime>(driver: &Driver<R>, node: NodeId) -> StandingAnswer {
         let record = state.untrusted().record(&node);
         (record.map(|record| record.state.clone()), state.is_member(&node))
     });
-    let directory = || driver.consensus.read(|state| MemberDirectory::since(state, 0));
+    let directory = || MemberDirectory::since(&driver.consensus, 0);
     match state {
         None => StandingAnswer::Later("it has no record of this node".to_owned()),
         Some(TrustState::Untrusted) => StandingAnswer::Untrusted(Box::new(UntrustedMembership {

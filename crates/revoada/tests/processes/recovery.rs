@@ -4,9 +4,10 @@ use std::fs;
 
 use revoada::attest::TransitionKind;
 use revoada::core::error::ErrorKind;
+use revoada::core::roles::MemberLiveness;
 use revoada::store::admin::QuorumState;
 
-use crate::support::{PATIENCE, TestCluster, until};
+use crate::support::{PATIENCE, Site, TestCluster, config_map, until};
 
 #[tokio::test]
 async fn without_its_majority_a_cluster_writes_again_only_after_an_operator_has_recovered_it() {
@@ -177,4 +178,66 @@ async fn a_former_majority_that_continues_by_itself_stops_when_it_meets_the_reco
     cluster.apply_patiently(0, "later", "kept").await;
     let (_, found) = cluster.contents(0).await;
     assert_eq!(found.keys().collect::<Vec<_>>(), ["after", "before", "later"]);
+}
+
+#[tokio::test]
+async fn machines_join_after_a_recovery_that_has_lost_changes_of_the_members() {
+    let site = Site::new();
+    let [first, second, third, fourth] = [
+        site.first("lab"),
+        site.machine("b"),
+        site.machine("c"),
+        site.machine("d"),
+    ];
+    for machine in [&second, &third] {
+        machine.does(&["join"], &first.token(&[]));
+    }
+    first.is_whole(&["node-1", "node-2", "node-3"]).await;
+    third.kill();
+    // The node that recovers has at least as much as the one that follows it.
+    first.client().apply(&config_map("last", "kept")).await.unwrap();
+    second.does(&["get", "ConfigMap", "last"], "");
+    for machine in [&first, &second] {
+        machine.kill();
+    }
+    // Both have heard of blocks that never reached their logs.
+    for machine in [&second, &third] {
+        let path = machine.folder.join("directory.json");
+        let mut listed: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        listed["blocks"] = 1_000.into();
+        fs::write(&path, listed.to_string()).unwrap();
+    }
+    // It starts the node, and then waits in vain for the others.
+    let mut starting = second.spawn(&["join"], "");
+    until("the node recovers the cluster", PATIENCE, async || {
+        second
+            .client()
+            .recover("a fire")
+            .await
+            .map_err(|error| error.to_string())
+    })
+    .await;
+    starting.wait().unwrap();
+    third.does(&["join"], "");
+    fourth.does(&["join"], &second.token(&[]));
+    until("both accept the new machine as a voter", PATIENCE, async || {
+        let redundancy = second.status().await?.cluster.redundancy;
+        let seen = third.status().await?.nodes;
+        let is_seen = seen
+            .iter()
+            .any(|node| node.name == "node-4" && node.membership == MemberLiveness::Alive);
+        (redundancy.voters_caught_up == 3 && is_seen)
+            .then_some(())
+            .ok_or_else(|| format!("{redundancy:?} {seen:?}"))
+    })
+    .await;
+    second.kill();
+    until("they continue without the recovered node", PATIENCE, async || {
+        third
+            .client()
+            .apply(&config_map("after", "kept"))
+            .await
+            .map_err(|error| error.to_string())
+    })
+    .await;
 }

@@ -1,5 +1,6 @@
 use std::time::Instant;
 
+use openraft::storage::RaftLogStorage as _;
 use revoada_core::FeatureLevel;
 
 use super::*;
@@ -211,7 +212,7 @@ async fn a_sole_voter_is_made_where_a_majority_was_lost() {
         node.stop().await;
     }
     let mut opened: OpenedConsensus = OpenedConsensus::open(nodes.config(2)).unwrap();
-    opened.make_sole_voter(0).await.unwrap();
+    opened.make_sole_voter(0, 0).await.unwrap();
     opened.log.engine().close().unwrap();
     drop(opened);
     let node = nodes.start(2).await;
@@ -220,4 +221,44 @@ async fn a_sole_voter_is_made_where_a_majority_was_lost() {
     assert_eq!(node.newest_value("a").await.unwrap(), "1");
     assert_eq!(node.put("b", b"2").await, FIRST + 1);
     node.stop().await;
+}
+
+#[tokio::test]
+async fn the_sole_voter_of_an_earlier_recovery_does_not_lead_in_a_later_epoch() {
+    let nodes = Nodes::new(3);
+    for node in nodes.form(1..=3).await {
+        node.stop().await;
+    }
+    let recover = async |n: u8| {
+        let mut opened: OpenedConsensus = OpenedConsensus::open(nodes.config(n)).unwrap();
+        opened.make_sole_voter(0, 0).await.unwrap();
+        opened.log.engine().close().unwrap();
+        drop(opened);
+        let node = nodes.start(n).await;
+        node.sees(|view| view.leads).await;
+        node
+    };
+    // Within one minute, the greater key has the later epoch.
+    let [first, second] = if id(1) < id(2) { [1, 2] } else { [2, 1] };
+    let earlier = recover(first).await;
+    earlier.put("lost", b"1").await;
+    earlier.stop().await;
+    let later = recover(second).await;
+    for _ in 0..10 {
+        later.put("kept", b"2").await;
+    }
+
+    // It has taken the term of the new leader, and none of its entries.
+    let mut opened: OpenedConsensus = OpenedConsensus::open(nodes.config(first)).unwrap();
+    let vote = Vote::new_committed(later.term(), id(second));
+    opened.log.save_vote(&vote).await.unwrap();
+    opened.log.engine().close().unwrap();
+    drop(opened);
+    let earlier = nodes.start(first).await;
+    assert!(!earlier.log.seats().may_stand(&id(first)));
+    later.set_membership(&ids([second]), &ids([first])).await.unwrap();
+    let stopped = earlier.sees(|view| view.stopped.is_some()).await.stopped.unwrap();
+    assert!(stopped.contains("lost in a recovery"), "{stopped}");
+    assert_eq!(later.newest_value("kept").await.unwrap(), "2");
+    later.stop().await;
 }
