@@ -47,6 +47,7 @@ mod pinned_file;
 mod programs;
 mod proxy;
 mod requests;
+mod restores;
 mod routes;
 mod users;
 
@@ -64,6 +65,7 @@ use revoada_attest::{NodeId, NodeKey};
 use revoada_core::declaration::{FaceKind, FaceSpec};
 use revoada_core::error::{ErrorChain, causes};
 use revoada_core::genesis::Genesis;
+use revoada_core::keyspace::Revision;
 use revoada_core::limits;
 use revoada_core::payloads::{
     self, ComponentAction, ComponentObservations, ControlPlaneComponent, KUBE_APISERVER, ProgramSeen, ProgramState,
@@ -388,6 +390,8 @@ struct RunningComponents {
     released: Option<Instant>,
     /// Time of the last search for binaries that are not needed yet.
     looked_for: Option<Instant>,
+    /// Revision at which Kubernetes created its data, or at which that was last restored.
+    data_created_at: Option<Revision>,
 }
 
 impl KubernetesHost {
@@ -429,6 +433,7 @@ impl KubernetesHost {
         servers: &watch::Sender<ApiServerAddresses>,
     ) {
         runs.programs.retain(|_, program| !program.has_stopped());
+        self.kill_controllers_after_restore(runs);
         self.learn_version();
         let mut programs = self.reported_by_others();
         programs.insert(

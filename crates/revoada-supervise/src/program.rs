@@ -313,7 +313,7 @@ impl ComponentSupervisor {
 
     /// Supervises a process until it exits. Returns the reason; none if it was asked to stop.
     async fn supervise(&self, mut process: Child, output: pipe::Receiver) -> Option<String> {
-        let group = ProcessGroup::of(&process);
+        let mut group = ProcessGroup::of(&process);
         let mut output = std::pin::pin!(self.keep_log(output));
         let mut is_written = false;
         let mut asking = std::pin::pin!(self.ask());
@@ -352,6 +352,8 @@ impl ComponentSupervisor {
                 group.signal(Signal::KILL);
                 drop(process.wait().await);
             }
+            // The rest of the group may still be stopping.
+            group.0 = None;
             return None;
         };
         group.signal(Signal::KILL);
@@ -502,6 +504,13 @@ impl ProcessGroup {
             // No other group gets this id while one of its processes lives, and those that have exited need no signal.
             let _ = kill_process_group(group, signal);
         }
+    }
+}
+
+/// The first process may be a script, which does not take the program with it.
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
     }
 }
 

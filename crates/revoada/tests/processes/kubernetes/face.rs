@@ -1,6 +1,7 @@
 //! A cluster that declares `kubernetes` as its face: the control plane runs wherever the committed roles place it.
 
 use std::collections::BTreeSet;
+use std::io::{Seek as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
@@ -9,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use revoada::attest::Role;
+use revoada::client::Client;
 use revoada::core::declaration::{DraftDeclaration, FabricFace, FaceSpec};
 use revoada::core::payloads::{KUBE_APISERVER, ProgramSeen, ProgramState};
 use revoada::node::KubeconfigWanted;
@@ -256,4 +258,36 @@ async fn the_control_plane_of_a_kubernetes_moves_to_a_worker_by_itself() {
     let node = status.nodes.iter().find(|node| node.name == *drained).unwrap();
     assert!(!node.programs.iter().any(ProgramSeen::is_wanted), "{node:?}");
     control_plane(&status).unwrap();
+
+    a_restore_restarts_the_controllers(&client, &status).await;
+    api.create("/api/v1/namespaces", &namespace("restored")).await;
+    controllers_serve(&api, "restored").await;
+}
+
+/// Controllers that kept their caches would delete restored objects.
+async fn a_restore_restarts_the_controllers(client: &Client, before: &ClusterStatus) {
+    let mut file = tempfile::tempfile().unwrap();
+    let mut download = client.snapshot().await.unwrap();
+    while let Some(chunk) = download.chunk().await.unwrap() {
+        file.write_all(&chunk).unwrap();
+    }
+    file.rewind().unwrap();
+    client.restore_file(file).await.unwrap();
+    let controllers = |status: &ClusterStatus| -> Vec<u64> {
+        let programs = status.nodes.iter().flat_map(|node| &node.programs);
+        let running = programs.filter(|seen| seen.is_wanted() && seen.name != KUBE_APISERVER);
+        running.map(|seen| seen.since_ms).collect()
+    };
+    let last = controllers(before).into_iter().max().unwrap();
+    until("all controllers have restarted", PATIENCE, async || {
+        let status = client.status().await.map_err(|error| error.to_string())?;
+        control_plane(&status)?;
+        let since = controllers(&status);
+        since
+            .iter()
+            .all(|since| *since > last)
+            .then_some(())
+            .ok_or_else(|| format!("{since:?}, before {last}"))
+    })
+    .await;
 }
