@@ -1,7 +1,7 @@
 //! Restarts of nodes after a change of the declaration that they read only at their start.
 //!
-//! The leader lets one node restart at a time, and only while the cluster is fully redundant: first the nodes that do not vote, the
-//! leader last. A node restarts its services, not its process, and is back before it would be replaced. Nothing about it is
+//! The leader lets one node restart at a time, and only while the cluster is fully redundant: mostly first the nodes that do
+//! not vote, and the leader last. A node restarts its services, not its process, and is back before it would be replaced. Nothing about it is
 //! stored: each node reports that it is outdated, and a new leader continues.
 
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
+use revoada_core::declaration::{ClusterDeclaration, FaceKind};
 use revoada_core::limits;
 use revoada_core::name_order::NaturalName;
 use revoada_core::payloads::ProgramState;
@@ -92,8 +93,8 @@ impl<R: Runtime> Driver<R> {
         restarting.is_some_and(|restart| restart.node == *node && elapsed::<R>(restart.since) < limit)
     }
 
-    /// Returns the members in the order in which they restart, with their names.
-    pub fn restart_order(&self, observed: &PolicyObservations) -> Vec<NamedMember> {
+    /// Returns the members in the order in which they restart, with their names, for a change to `next`.
+    pub fn restart_order(&self, observed: &PolicyObservations, next: &ClusterDeclaration) -> Vec<NamedMember> {
         let members = observed.roles.members().filter(|record| !record.leaving);
         let mut members: Vec<NamedMember> = members
             .map(|record| NamedMember {
@@ -107,6 +108,14 @@ impl<R: Runtime> Driver<R> {
                 .cmp(&rank(&b.id))
                 .then_with(|| NaturalName(&a.name).cmp(&NaturalName(&b.name)))
         });
+        // Only a voter runs the components of Kubernetes. Workers would accept flags with which they fail after a promotion.
+        let face = next.face();
+        if face.kind() == FaceKind::Kubernetes
+            && face.spec != self.genesis.declaration().face().spec
+            && let Some(voter) = members.iter().position(|member| observed.voters.contains(&member.id))
+        {
+            members[..=voter].rotate_right(1);
+        }
         members
     }
 
@@ -142,7 +151,7 @@ impl<R: Runtime> Driver<R> {
         if self.is_held_up(&observed) {
             return;
         }
-        let order = self.restart_order(&observed);
+        let order = self.restart_order(&observed, &self.declaration());
         let next = order.iter().find(|member| outdated(&member.id));
         match (next, heir) {
             (Some(NamedMember { id: node, name }), _) if *node != self.me => {

@@ -118,7 +118,7 @@ fn prepare<R: Runtime>(
     };
     let restarts = match needs_restart(&differences) {
         true => driver
-            .restart_order(&observed)
+            .restart_order(&observed, next)
             .into_iter()
             .map(|member| member.name)
             .collect(),

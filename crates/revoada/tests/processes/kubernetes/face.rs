@@ -11,10 +11,11 @@ use std::time::Instant;
 
 use revoada::attest::Role;
 use revoada::client::Client;
-use revoada::core::declaration::{DraftDeclaration, FabricFace, FaceSpec};
+use revoada::core::declaration::{ClusterDeclaration, DraftDeclaration, FabricFace, FaceSpec};
 use revoada::core::payloads::{KUBE_APISERVER, ProgramSeen, ProgramState};
 use revoada::node::KubeconfigWanted;
 use revoada::node::config::KubernetesConfig;
+use revoada::store::admin::declaring::DeclarationRequest;
 use revoada::store::admin::{ClusterStatus, NodeStatus, RoleRequest};
 
 use super::api::Api;
@@ -160,6 +161,16 @@ async fn the_control_plane_of_a_kubernetes_moves_to_a_worker_by_itself() {
         control_plane(&status)
     })
     .await;
+
+    // Only a voter can find out if the components accept a flag, so one of them would restart first.
+    let mut draft = cluster.genesis.declaration().draft();
+    if let FaceSpec::Kubernetes { flags, .. } = &mut draft.face.spec {
+        flags.clear();
+    }
+    let request = DeclarationRequest::dry_run(&ClusterDeclaration::prove(draft).unwrap());
+    let restarts = client.change_declaration(&request).await.unwrap().restarts;
+    let votes: Vec<bool> = restarts.iter().map(|name| before.contains(name)).collect();
+    assert_eq!(votes, [true, false, false, true, true], "{restarts:?}");
 
     // An operator pauses a node: clients that come meanwhile are not left with it.
     let pausing = cluster.nodes.iter().position(|node| !before.contains(node.name()));
