@@ -123,15 +123,18 @@ pub(crate) fn mount_secrets(task: &Path) -> io::Result<bool> {
 }
 
 /// Moves `alloc/data`, and `local` of these tasks, from an allocation that has ended to one that has not started.
-pub(crate) fn hand_over(from: &Path, to: &Path, tasks: &[&str]) -> io::Result<()> {
+/// Returns false if it has none of them.
+pub(crate) fn hand_over(from: &Path, to: &Path, tasks: &[&str]) -> io::Result<bool> {
     create(to, tasks)?;
+    let mut has_moved = false;
     let own = tasks.iter().map(|task| Path::new(task).join("local"));
     for name in own.chain([PathBuf::from("alloc/data")]) {
         if from.join(&name).symlink_metadata().is_ok_and(|found| found.is_dir()) {
             fs::rename(from.join(&name), to.join(&name))?;
+            has_moved = true;
         }
     }
-    Ok(())
+    Ok(has_moved)
 }
 
 /// Returns the mount point of a line of `mountinfo`, in which `\040` is a space.

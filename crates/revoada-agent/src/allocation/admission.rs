@@ -3,20 +3,28 @@
 //!
 //! Each wait is an event of its tasks, and none counts against `healthy_deadline`.
 
+use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
-use revoada_core::jobs::{ClientStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation, WorkId};
+use revoada_core::jobs::{
+    Allocation, ClientStatus, DesiredStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation, WorkId,
+};
 use revoada_net::task;
 use tokio::net::TcpSocket;
+use tokio::time::timeout;
 
 use super::AllocationRunner;
+use super::board::AllocationEnding;
 use super::events::event;
 use crate::folders;
 use crate::task::AllocationContext;
 
 /// The most allocations that are passed on the way to one that was on this node.
 const PREDECESSORS_MAX: usize = 64;
+/// Time for which the sticky disk of an orphan waits for another allocation of its instance.
+const ORPHAN_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Returns the sentence for the first group that an allocation still waits for.
 fn awaited_group(of: &AllocationContext, assignment: &NodeAssignment) -> Option<String> {
@@ -84,6 +92,45 @@ impl AllocationRunner {
         })
     }
 
+    /// Returns true if the allocation has a sticky disk, and has vanished from the assignment without a stop. A restore does
+    /// that to the allocations that are newer than its snapshot, and no other allocation names them as its predecessor.
+    pub(super) fn is_orphan(&self) -> bool {
+        let has_vanished = self.read(&|board| {
+            board.is_assigned == Some(false)
+                && (board.progress.ending > Some(AllocationEnding::Stopped) || board.has_failed())
+                && board.context.allocation.desired == DesiredStatus::Run
+                && !board.has_handed_over
+        });
+        has_vanished && self.is_sticky()
+    }
+
+    /// Returns the orphans of this allocation's instance, the likeliest holder of its data first.
+    fn orphans(&self) -> Vec<Arc<Self>> {
+        if self.read(&|board| board.is_assigned != Some(true)) {
+            return Vec::new();
+        }
+        let instance = |of: &Allocation| (of.job.clone(), of.job_create_index, of.group.clone(), of.index);
+        let own = instance(&self.context().allocation);
+        let mut orphans = self.agent.all_runners();
+        orphans.retain(|other| other.is_orphan() && instance(&other.context().allocation) == own);
+        orphans.sort_by_cached_key(|other| {
+            let allocation = &other.context().allocation;
+            (allocation.canary, Reverse(allocation.create_ns))
+        });
+        orphans
+    }
+
+    /// Waits until the assignment lacks the allocation, and its data waits for no other one.
+    pub(super) async fn until_unwanted(&self) {
+        loop {
+            self.until(&|board| board.is_assigned == Some(false)).await;
+            let claimed = self.until(&|board| board.has_handed_over || board.is_assigned == Some(true));
+            if !self.is_orphan() || timeout(ORPHAN_KEPT, claimed).await.is_err() {
+                return;
+            }
+        }
+    }
+
     pub(super) fn is_sticky(&self) -> bool {
         let disk = &self.context().group.ephemeral_disk;
         disk.sticky || disk.migrate
@@ -106,26 +153,39 @@ impl AllocationRunner {
     pub(super) async fn succeed(&self) {
         self.until(&|board| board.is_assigned.is_some() || board.is_ending())
             .await;
-        if let Some(previous) = self
-            .predecessor()
-            .filter(|_| !self.read(&|board| board.progress.has_succeeded))
-        {
-            self.wait_for(&previous, "previous alloc").await;
-            if self.is_sticky() && previous.read(&|board| board.progress.is_over) {
-                let (from, to) = (previous.context(), self.context());
-                let moved = task::blocking(move || {
-                    let tasks: Vec<&str> = to.group.tasks.iter().map(|task| task.name.as_str()).collect();
-                    folders::hand_over(&from.folder, &to.folder, &tasks)
-                });
-                if let Err(error) = moved.await {
-                    let message = format!("cannot take over the data of alloc {}: {error}", previous.id.short());
-                    let mut failure = event("Setup Failure", &message);
-                    failure.fails_task = true;
-                    self.change(&mut |board| board.note_all(&failure));
+        if !self.read(&|board| board.progress.has_succeeded) {
+            let orphans = if self.is_sticky() { self.orphans() } else { Vec::new() };
+            for previous in self.predecessor().into_iter().chain(orphans) {
+                self.wait_for(&previous, "previous alloc").await;
+                if self.is_sticky() && previous.read(&|board| board.progress.is_over) && self.take_data(&previous).await
+                {
+                    break;
                 }
             }
         }
         self.change(&mut |board| board.progress.has_succeeded = true);
+    }
+
+    /// Takes the data of an allocation that has ended. Returns false if that had given its data away already.
+    async fn take_data(&self, previous: &Self) -> bool {
+        let (from, to) = (previous.context(), self.context());
+        let moved = task::blocking(move || {
+            let tasks: Vec<&str> = to.group.tasks.iter().map(|task| task.name.as_str()).collect();
+            folders::hand_over(&from.folder, &to.folder, &tasks)
+        });
+        match moved.await {
+            Ok(had_data) => {
+                previous.change(&mut |board| board.has_handed_over = true);
+                had_data
+            }
+            Err(error) => {
+                let message = format!("cannot take over the data of alloc {}: {error}", previous.id.short());
+                let mut failure = event("Setup Failure", &message);
+                failure.fails_task = true;
+                self.change(&mut |board| board.note_all(&failure));
+                true
+            }
+        }
     }
 
     /// Waits until the tasks may start.

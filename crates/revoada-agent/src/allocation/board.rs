@@ -121,6 +121,8 @@ pub(super) struct AllocationBoard {
     pub live: BTreeMap<String, LiveTask>,
     /// The assignment has it; none before the first one.
     pub is_assigned: Option<bool>,
+    /// Another allocation has taken its data.
+    pub has_handed_over: bool,
     /// Its folder exists.
     pub has_folder: bool,
     /// Its services and their checks.
@@ -145,6 +147,7 @@ impl AllocationBoard {
             progress,
             live: BTreeMap::new(),
             is_assigned: None,
+            has_handed_over: false,
             has_folder,
             services: ServiceHealth::default(),
             checked_pids: Vec::new(),

@@ -80,8 +80,10 @@ pub(crate) struct AllocationRunner {
 
 impl AllocationRunner {
     /// Makes a runner; none if the job lacks the allocation's group.
-    pub fn new(agent: &Arc<AgentShared>, stored: StoredAllocation) -> Option<Arc<Self>> {
+    pub fn new(agent: &Arc<AgentShared>, mut stored: StoredAllocation) -> Option<Arc<Self>> {
         let context = context_of(&agent.settings, &stored.allocation, &stored.version)?;
+        // A restore assigns an allocation again that has run, and whose data a newer one has taken since.
+        stored.progress.has_succeeded &= context.folder.exists();
         Some(Arc::new(Self {
             id: stored.allocation.id,
             agent: Arc::clone(agent),
@@ -250,7 +252,7 @@ impl AllocationRunner {
             task::blocking(move || folders::unmount_below(&context.folder)).await;
             self.change(&mut |board| board.progress.is_over = true);
         }
-        self.until(&|board| board.is_assigned == Some(false)).await;
+        self.until_unwanted().await;
         while let Some(heir) = self.heir() {
             heir.until(&|board| board.progress.has_succeeded || board.progress.is_over)
                 .await;

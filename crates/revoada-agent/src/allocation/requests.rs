@@ -99,7 +99,7 @@ impl AllocationRunner {
     pub fn is_garbage(&self) -> bool {
         let is_kept = self.is_sticky()
             && self.read(&|board| board.has_failed() && board.context.allocation.desired == DesiredStatus::Run);
-        self.read(&|board| board.progress.is_over) && !is_kept && self.heir().is_none()
+        self.read(&|board| board.progress.is_over) && !is_kept && !self.is_orphan() && self.heir().is_none()
     }
 
     /// Deletes its folder. Its record stays while it is assigned, so that it does not start again.

@@ -269,6 +269,23 @@ tests! {
         eventually("the old folder is deleted", || !bench.folder(old).exists()).await;
     }
 
+    async fn data_of_an_allocation_that_a_restore_forgets_waits_for_its_instance(bench) {
+        let script = "found=$(cat local/f); echo a > local/f; echo found $found; exec sleep 100";
+        let group = json!({"Tasks": [task("t", script, json!({}))], "EphemeralDisk": {"Sticky": true}});
+        let forgotten = bench.run_with("service", group.clone(), |_| {});
+        bench.line(forgotten, 0).await;
+        let job = bench.assignment.allocations.remove(0).job.clone();
+        bench.assign();
+        bench.until(forgotten, |state| state.status.is_terminal()).await;
+        let other = bench.run_with("service", group.clone(), |new| (new.job, new.index) = (job.clone(), 1));
+        assert_eq!(bench.line(other, 0).await, ["found"]);
+        // The snapshot has it as running.
+        let running = (*bench.until(other, |state| state.status == Running).await).clone();
+        let restored = bench.run_with("service", group, |new| (new.job, new.state) = (job, running));
+        assert_eq!(bench.line(restored, 0).await, ["found", "a"]);
+        eventually("the old folder is deleted", || !bench.folder(forgotten).exists()).await;
+    }
+
     async fn each_deployment_gets_a_verdict_and_waiting_for_a_group_does_not_count(bench) {
         let update = |least: u64, deadline: u64| json!({"HealthCheck": "task_states", "MinHealthyTime": least, "HealthyDeadline": deadline});
         let meta = json!({"revoada.depends-on": "other:healthy"});
