@@ -262,6 +262,14 @@ impl WorkState {
         self.counters.index
     }
 
+    /// Continues at `index`, unless the state is further. Every table that was ever written counts as changed there.
+    pub fn skip_to(&mut self, index: u64) {
+        if self.counters.index < index {
+            self.counters.index = index;
+            self.counters.tables.values_mut().for_each(|changed| *changed = index);
+        }
+    }
+
     /// Returns the index of the newest change of a table; 0 if it was never written.
     pub fn index_of(&self, table: WorkTable) -> u64 {
         self.counters.tables.get(&char::from(table as u8)).copied().unwrap_or(0)

@@ -17,6 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::encode;
 
+/// More indexes than a revision uses on average: a commit has one for each of its commands.
+const INDEXES_PER_REVISION: u64 = 1_000;
+
 /// The record of the last leader. It is in no snapshot.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -43,6 +46,12 @@ fn counters_key() -> Bytes {
 
 fn created_in(view: &KeyspaceView) -> Revision {
     view.get(&counters_key()).map_or(0, |counters| counters.create_revision)
+}
+
+/// Returns true if the first leader created the records at this revision, and not a restore.
+fn is_first(view: &KeyspaceView, created: Revision) -> bool {
+    view.get(space::JOBS_LEADER)
+        .is_some_and(|record| record.create_revision == created)
 }
 
 fn compare(key: Bytes, target: CompareTarget) -> Compare {
@@ -118,7 +127,13 @@ impl WorkStorage {
         let mut stored = entries
             .iter()
             .map(|entry| (&entry.key[space::JOBS.len()..], &entry.version.value[..]));
-        WorkState::load(seed, &mut stored).map_err(|error| StoreError::invalid_because(UNREAD, error))
+        let mut state =
+            WorkState::load(seed, &mut stored).map_err(|error| StoreError::invalid_because(UNREAD, error))?;
+        // Clients compare indexes, so those that a restore has dropped must not return.
+        if !is_first(view, created_in(view)) {
+            state.skip_to(created_in(view).saturating_mul(INDEXES_PER_REVISION));
+        }
+        Ok(state)
     }
 
     /// Returns the longest lease that any leader may have granted.
@@ -128,10 +143,7 @@ impl WorkStorage {
 
     /// Returns the revision that created the records, if leases for other records may still be valid: after a restore.
     pub fn restored(&self, view: &KeyspaceView) -> Option<Revision> {
-        let is_first = view
-            .get(space::JOBS_LEADER)
-            .is_some_and(|record| record.create_revision == self.created);
-        (!is_first && self.record.leased_for != self.created).then_some(self.created)
+        (!is_first(view, self.created) && self.record.leased_for != self.created).then_some(self.created)
     }
 
     /// Returns true if neither another leader nor a restore has taken the records in a view.
@@ -198,7 +210,9 @@ mod tests {
     #[tokio::test]
     async fn a_restore_ends_the_term_and_every_leader_knows_of_it_until_one_has_waited() {
         let keyspace: Arc<dyn Keyspace> = Arc::new(MemoryKeyspace::default());
-        let (first, _) = WorkStorage::take(keyspace.clone(), HOLD, None).await.unwrap();
+        let (first, view) = WorkStorage::take(keyspace.clone(), HOLD, None).await.unwrap();
+        let index = |view| WorkStorage::load(&view, [0; 32]).unwrap().index();
+        assert_eq!(index(view), 0);
         let restore = KeyspaceRestore {
             prefix: space::JOBS.into(),
             entries: vec![(counters_key(), "{}".into())],
@@ -215,6 +229,7 @@ mod tests {
         for waited in [restored, None] {
             let (next, view) = WorkStorage::take(keyspace.clone(), HOLD, waited).await.unwrap();
             assert_eq!(next.restored(&view), None);
+            assert!(index(view) > INDEXES_PER_REVISION, "earlier indexes do not return");
         }
     }
 }
