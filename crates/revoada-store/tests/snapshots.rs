@@ -5,8 +5,8 @@ use revoada_core::keyspace::{KeyEntry, KeyVersion, KeyspaceOperation, KeyspaceVi
 use revoada_core::limits::SNAPSHOT_PART_BYTES;
 use revoada_core::snapshot::{SnapshotItem, SnapshotReader};
 use revoada_store::{
-    Keyspace as _, MemoryKeyspace, SnapshotExtras, StoreError, read_snapshot, verify_snapshot, write_first_snapshot,
-    write_snapshot,
+    Keyspace as _, MemoryBackend, MemoryKeyspace, SnapshotExtras, StoreBackend as _, StoreError, read_snapshot,
+    verify_snapshot, write_first_snapshot, write_snapshot,
 };
 
 const LEASE: u64 = 7;
@@ -19,17 +19,21 @@ fn leased() -> KeyspaceView {
         now_ms: 0,
     };
     view.apply(grant).unwrap();
-    let put = TxnOp::Put {
-        key: Bytes::from_static(b"ekey"),
+    let put = put_leased(b"ekey", LEASE);
+    view.apply(KeyspaceOperation::Txn(Txn::always(vec![put]))).unwrap();
+    view
+}
+
+fn put_leased(key: &'static [u8], lease: u64) -> TxnOp {
+    TxnOp::Put {
+        key: Bytes::from_static(key),
         value: Bytes::from_static(b"value"),
-        lease: LEASE,
+        lease,
         keep_value: false,
         keep_lease: false,
         same_prefix_bytes: 0,
         previous: false,
-    };
-    view.apply(KeyspaceOperation::Txn(Txn::always(vec![put]))).unwrap();
-    view
+    }
 }
 
 async fn written(view: &KeyspaceView, extras: SnapshotExtras) -> Vec<u8> {
@@ -53,6 +57,26 @@ async fn a_lease_that_ends_while_a_snapshot_is_made_still_holds_its_keys_in_it()
         .map(|lease| (lease.id, lease.keys.clone()))
         .collect();
     assert_eq!(leases, [(LEASE, vec![Bytes::from_static(b"ekey")])]);
+}
+
+#[tokio::test]
+async fn a_restore_ends_the_newer_leases_whose_keys_it_deletes() {
+    let [holding, unused] = [LEASE + 1, LEASE + 2];
+    let backend = MemoryBackend::new();
+    let keyspace = backend.keyspace();
+    for id in [LEASE, holding, unused] {
+        let (ttl_ms, now_ms) = (600_000, 0);
+        keyspace
+            .execute(KeyspaceOperation::LeaseGrant { id, ttl_ms, now_ms })
+            .await
+            .unwrap();
+    }
+    let puts = vec![put_leased(b"eother", LEASE), put_leased(b"elock", holding)];
+    keyspace.txn(Txn::always(puts)).await.unwrap();
+    let file = written(&leased(), SnapshotExtras::of(&leased())).await;
+    backend.restore(&mut file.as_slice()).await.unwrap();
+    let left: Vec<_> = keyspace.view_at_hand().leases().map(|lease| lease.id).collect();
+    assert_eq!(left, [LEASE, unused]);
 }
 
 #[tokio::test]

@@ -4,10 +4,12 @@
 //! before it changes anything, and is then one operation. Rejected: restoring while reading; a file that is damaged in
 //! its last byte would have replaced half of the data.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
-use revoada_core::error::ErrorKind;
+use futures::future::join_all;
+use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::keyspace::{
     EntryNumbers, FIRST_REVISION, KeyEntry, KeyRange, KeyspaceOperation, KeyspaceRestore, KeyspaceView, LeaseId,
     OperationAnswer, RangeQuery, Revision, space,
@@ -23,8 +25,13 @@ use super::{give_way, login_secret, spaces};
 use crate::access::users::SnapshotUsers;
 use crate::backend::RestoreResult;
 use crate::error::StoreError;
-use crate::keyspace::{Keyspace, SnapshotExtras};
+use crate::keyspace::{Consistency, Keyspace, KeyspaceError, SnapshotExtras};
 use crate::limits::SCAN_ENTRIES_MAX;
+
+/// Prefix of the keys that Kubernetes writes through the etcd API.
+const KUBERNETES_OBJECTS: &[u8] = b"e/registry/";
+/// Number of leases that a restore revokes at once.
+const REVOCATIONS_IN_FLIGHT: usize = 256;
 
 /// A named, opaque section of a snapshot beside the resources. Readers skip names that they do not know.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -446,6 +453,19 @@ fn parsed(entry: SnapshotEntry) -> Result<Resource, StoreError> {
     }
 }
 
+/// Returns the leases that the snapshot lacks, and whose keys the restore deletes. The holder of a lock learns only by the
+/// end of its lease that it has lost the lock.
+fn emptied_leases(view: &KeyspaceView, restore: &KeyspaceRestore) -> Vec<LeaseId> {
+    let restored: BTreeSet<LeaseId> = restore.leases.iter().map(|lease| lease.id).collect();
+    // kube-apiserver uses a lease for a minute of events, and would fail to store them.
+    let is_lost = |key: &[u8]| restore.replaces(key) && !key.starts_with(KUBERNETES_OBJECTS);
+    let loses_keys = |id| view.lease_keys(id).is_some_and(|mut keys| keys.all(is_lost));
+    let others = view
+        .leases()
+        .filter(|lease| lease.keys > 0 && !restored.contains(&lease.id));
+    others.map(|lease| lease.id).filter(|id| loses_keys(*id)).collect()
+}
+
 /// Replaces the contents that both the snapshot and the keyspace hold, and nothing else. Logins of etcd users end with
 /// it.
 pub(super) async fn restore<K: Keyspace + ?Sized>(
@@ -485,7 +505,20 @@ pub(super) async fn restore<K: Keyspace + ?Sized>(
             *value = login_secret::replace(value, keyspace.new_login_secret()?.as_ref())?.into();
         }
     }
+    // A node that does not replicate has no such view.
+    let before = keyspace.view(Consistency::Linearizable).await;
+    let emptied = before.map_or_else(|_| Vec::new(), |before| emptied_leases(&before, &restore));
     let outcome = keyspace.execute(KeyspaceOperation::Restore(restore)).await?;
+    let revoke = async |id| match keyspace.execute(KeyspaceOperation::LeaseRevoke { id }).await {
+        // It has ended meanwhile.
+        Ok(_) | Err(KeyspaceError::Refused(_)) => {}
+        Err(error) => {
+            tracing::warn!(id, error = %ErrorChain(&error), "cannot end a lease whose keys a restore has deleted")
+        }
+    };
+    for some in emptied.chunks(REVOCATIONS_IN_FLIGHT) {
+        join_all(some.iter().map(|id| revoke(*id))).await;
+    }
     match outcome.answer {
         OperationAnswer::Restored { .. } => Ok(RestoreResult {
             revision: outcome.revision,
