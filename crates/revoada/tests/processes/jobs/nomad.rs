@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::rig::{declare_steady, is_alive, printed, succeeds};
 use super::{JobsRig, raw_job};
-use crate::support::{PATIENCE, not_run, peer, until};
+use crate::support::{PATIENCE, Site, not_run, peer, until};
 
 const GREETER: &str = r#"
 job "greeter" {
@@ -177,7 +177,18 @@ async fn tasks_outlive_the_processes_of_all_nodes_return_with_a_snapshot_and_lea
         .await;
     // A node that learns of the purge only with the restore has no reason to start the task again.
     ends(&process).await;
-    rig.revoada(0, &["snapshot", "restore", "saved", "--yes"]);
+    let reported = rig.revoada(0, &["snapshot", "restore", "saved", "--yes"]);
+    assert!(reported.contains("and the jobs"), "{reported}");
+    let site = Site::new();
+    let saved = rig.cluster.path().join("saved");
+    let elsewhere = site
+        .first("lab")
+        .run(&["snapshot", "restore", saved.to_str().unwrap(), "--yes"], "");
+    let warning = String::from_utf8_lossy(&elsewhere.stderr);
+    assert!(
+        elsewhere.status.success() && warning.contains("will not run here"),
+        "{warning}"
+    );
     let restored = lines(&starts, 2).await.remove(1);
     let second = rig.runs(0, "web", 1).await.remove(0);
 

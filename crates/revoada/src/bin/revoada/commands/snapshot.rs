@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use revoada_core::FeatureLevel;
+use revoada_core::declaration::BackendKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::snapshot::SnapshotContent;
 use revoada_net::durable_file::{DurableFile, FileReaders};
@@ -18,8 +19,10 @@ use revoada_store::{VerifiedSnapshot, describe_contents, verify_snapshot};
 use serde::Serialize;
 use serde_json::json;
 
-use super::backend_gaps;
+use super::job::api::SWITCH_ON;
+use super::job::runners::WorkRunners;
 use super::status::bytes;
+use super::{backend_gaps, declare};
 use crate::connect::{CommandContext, RespondingNode, knows_levels};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{counted, note};
@@ -174,14 +177,19 @@ fn show(context: &CommandContext, verified: VerifiedSnapshot) -> CommandOutcome 
     let shown = SnapshotOutput::from(verified);
     context.out.value(&shown, || {
         let users = shown.users.map(|count| format!("  holds {}\n", held_users(count)));
+        let jobs = shown
+            .holds
+            .contains(&SnapshotContent::Jobs)
+            .then_some("  holds the jobs\n");
         format!(
-            "{} at revision {} in {}, by {}\n  digest {}\n{}",
+            "{} at revision {} in {}, by {}\n  digest {}\n{}{}",
             held(shown.entries, shown.keys),
             shown.revision,
             bytes(shown.bytes),
             shown.created_by,
             shown.digest,
-            users.unwrap_or_default()
+            users.unwrap_or_default(),
+            jobs.unwrap_or_default()
         )
     })?;
     Ok(CommandExit::Done)
@@ -204,12 +212,18 @@ async fn save(context: &CommandContext, path: &Path) -> CommandOutcome {
     show(context, inspection)
 }
 
+/// Returns false if the cluster is known to store only resources.
+async fn stores_etcd_keys(context: &CommandContext) -> bool {
+    let declared = Box::pin(declare::in_force(context)).await.ok();
+    declared.is_none_or(|declared| matches!(declared.backend().kind(), BackendKind::Openraft | BackendKind::Memory))
+}
+
 async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: bool) -> CommandOutcome {
     let (file, verified) = open(path)?;
     let VerifiedSnapshot {
         inspection,
         contents,
-        keys,
+        mut keys,
         users,
     } = verified;
     if with_users && users.is_none() {
@@ -218,8 +232,25 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
             CliError::invalid(message).hint("without --with-users, the present ones stay; users of etcd need no flag")
         );
     }
-    let within = held(inspection.entries, keys);
     let RespondingNode { client, status } = context.find().await?;
+    if keys > 0 && !stores_etcd_keys(context).await {
+        let lost = counted(keys as u64, "key", "keys");
+        note(format!(
+            "warning: the backend of this cluster cannot store the file's {lost} of etcd clients"
+        ));
+        keys = 0;
+    }
+    let mut within = held(inspection.entries, keys);
+    if contents.contains(&SnapshotContent::Jobs) {
+        if WorkRunners::of(context).await?.has_jobs() {
+            within += ", and the jobs";
+        } else {
+            note(format!(
+                "warning: the jobs of {} will not run here\nhint: {SWITCH_ON}; then restore the file again",
+                path.display()
+            ));
+        }
+    }
     if !contents.contains(&SnapshotContent::Resources) && !knows_levels(&status) {
         let message = format!(
             "{} contains no resources, and the node's version of revoada would delete the existing ones",
@@ -238,10 +269,18 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
     );
     let is_foreign = status.backend.is_some();
     let mut what = match status.backend {
-        Some(backend) => format!(
-            "all resources in {} that were applied through revoada are replaced by {held}; missing ones are deleted",
-            backend.name
-        ),
+        Some(backend) => {
+            let is_kubernetes = backend.name == BackendKind::KubeApiserver.name();
+            let spared = if is_kubernetes {
+                ", except namespaces and definitions"
+            } else {
+                ""
+            };
+            format!(
+                "all resources in {} that were applied through revoada are replaced by {held}; missing ones are deleted{spared}",
+                backend.name
+            )
+        }
         None => format!(
             "all {} of the cluster are replaced by {held}",
             describe_contents(&contents)
