@@ -13,6 +13,7 @@ mod clocks;
 mod content;
 mod declaring;
 mod disks;
+mod drills;
 mod etcd;
 mod failpoints;
 mod failures;

@@ -12,9 +12,9 @@ use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_net::task;
 use serde::Serialize;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::backend_gaps;
+use super::interruption::Interruption;
 use super::status::bytes;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -80,14 +80,10 @@ pub async fn run(context: &CommandContext, arguments: &BackupArguments) -> Comma
         return Ok(CommandExit::Done);
     };
     let keep = arguments.keep.map_or(limits::BACKUPS_KEPT, |keep| keep as usize);
-    let no_signals =
-        |error: std::io::Error| CliError::because(ErrorKind::Unavailable, "cannot listen for signals", &error);
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(no_signals)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(no_signals)?;
+    let mut interruption = Interruption::listen_except_hangup()?;
     tokio::select! {
         // A backup that is under way is dropped, and nothing of it stays.
-        _ = interrupt.recv() => Ok(CommandExit::Done),
-        _ = terminate.recv() => Ok(CommandExit::Done),
+        () = interruption.received() => Ok(CommandExit::Done),
         error = again_and_again(context, arguments, every, keep) => Err(error),
     }
 }

@@ -1,8 +1,7 @@
 //! Signals that end a command which then still has something to report or to tidy up.
 
-use std::io;
-
 use futures::FutureExt as _;
+use futures::future::OptionFuture;
 use revoada_core::error::ErrorKind;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -12,21 +11,24 @@ use crate::failure::CliError;
 pub struct Interruption {
     interrupt: Signal,
     terminate: Signal,
-    hangup: Signal,
+    hangup: Option<Signal>,
 }
 
 impl Interruption {
     /// Begins to receive these signals.
     pub fn listen() -> Result<Self, CliError> {
-        let listen = |kind| {
-            signal(kind).map_err(|error: io::Error| {
-                CliError::because(ErrorKind::Unavailable, "cannot listen for signals", &error)
-            })
-        };
+        Ok(Self {
+            hangup: Some(listen(SignalKind::hangup())?),
+            ..Self::listen_except_hangup()?
+        })
+    }
+
+    /// Leaves the end of the terminal as it is, for a command that may run under `nohup`.
+    pub fn listen_except_hangup() -> Result<Self, CliError> {
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
-            hangup: listen(SignalKind::hangup())?,
+            hangup: None,
         })
     }
 
@@ -35,7 +37,7 @@ impl Interruption {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
-            _ = self.hangup.recv() => {}
+            Some(_) = OptionFuture::from(self.hangup.as_mut().map(Signal::recv)) => {}
         }
     }
 
@@ -43,4 +45,8 @@ impl Interruption {
     pub fn is_received(&mut self) -> bool {
         self.received().now_or_never().is_some()
     }
+}
+
+fn listen(kind: SignalKind) -> Result<Signal, CliError> {
+    signal(kind).map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot listen for signals", &error))
 }

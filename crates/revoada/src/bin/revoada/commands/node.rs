@@ -15,9 +15,9 @@ use revoada_core::FeatureLevel;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_mesh::failpoints;
 use revoada_net::task;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use super::interruption::Interruption;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::printable;
@@ -135,15 +135,9 @@ async fn serve(config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcome {
     node::guard::provide_guard(&["guard", "run"]);
     let (stop, signalled) = (launcher.restart.child_token(), CancellationToken::new());
     let asked = [signalled.clone(), stop.clone()];
-    let no_signals =
-        |error: std::io::Error| CliError::because(ErrorKind::Unavailable, "cannot listen for signals", &error);
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(no_signals)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(no_signals)?;
+    let mut interruption = Interruption::listen_except_hangup()?;
     task::spawn(async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
+        interruption.received().await;
         asked.iter().for_each(CancellationToken::cancel);
     });
     // On one line, so that the last line of a log has all of it.

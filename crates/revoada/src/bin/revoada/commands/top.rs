@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 use revoada_store::admin::ClusterStatus;
-use tokio::signal::unix::{SignalKind, signal};
 
+use super::interruption::Interruption;
 use super::status;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -35,22 +35,13 @@ pub async fn run(context: &CommandContext, arguments: &TopArguments) -> CommandO
         return Err(CliError::invalid(message).hint("use -o table or json"));
     }
     context.candidates()?;
-    let no_signals = |error: io::Error| {
-        CliError::because(
-            revoada_core::error::ErrorKind::Unavailable,
-            "cannot listen for signals",
-            &error,
-        )
-    };
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(no_signals)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(no_signals)?;
+    let mut interruption = Interruption::listen_except_hangup()?;
     let mut live = LiveStatus::new(context);
     // Without a first answer there is nothing to show.
     live.show(Ok(context.find().await?.status))?;
     loop {
         tokio::select! {
-            _ = interrupt.recv() => return Ok(CommandExit::Done),
-            _ = terminate.recv() => return Ok(CommandExit::Done),
+            () = interruption.received() => return Ok(CommandExit::Done),
             () = tokio::time::sleep(Duration::from_millis(arguments.every)) => {}
         }
         let status = context.find().await.map(|found| found.status);

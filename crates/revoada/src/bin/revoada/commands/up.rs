@@ -21,8 +21,8 @@ use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::admin::{ClusterStatus, NodeStatus};
 use serde::Serialize;
 use tokio::process::Child;
-use tokio::signal::unix::{SignalKind, signal};
 
+use super::interruption::Interruption;
 use super::job::environment::{self, NomadEnvironment, WithNomadEnvironment};
 use super::reshape::ReshapedCluster;
 use super::status::for_etcdctl;
@@ -519,11 +519,7 @@ async fn foreground(
     children: &mut Vec<(String, Child)>,
     arguments: &UpArguments,
 ) -> CommandOutcome {
-    let no_signals =
-        |error: std::io::Error| CliError::because(ErrorKind::Unavailable, "cannot listen for signals", &error);
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(no_signals)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(no_signals)?;
-    let mut hangup = signal(SignalKind::hangup()).map_err(no_signals)?;
+    let mut interruption = Interruption::listen()?;
     let mut live = LiveStatus::new(context);
     let shown = async {
         let status = formed(context, folder, &mut record, children, arguments).await?;
@@ -564,9 +560,7 @@ async fn foreground(
     };
     tokio::select! {
         outcome = shown => outcome,
-        _ = interrupt.recv() => Ok(CommandExit::Done),
-        _ = terminate.recv() => Ok(CommandExit::Done),
-        _ = hangup.recv() => Ok(CommandExit::Done),
+        () = interruption.received() => Ok(CommandExit::Done),
     }
 }
 

@@ -7,6 +7,8 @@
 mod report;
 mod writers;
 
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -19,6 +21,7 @@ use revoada_store::admin::{ClusterStatus, QuorumState};
 use rustix::process::Signal;
 use tokio::time::Instant;
 
+use super::interruption::Interruption;
 use super::process;
 use crate::connect::{CommandContext, RespondingNode, probe};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -49,7 +52,8 @@ Examples:
 Works only with a cluster that `up` started on this machine. Between two rounds
 the node is restarted, and the drill waits until all nodes are alive. The exit
 code is 1 if an acknowledged write was lost, or if a round took more than 60 s.
-The resources (kind Drill, namespace revoada-drill) are deleted at the end.")]
+The resources (kind Drill, namespace revoada-drill) are deleted at the end.
+Ctrl-C finishes the current round; the exit code is 3 if rounds remain.")]
 pub struct DrillArguments {
     /// The failure to cause in each round
     #[arg(value_enum)]
@@ -106,25 +110,25 @@ pub async fn run(context: &CommandContext, arguments: &DrillArguments) -> Comman
         folder,
         record,
         kind: arguments.drill,
+        is_interrupted: AtomicBool::new(false),
     };
     drill.whole(&[]).await?;
-    let promotions_before = drill.promotions().await?;
-    let writers = DrillWriters::start(context.candidates()?, arguments.writers)?;
-    let rounds = drill.rounds(&writers, arguments.times).await;
-    let acknowledged = writers.stop().await;
-    let rounds = rounds?;
-    drill.whole(&[]).await?;
-    let promotions = drill.promotions().await?.saturating_sub(promotions_before);
-    let lost = drill.read_back(&acknowledged, writers.run()).await?;
-    if !arguments.keep {
-        writers.delete_resources(&acknowledged).await;
+    let mut interruption = Interruption::listen_except_hangup()?;
+    let given_up = async {
+        interruption.received().await;
+        drill.is_interrupted.store(true, Ordering::Relaxed);
+        note("finishing this round; press Ctrl-C again to stop at once");
+        interruption.received().await;
+        CliError::new(ErrorKind::Unavailable, "interrupted").hint("`revoada up` starts the nodes that do not run")
+    };
+    let outcome = tokio::select! {
+        outcome = drill.run(arguments) => outcome,
+        error = given_up => Err(error),
+    };
+    if outcome.is_err() && drill.kind == DrillKind::PauseLeader {
+        drill.resume_all()?;
     }
-    let report = DrillReport::new(arguments.drill.name(), acknowledged.len(), &lost, promotions, rounds);
-    context.out.value(&report, || report.render())?;
-    for name in lost.iter().take(10) {
-        note(format!("lost write: {name}"));
-    }
-    Ok(CommandExit::of_answer(lost.is_empty()))
+    outcome
 }
 
 /// A running drill.
@@ -133,14 +137,54 @@ struct RunningDrill<'a> {
     folder: LocalClusterFolder,
     record: LocalClusterRecord,
     kind: DrillKind,
+    /// No further round begins.
+    is_interrupted: AtomicBool,
 }
 
 impl RunningDrill<'_> {
+    async fn run(&self, arguments: &DrillArguments) -> CommandOutcome {
+        let promotions_before = self.promotions().await?;
+        let writers = DrillWriters::start(self.context.candidates()?, arguments.writers)?;
+        let rounds = self.rounds(&writers, arguments.times).await;
+        let acknowledged = writers.stop().await;
+        let rounds = rounds?;
+        self.whole(&[]).await?;
+        let promotions = self.promotions().await?.saturating_sub(promotions_before);
+        let found = self.read_back(writers.run()).await?;
+        let lost = acknowledged.iter().filter(|name| found.get(*name) != Some(&true));
+        let lost: Vec<String> = lost.cloned().collect();
+        if !arguments.keep {
+            writers.delete_resources(&found.into_keys().collect::<Vec<_>>()).await;
+        }
+        let done = rounds.len();
+        let report = DrillReport::new(self.kind.name(), acknowledged.len(), &lost, promotions, rounds);
+        self.context.out.value(&report, || report.render())?;
+        for name in lost.iter().take(10) {
+            note(format!("lost write: {name}"));
+        }
+        if lost.is_empty() && done < arguments.times as usize {
+            let message = format!("interrupted after {done} of {} rounds", arguments.times);
+            return Err(CliError::new(ErrorKind::Unavailable, message));
+        }
+        Ok(CommandExit::of_answer(lost.is_empty()))
+    }
+
+    /// Resumes the node that an unfinished round has paused. All nodes ran when the drill began.
+    fn resume_all(&self) -> Result<(), CliError> {
+        let nodes = self.record.nodes.iter();
+        nodes
+            .filter_map(|node| LocalNodeProcess::find(&self.folder, &node.name))
+            .try_for_each(|process| process.signal(Signal::CONT))
+    }
+
     async fn rounds(&self, writers: &DrillWriters, times: u32) -> Result<Vec<DrillRound>, CliError> {
         let mut rounds = Vec::new();
         tokio::time::sleep(CALM).await;
         for number in 0..times {
             let before = self.whole(&[]).await?;
+            if self.is_interrupted.load(Ordering::Relaxed) {
+                break;
+            }
             let round = match self.kind {
                 DrillKind::KillAll => self.kill_all(writers).await?,
                 _ => self.one(writers, &before, number).await?,
@@ -335,8 +379,8 @@ impl RunningDrill<'_> {
         Ok(promotions.count())
     }
 
-    /// Returns the names of the acknowledged writes that are missing or changed.
-    async fn read_back(&self, acknowledged: &[String], run: &str) -> Result<Vec<String>, CliError> {
+    /// Returns the names of the resources of a run, also of unacknowledged writes, each with whether it is unchanged.
+    async fn read_back(&self, run: &str) -> Result<BTreeMap<String, bool>, CliError> {
         let request = ListResources {
             kind: KIND.to_owned(),
             namespace: Some(NAMESPACE.to_owned()),
@@ -348,16 +392,11 @@ impl RunningDrill<'_> {
             .context
             .call(async |client| client.list_all(&request).await)
             .await?;
-        let there: std::collections::BTreeSet<&str> = listed
-            .items
-            .iter()
-            .filter_map(|item| {
-                let name = item.get("metadata")?.get("name")?.as_str()?;
-                (item.get("data")?.get("name")?.as_str()? == name).then_some(name)
-            })
-            .collect();
-        let lost = acknowledged.iter().filter(|name| !there.contains(name.as_str()));
-        Ok(lost.cloned().collect())
+        let found = listed.items.iter().filter_map(|item| {
+            let name = item["metadata"]["name"].as_str()?;
+            Some((name.to_owned(), item["data"]["name"] == name))
+        });
+        Ok(found.collect())
     }
 }
 

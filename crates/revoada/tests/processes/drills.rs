@@ -1,0 +1,55 @@
+//! `revoada drill` leaves the cluster as it found it.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use crate::support::{UpTempDir, program};
+
+/// A cluster of `up`, which is deleted when this is dropped.
+struct DrilledCluster(UpTempDir);
+
+impl DrilledCluster {
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(program());
+        command.args(arguments).arg("--dir").arg(self.0.path().join("cluster"));
+        command.env("XDG_CONFIG_HOME", self.0.path()).env_remove("RUST_LOG");
+        command
+    }
+
+    fn json(&self, arguments: &[&str]) -> Value {
+        let output = self.command(arguments).args(["-o", "json"]).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        serde_json::from_slice(&output.stdout).unwrap()
+    }
+}
+
+impl Drop for DrilledCluster {
+    fn drop(&mut self) {
+        drop(self.command(&["down", "--purge"]).output());
+    }
+}
+
+#[test]
+fn an_interrupted_drill_finishes_its_round_and_deletes_its_resources() {
+    let cluster = DrilledCluster(UpTempDir::create());
+    cluster.json(&["up", "--detach", "--nodes", "4"]);
+    let mut drill = cluster.command(&["drill", "pause-leader", "--times", "1000", "--writers", "2"]);
+    let mut drill = drill.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut progress = BufReader::new(drill.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(progress.any(|line| line.starts_with("1/1000")));
+    kill_process(Pid::from_child(&drill), Signal::INT).unwrap();
+    let rest = progress.collect::<Vec<_>>().join("\n");
+    let output = drill.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(3), "{rest}");
+    assert!(rest.contains(" of 1000 rounds"), "{rest}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("pause-leader"));
+
+    let status = cluster.json(&["status"]);
+    let nodes = status["nodes"].as_array().unwrap();
+    assert!(nodes.iter().all(|node| node["membership"] == "alive"), "{status}");
+    let left = cluster.json(&["list", "Drill", "-n", "revoada-drill"]);
+    assert_eq!(left["items"], serde_json::json!([]));
+}
