@@ -54,8 +54,9 @@ first one, the new CAs are trusted beside the old ones, which still sign. In the
 second one, the new CAs sign, and the old ones are still trusted. The components
 of Kubernetes are restarted for that, one node at a time.
 
-During the first phase, every user needs a new kubeconfig. Programs that read
-the CA only when they start, as some Pods do, have to be restarted.")]
+Every user needs a new kubeconfig, created after `revoada certs status` has said
+that new kubeconfigs outlast the rotation. Programs that read the CA only when
+they start, as some Pods do, have to be restarted.")]
     Rotate {
         /// Replaces the CA of the HTTPS API, and the nodes' own certificates
         #[arg(long, conflicts_with = "overlap")]

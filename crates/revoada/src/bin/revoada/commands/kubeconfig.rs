@@ -13,6 +13,7 @@ use super::files;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::write_atomically;
+use crate::output::note;
 
 /// Creates a kubeconfig for the Kubernetes of this cluster
 #[derive(Debug, Args)]
@@ -86,6 +87,7 @@ pub async fn run(context: &CommandContext, arguments: &KubeconfigArguments) -> C
         client.kubeconfig(&wanted).await
     });
     let text = text.await.map_err(no_kubernetes)?;
+    warn_of_rotation(context, &text).await;
     let Some(file) = &arguments.out else {
         match context.out.is_json().then(|| serde_saphyr::from_str::<Value>(&text)) {
             Some(Ok(config)) => context.out.json(&config)?,
@@ -108,26 +110,65 @@ async fn check(context: &CommandContext, file: &Path) -> CommandOutcome {
         CliError::invalid(format!("{} was not created by `revoada kubeconfig`", file.display()))
             .hint("`kubectl auth whoami` shows its user")
     })?;
-    let certs = context.call(async |client| match &server_name {
-        Some(name) => client.certs_for_kubeconfig(name).await,
-        None => client.certs().await,
-    });
-    let problem = match certs.await {
+    let certs = certs_for(context, server_name.as_deref()).await;
+    let warning = certs.as_ref().ok().and_then(|certs| rotation_warning(&made, certs));
+    let problem = match certs {
         Ok(certs) => problem(&made, &certs, SystemTime::now()),
         Err(error) if error.kind() == ErrorKind::Conflict => {
             Some("its user, key or token was removed or has expired, or it belongs to another cluster")
         }
         Err(error) => return Err(no_kubernetes(error)),
     };
-    let value = json!({"good": problem.is_none(), "problem": problem, "made": made});
+    let value = json!({"good": problem.is_none(), "problem": problem, "warning": warning, "made": made});
     context.out.value(&value, || {
         let whose = format!("user {}, group {}, until {}", made.user, made.group, made.valid_until);
         match problem {
-            None => format!("valid: {whose}\n"),
+            None => format!(
+                "valid: {whose}\n{}",
+                warning.map(|text| format!("warning: {text}\n")).unwrap_or_default()
+            ),
             Some(problem) => format!("not valid: {whose}\n{problem}; `revoada kubeconfig` creates a new one\n"),
         }
     })?;
     Ok(CommandExit::of_answer(problem.is_none()))
+}
+
+async fn certs_for(context: &CommandContext, server_name: Option<&str>) -> Result<CertsStatus, CliError> {
+    let asked = context.call(async |client| match server_name {
+        Some(name) => client.certs_for_kubeconfig(name).await,
+        None => client.certs().await,
+    });
+    asked.await
+}
+
+/// Warns if a running rotation ends a new kubeconfig. The file is valid even if the cluster does not answer now.
+async fn warn_of_rotation(context: &CommandContext, text: &str) {
+    if !context.out.is_json()
+        && let Some((made, server_name)) = made(text.as_bytes())
+        && let Ok(certs) = certs_for(context, server_name.as_deref()).await
+        && let Some(warning) = rotation_warning(&made, &certs)
+    {
+        note(format!("warning: {warning}"));
+    }
+}
+
+/// Returns a warning if a running rotation replaces the CA that has signed the kubeconfig.
+fn rotation_warning(made: &KubeconfigMade, certs: &CertsStatus) -> Option<&'static str> {
+    let change = certs.change.as_ref()?;
+    let signer = certs
+        .authorities
+        .iter()
+        .find(|authority| authority.sha256 == made.signed_by)?;
+    let warning = match change.is_known {
+        true => {
+            "this kubeconfig stops working when the running rotation of the CAs ends; `revoada kubeconfig` creates one that stays valid"
+        }
+        false => {
+            "this kubeconfig stops working when the running rotation of the CAs ends; create another one when `revoada certs status` \
+             says that new ones stay valid"
+        }
+    };
+    (signer.signs != change.is_signed_by_next()).then_some(warning)
 }
 
 /// Reads the record that `revoada kubeconfig` leaves in the file's current context, and the TLS server name if the file
@@ -178,7 +219,7 @@ pub fn no_kubernetes(error: CliError) -> CliError {
 
 #[cfg(test)]
 mod tests {
-    use revoada::node::AuthorityStatus;
+    use revoada::node::{AuthorityStatus, CertsChange};
 
     use super::*;
 
@@ -216,5 +257,24 @@ contexts:
                 .contains("another cluster")
         );
         assert_eq!(super::made(b"{}"), None);
+
+        assert_eq!(rotation_warning(&made, &certs("aa")), None);
+        let (first_half, second_half) = (CertsChange::NEXT_SIGN, CertsChange::FORMER_DISTRUSTED);
+        for (next, signs, ends) in [
+            (first_half, true, true),
+            (first_half, false, false),
+            (second_half, true, false),
+            (second_half, false, true),
+        ] {
+            let mut rotating = certs("aa");
+            rotating.authorities[0].signs = signs;
+            rotating.change = Some(CertsChange {
+                next: next.to_owned(),
+                is_known: true,
+                due: String::new(),
+                waits_for: Vec::new(),
+            });
+            assert_eq!(rotation_warning(&made, &rotating).is_some(), ends, "{next}, {signs}");
+        }
     }
 }

@@ -205,7 +205,7 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     Ok(CommandExit::Done)
 }
 
-/// Warns if a removal has cost the cluster voters, or if files have no copy now. The removal has succeeded even if the
+/// Warns if a removal has cost the cluster voters, may end kubeconfigs, or has left files without a copy. It has succeeded even if the
 /// cluster does not answer, or this user may not list files.
 async fn warn_of_consequences(context: &CommandContext, voters_before: u64) {
     let Ok(RespondingNode { client, status }) = context.find().await else {
@@ -217,6 +217,11 @@ async fn warn_of_consequences(context: &CommandContext, voters_before: u64) {
         note(format!(
             "warning: the cluster now has {voters} instead of {voters_before}, until another node joins"
         ));
+    }
+    if client.certs().await.is_ok_and(|certs| !certs.authorities.is_empty()) {
+        note(
+            "warning: if the node had the CAs of Kubernetes, all kubeconfigs stop working in two hours: see `revoada certs status`",
+        );
     }
     let files = client.files().await.unwrap_or_default();
     if let count @ 1.. = files.iter().filter(|file| file.copies == 0).count() {
