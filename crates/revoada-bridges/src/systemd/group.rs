@@ -21,7 +21,7 @@ use super::follow::look_again;
 use super::later::{DeferredJob, have_done};
 use super::link::{SystemdBridgeState, SystemdConnection};
 use super::manager::{SystemdClient, UnitOperation};
-use super::names::is_template;
+use super::names::{is_template, kind_of};
 use super::others::{alone_in, conflict, is_changed, look_at, theirs};
 use super::refusal::ManagerError;
 use super::turns::ResourceLocks;
@@ -59,6 +59,9 @@ pub(super) struct UnitWriter {
     pub(super) book: Arc<UnitRecords>,
     pub(super) turns: Arc<ResourceLocks>,
 }
+
+/// An operation, and the name of its unit.
+type UnitJob = (UnitOperation, String);
 
 /// Progress of one change.
 struct UnitChangeStep {
@@ -397,9 +400,24 @@ impl UnitWriteGroup<'_> {
 
     /// Queues the start, restart or stop of units, in their order. The outcome appears in their status.
     async fn act(&mut self) {
-        let verbs = self.chosen(|step| self.verb(step));
+        let mut verbs = Vec::new();
+        let wanted = self.chosen(|step| self.verb(step));
+        let is_stopped = |unit: &String| {
+            wanted
+                .iter()
+                .any(|(_, job)| job.0 == UnitOperation::Stop && job.1 == *unit)
+        };
+        for (index, job) in &wanted {
+            let services = self.services_in_the_way(job).await;
+            let for_service = |verb, service: &String| (*index, (verb, service.clone()));
+            // A single restart could be over before the socket's job arrives. The last job replaces an unfinished stop.
+            verbs.extend(services.iter().map(|service| for_service(UnitOperation::Stop, service)));
+            verbs.push((*index, job.clone()));
+            let running = services.iter().filter(|service| !is_stopped(service));
+            verbs.extend(running.map(|service| for_service(UnitOperation::Restart, service)));
+        }
         // All jobs are queued before systemd runs the first: so none waits for the start of another unit.
-        let queue = |(_, (verb, unit)): &(usize, (UnitOperation, String))| {
+        let queue = |(_, (verb, unit)): &(usize, UnitJob)| {
             let (manager, verb, unit) = (self.connected.manager.clone(), *verb, unit.clone());
             async move { manager.try_queue(verb, &unit).await.map(|job| job.is_some()) }
         };
@@ -423,7 +441,27 @@ impl UnitWriteGroup<'_> {
         }
     }
 
-    fn verb(&self, step: &UnitChangeStep) -> Option<(UnitOperation, String)> {
+    /// Returns the running services of this bridge whose socket a job starts. systemd refuses to start a socket while its
+    /// service runs, unless a job stops that first.
+    async fn services_in_the_way(&self, (verb, unit): &UnitJob) -> Vec<String> {
+        let book = &self.writer.book;
+        let is_active = |unit: &str| book.status(unit).is_some_and(|status| status.is_active());
+        let starts = match verb {
+            UnitOperation::Stop => false,
+            UnitOperation::TryRestart => is_active(unit),
+            UnitOperation::Start | UnitOperation::Restart | UnitOperation::ReloadOrRestart => true,
+        };
+        if !starts || kind_of(unit) != Some("Socket") {
+            return Vec::new();
+        }
+        // After an error the socket's own job fails too, and reports it.
+        let properties = self.connected.manager.properties(unit).await;
+        let mut services = properties.map(|found| found.texts("Triggers")).unwrap_or_default();
+        services.retain(|service| book.wanted(service).is_some() && is_active(service));
+        services
+    }
+
+    fn verb(&self, step: &UnitChangeStep) -> Option<UnitJob> {
         let after = step.change.after.as_ref();
         let Some(after) = after.filter(|after| !after.is_drop_in()) else {
             // The drop-in was created, changed or deleted.

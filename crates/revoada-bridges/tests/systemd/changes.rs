@@ -200,3 +200,31 @@ async fn a_file_that_somebody_changes_or_removes_is_told_as_it_is() {
     );
     assert_eq!(fs::read_to_string(&file).unwrap(), text);
 }
+
+#[tokio::test]
+#[ignore = "needs systemd, dbus-daemon, busctl, unshare, setpriv"]
+async fn a_socket_changes_while_its_service_runs() {
+    let Some(host) = Host::boot("a_socket_changes_while_its_service_runs") else {
+        return;
+    };
+    let backend = host.backend().await;
+    let unlimited = "[Unit]\nStartLimitIntervalSec=0";
+    apply(&backend, service("web", "/bin/sleep 1000", unlimited))
+        .await
+        .unwrap();
+    let pid_after = async |before: &serde_json::Value| {
+        let is_new = |content: &serde_json::Value| {
+            content["status"]["mainPid"].is_number() && content["status"]["mainPid"] != *before
+        };
+        until(&backend, "Service", "web", is_new).await.resource.content["status"]["mainPid"].clone()
+    };
+    let mut pid = pid_after(&serde_json::Value::Null).await;
+    for number in 0..10 {
+        let socket = format!(
+            "kind: Socket\nmetadata: {{name: web}}\nspec:\n  active: true\n  Unit: {{DefaultDependencies: 'no', StartLimitIntervalSec: 0}}\n  Socket: {{ListenStream: /run/{number}.sock}}\n"
+        );
+        apply(&backend, unit(&socket)).await.unwrap();
+        pid = pid_after(&pid).await;
+        assert_eq!(host.property("web.socket", "Unit", "ActiveState"), "s \"active\"");
+    }
+}
