@@ -713,3 +713,20 @@ fn the_log_of_a_node_that_runs_as_a_service_comes_from_the_journal() {
     assert_eq!(empty.code, 1, "{}", empty.stderr);
     assert!(empty.stderr.contains("no entries of the service"), "{}", empty.stderr);
 }
+
+#[test]
+fn installed_files_are_for_all_users_whatever_the_umask_is() {
+    let root = tempfile::tempdir().unwrap();
+    let mut install = Command::new("sh");
+    install.args([
+        "-c",
+        r#"umask 077 && exec "$0" install --root "$1""#,
+        env!("CARGO_BIN_EXE_revoada"),
+    ]);
+    let ran = Ran::of(install.arg(root.path()).output().unwrap());
+    assert_eq!(ran.code, 0, "{}", ran.stderr);
+    for (path, mode) in [("usr/share/man", 0o755), ("usr/share/man/man1/revoada.1", 0o644)] {
+        let found = std::fs::metadata(root.path().join(path)).unwrap();
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&found) & 0o777, mode, "{path}");
+    }
+}

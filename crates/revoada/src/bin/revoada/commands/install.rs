@@ -8,6 +8,7 @@ use clap::Args;
 use revoada::node::config::NodeConfig;
 use revoada::node::engine_files::{self, EngineFile};
 use revoada_core::error::ErrorKind;
+use rustix::fs::Mode;
 use serde_json::json;
 use tokio::process::Command;
 
@@ -52,6 +53,8 @@ pub struct InstallArguments {
 }
 
 pub async fn run(context: &CommandContext, arguments: &InstallArguments) -> CommandOutcome {
+    // The files are for all users, also where root's own are private.
+    rustix::process::umask(Mode::WGRP | Mode::WOTH);
     if arguments.registry_only {
         return register_only(context, arguments);
     }
