@@ -534,6 +534,9 @@ impl ServerCertVerifier for AnyCertificate {
     }
 }
 
+/// Longest validity of a self-signed certificate, in years: X.509 has no date after the year 9999.
+const SELF_SIGNED_YEARS_MAX: u32 = 5_000;
+
 /// Creates a self-signed certificate for `hosts` in `folder`, with its key. Returns the existing one until `years` have
 /// passed.
 ///
@@ -544,7 +547,7 @@ pub fn self_signed(folder: &Path, hosts: Vec<String>, years: u32) -> Result<Cert
         cert: folder.join("cert.pem"),
         key: folder.join("key.pem"),
     };
-    let valid = DAY * 365 * years.max(1);
+    let valid = DAY * 365 * years.clamp(1, SELF_SIGNED_YEARS_MAX);
     // The certificate is written last, so its age is that of the pair.
     let written = fs::metadata(&files.cert).and_then(|found| found.modified());
     let age = written.ok().and_then(|written| written.elapsed().ok());
@@ -566,6 +569,7 @@ mod tests {
         let before = fs::read(&made.cert).unwrap();
         assert_eq!(self_signed(dir.path(), vec!["localhost".to_owned()], 1).unwrap(), made);
         assert_eq!(fs::read(&made.cert).unwrap(), before);
+        self_signed(&dir.path().join("for-ever"), Vec::new(), u32::MAX).unwrap();
         let server = ServerTls {
             shown: made.clone(),
             client_ca: Some(made.cert.clone()),
