@@ -390,7 +390,8 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
     fn freshness_ms(&self) -> u64 {
         let view = self.consensus.view();
         let since_leader = if view.leads {
-            view.quorum_answered
+            // A sole voter has nobody to wait for.
+            view.quorum_answered.filter(|_| view.voters.len() > 1)
         } else {
             Some(self.consensus.leader_silence())
         };

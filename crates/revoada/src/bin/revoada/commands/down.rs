@@ -4,6 +4,8 @@ use std::fs;
 use std::io;
 
 use clap::Args;
+use revoada_core::declaration::BackendKind;
+use revoada_core::genesis::Genesis;
 use serde_json::json;
 
 use crate::connect::CommandContext;
@@ -22,7 +24,9 @@ Examples:
   revoada down              stops the nodes; `revoada up` resumes the cluster
   revoada down --purge      also deletes the cluster and all of its data
 
-The tasks of jobs are stopped too, and start again with `revoada up`.")]
+The tasks of jobs are stopped too, and start again with `revoada up`. Where
+another system stores the resources, they stay there, and units and Pods keep
+running: delete them first.")]
 pub struct DownArguments {
     /// Deletes the cluster and all of its data
     #[arg(long)]
@@ -50,10 +54,17 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
     }
     jobs::stop_tasks(&folder, &names).await?;
     if arguments.purge {
+        let other_system = other_system(&folder);
         for name in &names {
             jobs::delete_volumes(&folder.node(name)).await?;
         }
         purge(&folder)?;
+        if let Some(backend) = other_system {
+            note(format!(
+                "the resources in the backend {} stay as they are",
+                backend.name()
+            ));
+        }
         if let Err(error) = forget_engine_logins(&|login| login.cluster == record.genesis) {
             note(format!(
                 "warning: podman and docker keep their login: {}",
@@ -62,6 +73,13 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
         }
     }
     print_result(context, &running, arguments.purge)
+}
+
+/// Returns the backend of the cluster, if that stores the resources outside of it.
+fn other_system(folder: &LocalClusterFolder) -> Option<BackendKind> {
+    let genesis = Genesis::parse(&fs::read(folder.genesis()).ok()?).ok()?;
+    let kind = genesis.declaration().backend().kind();
+    (!matches!(kind, BackendKind::Openraft | BackendKind::Memory | BackendKind::Folder)).then_some(kind)
 }
 
 fn print_result(context: &CommandContext, stopped: &[&str], purged: bool) -> CommandOutcome {

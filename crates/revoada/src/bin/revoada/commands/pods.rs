@@ -10,6 +10,7 @@ use revoada::pods::wire::{CHUNK_BYTES, Message};
 use revoada_core::error::ErrorKind;
 use tokio::sync::mpsc;
 
+use super::job::runners::WorkRunners;
 use super::job::tasks::ChosenTasks;
 use super::kinds::pod_name;
 use super::{job, node_logs, program_logs};
@@ -108,12 +109,11 @@ pub async fn logs(context: &CommandContext, arguments: &LogsArguments) -> Comman
     let pod = pod_name(pod)?;
     let namespace = namespace.as_deref().unwrap_or_default();
     let asked = async |client: &Client| client.pod_logs(namespace, pod, container.as_deref(), wanted).await;
-    let mut logs = context.call(asked).await.map_err(|error| match no_containers(error) {
-        error if error.kind() == ErrorKind::Unsupported => error.hint(format!(
-            "`revoada logs node/{pod}` prints the log of a node with that name"
-        )),
-        error => error,
-    })?;
+    let hint = format!("`revoada logs node/{pod}` prints the log of a node with that name");
+    let mut logs = match context.call(asked).await {
+        Ok(logs) => logs,
+        Err(error) => return Err(no_containers(context, error, "logs", &hint).await),
+    };
     while let Some(chunk) = logs.chunk().await? {
         context.out.bytes(&chunk)?;
     }
@@ -164,7 +164,12 @@ pub async fn exec(context: &CommandContext, arguments: &ExecArguments) -> Comman
             .pod_exec(namespace, pod, container, &arguments.command, arguments.stdin)
             .await
     };
-    let mut running = context.call(asked).await.map_err(no_containers)?;
+    let other_cluster =
+        "`revoada up --api nomad` or `--api bare-metal-supervisor` starts one that does, in another folder";
+    let mut running = match context.call(asked).await {
+        Ok(running) => running,
+        Err(error) => return Err(no_containers(context, error, "exec", other_cluster).await),
+    };
     let mut stdin = arguments.stdin.then(stdin);
     loop {
         let read = async {
@@ -215,10 +220,13 @@ pub fn stdin() -> mpsc::Receiver<Vec<u8>> {
 }
 
 /// Explains the error of a cluster without containers, whose nodes do not have this route.
-fn no_containers(error: CliError) -> CliError {
-    if error.kind() == ErrorKind::NotFound && error.failure.message.contains("/v1/pods/") {
-        return CliError::new(ErrorKind::Unsupported, "this cluster runs no containers")
-            .hint("`revoada up --api nomad` or `--api bare-metal-supervisor` starts one that does, in another folder");
+async fn no_containers(context: &CommandContext, error: CliError, command: &str, hint: &str) -> CliError {
+    if error.kind() != ErrorKind::NotFound || !error.failure.message.contains("/v1/pods/") {
+        return error;
     }
-    error
+    if WorkRunners::of(context).await.is_ok_and(WorkRunners::has_kubernetes) {
+        return CliError::new(ErrorKind::Unsupported, "the Pods of this cluster belong to Kubernetes")
+            .hint(format!("use `kubectl {command}`"));
+    }
+    CliError::new(ErrorKind::Unsupported, "this cluster runs no containers").hint(hint)
 }

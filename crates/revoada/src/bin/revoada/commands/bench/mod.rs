@@ -198,11 +198,11 @@ pub async fn run(context: &CommandContext, arguments: &BenchArguments) -> Comman
     Ok(CommandExit::Done)
 }
 
-/// The leader's endpoint, or the one that was named.
+/// Returns the endpoint that was named, that of a node that serves another system's resources, or the leader's.
 async fn endpoint(context: &CommandContext) -> Result<Endpoint, CliError> {
     let candidates = context.candidates()?;
     let found = context.find().await?;
-    if context.endpoint.is_some() {
+    if context.endpoint.is_some() || found.status.backend.is_some() {
         return Ok(found.client.endpoint().clone());
     }
     let ClusterStatus { cluster, nodes, .. } = &found.status;
