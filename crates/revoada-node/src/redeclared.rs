@@ -1,8 +1,9 @@
 //! Restarts of nodes after a change of the declaration that they read only at their start.
 //!
-//! The leader lets one node restart at a time, and only while the cluster is fully redundant: mostly first the nodes that do
-//! not vote, and the leader last. A node restarts its services, not its process, and is back before it would be replaced. Nothing about it is
-//! stored: each node reports that it is outdated, and a new leader continues.
+//! The leader lets one node restart at a time, and only while the cluster is fully redundant: first the nodes that do not
+//! vote, the leader last. For a change of Kubernetes, one voter goes before all others. A node restarts its services, not
+//! its process, and is back before it would be replaced. Nothing about it is stored: each node reports that it is
+//! outdated, and a new leader continues.
 
 use std::time::Duration;
 

@@ -75,7 +75,8 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
     print_result(context, &running, arguments.purge)
 }
 
-/// Returns the backend of the cluster, if that stores the resources outside of it.
+/// Returns the backend of the cluster, if that stores the resources outside of it. None if the cluster file is
+/// unreadable, which must not keep a cluster from being deleted.
 fn other_system(folder: &LocalClusterFolder) -> Option<BackendKind> {
     let genesis = Genesis::parse(&fs::read(folder.genesis()).ok()?).ok()?;
     let kind = genesis.declaration().backend().kind();

@@ -205,8 +205,8 @@ pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &Remove
     Ok(CommandExit::Done)
 }
 
-/// Warns if a removal has cost the cluster voters, may end kubeconfigs, or has left files without a copy. It has succeeded even if the
-/// cluster does not answer, or this user may not list files.
+/// Warns if a removal has cost the cluster voters, may end kubeconfigs, or has left files without a copy. The removal has
+/// succeeded even if the cluster does not answer, or this user may not see these.
 async fn warn_of_consequences(context: &CommandContext, voters_before: u64) {
     let Ok(RespondingNode { client, status }) = context.find().await else {
         return;

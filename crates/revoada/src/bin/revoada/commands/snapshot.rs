@@ -214,6 +214,7 @@ async fn save(context: &CommandContext, path: &Path) -> CommandOutcome {
 
 /// Returns false if the cluster is known to store only resources.
 async fn stores_etcd_keys(context: &CommandContext) -> bool {
+    // This decides only about a warning, and a user who may restore need not be allowed to read the declaration.
     let declared = Box::pin(declare::in_force(context)).await.ok();
     declared.is_none_or(|declared| matches!(declared.backend().kind(), BackendKind::Openraft | BackendKind::Memory))
 }
