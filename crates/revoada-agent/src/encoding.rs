@@ -20,15 +20,6 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
-/// Reads a boolean as `strconv.ParseBool` does.
-pub(crate) fn parse_go_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
-        "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
-        _ => None,
-    }
-}
-
 /// Escapes a name or a value of a query.
 pub(crate) fn query_escape(text: &str) -> String {
     utf8_percent_encode(text, IN_QUERY).to_string().replace(' ', "+")

@@ -11,6 +11,7 @@ pub mod error;
 pub mod feature_level;
 pub mod fencing;
 pub mod genesis;
+pub mod go_syntax;
 pub mod jobs;
 pub mod joining;
 pub mod keyspace;

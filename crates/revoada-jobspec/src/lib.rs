@@ -8,7 +8,6 @@
 mod admission;
 pub mod compose;
 mod diff;
-mod duration;
 mod interpolation;
 mod job_file;
 mod periodic;

@@ -7,6 +7,7 @@ use croner::Cron;
 use croner::parser::CronParser;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use revoada_core::go_syntax::SECOND_NS;
 use revoada_core::jobs::PeriodicSpec;
 
 /// The longest cron expression.
@@ -17,7 +18,7 @@ pub fn next_launch_ns(schedule: &PeriodicSpec, after_ns: u64) -> Option<u64> {
     if !schedule.enabled {
         return None;
     }
-    let second = i64::try_from(after_ns / crate::duration::SECOND_NS).ok()?;
+    let second = i64::try_from(after_ns / SECOND_NS).ok()?;
     let after = Timestamp::from_second(second)
         .ok()?
         .to_zoned_datetime(time_zone(&schedule.time_zone)?);

@@ -13,13 +13,13 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use revoada_core::go_syntax::SECOND_NS;
 use revoada_core::jobs::limits::VARIABLE_BYTES_MAX;
 use revoada_core::jobs::{META_ORDERED_INIT, META_RESTART};
 use serde_json::{Value, json};
 
 use crate::InvalidJob;
 use crate::admission::{is_zero, items, text};
-use crate::duration::SECOND_NS;
 use reader::{PodReader, seconds_ns};
 
 /// The annotation with which a Pod asks never to run twice.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
+use revoada_core::go_syntax::{parse_bool, parse_duration};
 use revoada_core::jobs::{DEFAULT_NAMESPACE, WorkId};
 
 use crate::refusal::NomadRefusal;
@@ -45,14 +46,10 @@ impl NomadQuery {
     }
 
     pub fn flag_or(&self, name: &str, default: bool) -> Result<bool, NomadRefusal> {
-        match self.get(name) {
-            None => Ok(default),
-            Some("1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(true),
-            Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(false),
-            Some(other) => Err(NomadRefusal::bad_request(format_args!(
-                "Failed to parse value of {name:?} ({other:?}) as a bool"
-            ))),
-        }
+        let Some(text) = self.get(name) else { return Ok(default) };
+        parse_bool(text).ok_or_else(|| {
+            NomadRefusal::bad_request(format_args!("Failed to parse value of {name:?} ({text:?}) as a bool"))
+        })
     }
 
     pub fn flag(&self, name: &str) -> Result<bool, NomadRefusal> {
@@ -90,43 +87,9 @@ pub(crate) fn decoded(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
-/// Reads a duration of Go, such as `1m30.5s`.
-fn parse_duration(mut text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    let is_numeric = |letter: char| letter.is_ascii_digit() || letter == '.';
-    let mut seconds = 0.0;
-    while !text.is_empty() {
-        let (number, rest) = text.split_at(text.find(|letter| !is_numeric(letter))?);
-        let (unit, rest) = rest.split_at(rest.find(is_numeric).unwrap_or(rest.len()));
-        let unit = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" | "μs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3_600.0,
-            _ => return None,
-        };
-        seconds += number.parse::<f64>().ok()? * unit;
-        text = rest;
-    }
-    Duration::try_from_secs_f64(seconds).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_need_units_as_in_go() {
-        assert_eq!(parse_duration("1m30.5s"), Some(Duration::from_millis(90_500)));
-        assert_eq!(parse_duration("2000ms"), Some(Duration::from_secs(2)));
-        for text in ["2000", "s", "1d", "-1s", "1.2.3s", &format!("{}h", "9".repeat(400))] {
-            assert_eq!(parse_duration(text), None, "{text}");
-        }
-    }
 
     #[test]
     fn stale_needs_no_value() {

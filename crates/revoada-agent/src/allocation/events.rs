@@ -2,17 +2,18 @@
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use revoada_core::go_syntax::format_duration_ns;
 use revoada_core::jobs::TaskEvent;
 use revoada_core::jobs::limits::TASK_MESSAGE_BYTES_MAX;
 
+use crate::encoding::since_epoch;
 use crate::supervisor::protocol::TaskExit;
 
 /// Returns the time since 1970.
 pub(crate) fn now_ns() -> u64 {
-    let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    time.as_nanos().try_into().unwrap_or(u64::MAX)
+    since_epoch().as_nanos().try_into().unwrap_or(u64::MAX)
 }
 
 /// Returns the sentence for a write that failed.
@@ -27,19 +28,8 @@ pub(crate) fn write_failure(path: &Path, error: &io::Error) -> String {
 
 /// Returns a duration as Go prints it, to the millisecond.
 pub(super) fn duration_text(time: Duration) -> String {
-    let (seconds, milliseconds) = (time.as_secs(), time.subsec_millis());
-    let fraction = format!(".{milliseconds:03}");
-    let rest = format!(
-        "{}{}s",
-        seconds % 60,
-        fraction.trim_end_matches('0').trim_end_matches('.')
-    );
-    match seconds {
-        0 if milliseconds > 0 => format!("{milliseconds}ms"),
-        0..60 => rest,
-        60..3_600 => format!("{}m{rest}", seconds / 60),
-        _ => format!("{}h{}m{rest}", seconds / 3_600, seconds / 60 % 60),
-    }
+    let ns = time.as_millis() * 1_000_000;
+    format_duration_ns(ns.try_into().unwrap_or(u64::MAX))
 }
 
 /// Returns a text of limited length, which cannot control a terminal.

@@ -7,12 +7,13 @@ use base64::Engine as _;
 use hyper::Uri;
 use md5::Digest as _;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use revoada_core::go_syntax::parse_bool;
 use revoada_core::jobs::StringMap;
 use revoada_net::outbound_url::absolute_url;
 use ring::digest;
 
 use super::ArtifactError;
-use crate::encoding::{hex, parse_go_bool, percent_decoded, query_escape, query_pair};
+use crate::encoding::{hex, percent_decoded, query_escape, query_pair};
 
 /// The characters that people type in a URL, and that a request cannot carry.
 const IN_URL: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`').add(b'\\');
@@ -208,7 +209,7 @@ impl ArtifactSource {
                 .strip_suffix(ending)
                 .is_some_and(|stem| stem.ends_with('.'))
         };
-        let name = match self.option("archive").map(|name| (name, parse_go_bool(name))) {
+        let name = match self.option("archive").map(|name| (name, parse_bool(name))) {
             Some((_, Some(false))) => None,
             Some((name, None)) => Some(name),
             _ => ARCHIVES.iter().map(|known| known.0).find(|ending| has_ending(ending)),

@@ -4,11 +4,12 @@ use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use revoada_core::go_syntax::parse_bool;
 use revoada_net::task;
 use serde_json::Value;
 
 use super::limits::{BODY_BYTES_MAX, REQUEST_TIME_MAX};
-use crate::encoding::{parse_go_bool, query_pair};
+use crate::encoding::query_pair;
 
 /// The media type of files and refusals. A browser never runs a task's file as a page of the API.
 pub(super) const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
@@ -102,7 +103,7 @@ impl ClientQuery {
         let Some(text) = self.text(name) else {
             return Ok(default);
         };
-        parse_go_bool(text).ok_or_else(|| {
+        parse_bool(text).ok_or_else(|| {
             ClientRefusal::invalid(format!(
                 "failed to parse {name} field to boolean: parsing {text:?}: invalid syntax"
             ))

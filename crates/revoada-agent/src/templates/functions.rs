@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{GeneralPurpose, STANDARD, URL_SAFE};
 use md5::Digest as _;
 use regex_lite::{Regex, RegexBuilder};
+use revoada_core::go_syntax::parse_bool;
 use ring::{digest, hmac};
 
 use super::formats;
@@ -16,7 +17,7 @@ use super::limits::{NESTING_MAX, REGEX_BYTES_MAX, REGEX_INPUT_BYTES_MAX, STEP_BY
 use super::sources::TemplateSources;
 use super::value::GoValue::{Bool, Float, Int, List, Map, Nil, Text};
 use super::value::{Evaluated, GoValue, require_room};
-use crate::encoding::{hex, parse_go_bool, query_escape};
+use crate::encoding::{hex, query_escape};
 
 /// A function with the numbers of arguments that it takes.
 pub(super) struct TemplateFunction {
@@ -148,7 +149,7 @@ static FUNCTIONS: &[TemplateFunction] = &[
     }),
     // Conversions.
     pure("parseBool", 1, |a| {
-        parsed(&a[0], "false", |text| parse_go_bool(text).map(Bool))
+        parsed(&a[0], "false", |text| parse_bool(text).map(Bool))
     }),
     pure("parseInt", 1, |a| parsed(&a[0], "0", |text| text.parse().ok().map(Int))),
     pure("parseUint", 1, |a| {

@@ -1,10 +1,10 @@
 //! Reads a job's JSON as Go does: keys match in any case, unknown ones are ignored, and `null` is the same as no key.
 
+use revoada_core::go_syntax::SECOND_NS;
 use revoada_core::jobs::limits::JOB_BYTES_MAX;
 use serde_json::{Map, Value};
 
 use super::{InvalidJob, JobFindings, is_zero};
-use crate::duration::SECOND_NS;
 use crate::schema::{BlockSchema, JOB, JobFieldKind};
 
 /// The deepest nesting in a driver's options.

@@ -1,9 +1,9 @@
 //! Fills in the defaults of a decoded job: first those that depend on other fields, then the constant ones of the schema.
 
+use revoada_core::go_syntax::{SECOND_NS, parse_duration_ns};
 use serde_json::{Map, Value, json};
 
 use super::{InvalidJob, JobTarget, is_zero, items, text};
-use crate::duration::{SECOND_NS, parse_go_duration};
 use crate::schema::{BlockSchema, JOB, JobField, JobFieldKind, UPDATE};
 
 /// The longest id or name of a job, a group, a task or a service. Default names repeat them.
@@ -287,7 +287,7 @@ fn default_of(field: &JobField) -> Value {
         ("", kind) => zero(kind),
         ("null", _) => Value::Null,
         (text, JobFieldKind::Text) => text.into(),
-        (text, JobFieldKind::Span) => parse_go_duration(text).into(),
+        (text, JobFieldKind::Span) => parse_duration_ns(text).into(),
         (text, _) => serde_json::from_str(text).unwrap_or_default(),
     }
 }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use revoada_core::go_syntax::{SECOND_NS, format_duration_ns};
 use revoada_core::jobs::{GroupNetwork, ServiceCheck, ServiceSpec, TaskGroup};
 use serde_json::Value;
 
 use super::validate::refuse_block;
 use super::{JobFindings, is_zero, items};
-use crate::duration::{SECOND_NS, go_duration};
 
 /// Returns the networks of a group, with those of its tasks in the old notation.
 pub(super) fn networks(group: &TaskGroup) -> impl Iterator<Item = &GroupNetwork> {
@@ -117,7 +117,7 @@ fn check_check(check: &ServiceCheck, service: &ServiceSpec, found: &mut JobFindi
     for (name, ns) in [("interval", check.interval), ("timeout", check.timeout)] {
         found.require(
             ns >= SECOND_NS,
-            format_args!("{name} ({}) can not be lower than 1s", go_duration(ns)),
+            format_args!("{name} ({}) can not be lower than 1s", format_duration_ns(ns)),
         );
     }
     let on_update = check.on_update.as_str();

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use revoada_core::go_syntax::{SECOND_NS, format_duration_ns};
 use revoada_core::jobs::limits::JOB_ALLOCATIONS_MAX;
 use revoada_core::jobs::{
     DispatchSpec, GroupSpread, JobSpec, JobType, NodeAffinity, NodeConstraint, PeriodicSpec, ReschedulePolicy,
@@ -12,7 +13,6 @@ use revoada_core::jobs::{
 use serde_json::Value;
 
 use super::{JobFindings, JobTarget, is_zero, items, services, tasks, text};
-use crate::duration::{SECOND_NS, go_duration};
 use crate::periodic::{cron_expressions, parse_cron, time_zone};
 
 /// The most cron expressions of a job.
@@ -443,7 +443,7 @@ fn check_update(update: &UpdateStrategy, found: &mut JobFindings) {
         update.healthy_deadline,
         update.progress_deadline,
     ]
-    .map(go_duration);
+    .map(format_duration_ns);
     found.require(
         update.min_healthy_time < update.healthy_deadline,
         format_args!("Minimum healthy time must be less than healthy deadline: {healthy} > {deadline}"),
@@ -469,7 +469,7 @@ fn check_reschedule(policy: &ReschedulePolicy, found: &mut JobFindings) {
             format_args!("If Attempts >0, Unlimited cannot also be set to true"),
         );
     }
-    let (delay, function) = (go_duration(policy.delay), policy.delay_function.as_str());
+    let (delay, function) = (format_duration_ns(policy.delay), policy.delay_function.as_str());
     found.require(
         policy.delay >= RETRY_NS_MIN,
         format_args!("Delay cannot be less than 5s (got {delay})"),
@@ -484,14 +484,14 @@ fn check_reschedule(policy: &ReschedulePolicy, found: &mut JobFindings) {
         function == "constant" || policy.max_delay >= policy.delay,
         format_args!(
             "Max Delay cannot be less than Delay {delay} (got {})",
-            go_duration(policy.max_delay)
+            format_duration_ns(policy.max_delay)
         ),
     );
 }
 
 pub(super) fn check_restart(policy: &RestartPolicy, found: &mut JobFindings) {
     let RestartPolicy { attempts, mode, .. } = policy;
-    let [interval, delay] = [policy.interval, policy.delay].map(go_duration);
+    let [interval, delay] = [policy.interval, policy.delay].map(format_duration_ns);
     found.require(
         mode == "fail" || mode == "delay",
         format_args!("Unsupported restart mode: {mode:?}"),

@@ -1,9 +1,10 @@
 //! The container of a service, as a task of the driver `docker`.
 
+use revoada_core::go_syntax::SECOND_NS;
 use revoada_core::jobs::StringMap;
 use serde_json::{Map, Value, json};
 
-use super::fields::{ComposeField, ComposeSection, SECOND_NS};
+use super::fields::{ComposeField, ComposeSection};
 use super::files::read_file;
 use super::ports::{self, PublishedPort};
 use super::variables::parse_env_file;

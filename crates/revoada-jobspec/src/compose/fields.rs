@@ -7,13 +7,12 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+use revoada_core::go_syntax::{SECOND_NS, parse_duration_with_days_ns};
 use serde_json::Value;
 
 use super::limits::REPORTED_MAX;
 use crate::InvalidJob;
 
-/// A second, in the unit of a job's durations.
-pub const SECOND_NS: u64 = 1_000_000_000;
 /// The longest duration: a year.
 const DURATION_NS_MAX: u64 = 365 * 24 * 3600 * SECOND_NS;
 /// The largest size: a pebibyte.
@@ -250,29 +249,7 @@ fn leading_number(text: &str) -> Option<(f64, &str)> {
 }
 
 fn duration_ns(text: &str) -> Option<u64> {
-    if text == "0" {
-        return Some(0);
-    }
-    let (mut rest, mut total) = (text, 0.0);
-    loop {
-        let (number, behind) = leading_number(rest)?;
-        let (unit, behind) = behind.split_at(behind.find(|c: char| !c.is_alphabetic()).unwrap_or(behind.len()));
-        total += number
-            * match unit {
-                "ns" => 1.0,
-                "us" | "µs" => 1e3,
-                "ms" => 1e6,
-                "s" => 1e9,
-                "m" => 60e9,
-                "h" => 3_600e9,
-                "d" => 86_400e9,
-                _ => return None,
-            };
-        if behind.is_empty() {
-            return Some(total as u64).filter(|total| *total <= DURATION_NS_MAX);
-        }
-        rest = behind;
-    }
+    parse_duration_with_days_ns(text).filter(|ns| *ns <= DURATION_NS_MAX)
 }
 
 /// Parses a size, whose units are powers of 1024.

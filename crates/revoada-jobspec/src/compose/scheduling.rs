@@ -3,10 +3,11 @@
 //! Compose files seldom state what a service needs, and their limits may add up to more than a machine has. So a service
 //! reserves little unless it asks for a reservation. Rejected: Nomad's default of 300 MB, at which databases are killed.
 
+use revoada_core::go_syntax::SECOND_NS;
 use revoada_core::jobs::META_RESTART;
 use serde_json::{Value, json};
 
-use super::fields::{ComposeField, ComposeSection, SECOND_NS};
+use super::fields::{ComposeField, ComposeSection};
 
 /// The reservations of a service that states none.
 const CPU_MHZ: u64 = 20;

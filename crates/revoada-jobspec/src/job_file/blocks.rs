@@ -1,12 +1,12 @@
 //! Gives the evaluated blocks of a job file the names and the types of Nomad's JSON.
 
+use revoada_core::go_syntax::parse_duration_ns;
 use serde_json::{Map, Value, json};
 
 use super::evaluate::{JobFileContent, JobFileEntry};
 use super::values::{Computed, boolean, integer, list, of_map, string};
 use super::{JobFileFault, JobFileResult};
 use crate::admission::{is_zero, items};
-use crate::duration::parse_go_duration;
 use crate::schema::{BlockSchema, JOB, JobField, JobFieldKind, LABEL};
 
 /// The most blocks of a job. A job with more is too large for admission.
@@ -202,7 +202,7 @@ fn open(entry: JobFileEntry) -> JobFileResult<(Vec<String>, Vec<JobFileEntry>)> 
 fn typed(value: &Value, kind: JobFieldKind) -> Computed {
     Ok(match kind {
         JobFieldKind::Flag => boolean(value)?.into(),
-        JobFieldKind::Span if value.is_string() => parse_go_duration(&string(value)?)
+        JobFieldKind::Span if value.is_string() => parse_duration_ns(&string(value)?)
             .ok_or_else(|| format!("{value} is not a duration, such as \"30s\" or \"1h30m\""))?
             .into(),
         JobFieldKind::Integer(..) | JobFieldKind::Span => integer(value)?.into(),

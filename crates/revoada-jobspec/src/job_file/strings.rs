@@ -1,10 +1,10 @@
 //! The functions on strings and times.
 
 use jiff::{SignedDuration, Timestamp, civil};
+use revoada_core::go_syntax::parse_duration_ns;
 use serde_json::Value;
 
 use super::values::{Computed, VALUE_BYTES_MIN, boolean, count, integer, list, number, room, string, weight};
-use crate::duration::parse_go_duration;
 
 /// The most memory of a compiled regular expression.
 pub(super) const REGEX_BYTES_MAX: usize = 16 << 10;
@@ -233,7 +233,7 @@ fn parse_time(text: &str) -> Computed<(civil::DateTime, &str)> {
 
 fn add_time(time: &str, span: &str) -> Computed<String> {
     let (clock, zone) = parse_time(time)?;
-    let ns = parse_go_duration(span.strip_prefix('-').unwrap_or(span)).ok_or("invalid duration")? as i64;
+    let ns = parse_duration_ns(span.strip_prefix('-').unwrap_or(span)).ok_or("invalid duration")? as i64;
     let sum = clock.checked_add(SignedDuration::from_nanos(if span.starts_with('-') { -ns } else { ns }));
     Ok(format!("{:.0}{zone}", sum.map_err(|error| error.to_string())?))
 }

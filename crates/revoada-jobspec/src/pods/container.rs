@@ -1,11 +1,11 @@
 //! A container of a Pod as a task: its command, resources, security options, ports and probes.
 
+use revoada_core::go_syntax::SECOND_NS;
 use serde_json::{Value, json};
 
 use super::environment::{PodEnvironment, SplitEnvironment, literal};
 use super::reader::{PodReader, is_label, scalar, seconds_ns};
 use crate::admission::{is_zero, items, text};
-use crate::duration::SECOND_NS;
 
 /// The processor time that one of Kubernetes' CPUs reserves.
 const CPU_MHZ: f64 = 1_000.0;

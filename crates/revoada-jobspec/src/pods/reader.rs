@@ -5,6 +5,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use revoada_core::go_syntax::SECOND_NS;
 use revoada_core::jobs::StringMap;
 use revoada_core::jobs::limits::JOB_BYTES_MAX;
 use serde_json::Value;
@@ -12,7 +13,6 @@ use serde_json::Value;
 use super::environment::PodTextPart;
 use super::{DocumentReference, ReferencedDocuments};
 use crate::admission::{JobFindings, is_zero, text};
-use crate::duration::SECOND_NS;
 
 /// The most text that a translation may copy from ConfigMaps, Secrets and `$(NAME)`.
 const COPIED_BYTES_MAX: usize = 4 * JOB_BYTES_MAX;

@@ -8,12 +8,12 @@ use serde_json::Value;
 
 use super::evaluations::EvaluationCause;
 use super::submissions::edited;
+use crate::go_syntax::SECOND_NS;
 use crate::jobs::{
     ChildrenSummary, DispatchSpec, JobDocument, JobRecord, JobSpec, JobStatus, JobVersion, NamespacedName, StringMap,
     WorkOutcome, WorkRefused, WorkState, limits,
 };
 
-const SECOND_NS: u64 = 1_000_000_000;
 /// The longest `IdPrefixTemplate`, and the longest idempotency token.
 const DISPATCH_NAME_BYTES_MAX: usize = 128;
 

@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use revoada_core::go_syntax::{parse_bool, parse_duration};
 use serde_json::{Map, Number, Value};
 use serde_saphyr::options::DuplicateKeyPolicy;
 
 pub use table::{EtcdFlag, FLAGS, FlagTreatment};
-pub use values::go_duration;
-use values::{integer, parse_bool};
+use values::integer;
 
 /// The arguments, the environment or the config file cannot be used, or ask for help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -111,7 +111,7 @@ impl EtcdFlagValues {
 
     /// The value of a flag as a duration.
     pub fn duration(&self, name: &'static str) -> Result<Duration, FlagError> {
-        go_duration(self.text(name)).ok_or_else(|| self.wrong(name, "parse error"))
+        parse_duration(self.text(name)).ok_or_else(|| self.wrong(name, "parse error"))
     }
 
     /// The comma-separated parts of a value, without empty ones and duplicates.

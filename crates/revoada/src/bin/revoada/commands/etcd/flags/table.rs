@@ -292,7 +292,8 @@ pub const FLAGS: &[EtcdFlag] = &[
 
 #[cfg(test)]
 mod tests {
-    use super::super::values::parse_bool;
+    use revoada_core::go_syntax::parse_bool;
+
     use super::*;
 
     #[test]

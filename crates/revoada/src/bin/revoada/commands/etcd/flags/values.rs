@@ -1,6 +1,6 @@
 //! Values with the syntax of Go, and of etcd's own flags.
 
-use std::time::Duration;
+use revoada_core::go_syntax::{parse_bool, parse_duration};
 
 use super::super::urls::{EtcdClientUrl, EtcdUrl};
 use super::table::{EtcdFlag, OBSOLETE};
@@ -40,8 +40,8 @@ pub fn check(flag: &EtcdFlag, value: &str) -> Result<(), String> {
         _ if flag.treatment == OBSOLETE => Ok(()),
         _ if flag.is_switch => parsed(parse_bool(value).is_some()),
         _ if flag.is_duration() => {
-            let positive = value.strip_prefix(['-', '+']).unwrap_or(value);
-            parsed(go_duration(positive).is_some())
+            let magnitude = value.strip_prefix('-').filter(|rest| !rest.starts_with('+'));
+            parsed(parse_duration(magnitude.unwrap_or(value)).is_some())
         }
         _ if integer(flag.default).is_some() => parsed(integer(value).is_some()),
         _ => Ok(()),
@@ -69,15 +69,6 @@ fn gate(text: &str) -> Result<(), String> {
     }
 }
 
-/// Go's booleans (strconv.ParseBool).
-pub fn parse_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
-        "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
-        _ => None,
-    }
-}
-
 /// Go's integers (strconv.ParseInt with base 0): `0x`, `0o`, `0b` and `0` name the base, and a `_` may stand between digits.
 pub fn integer(text: &str) -> Option<i128> {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text).to_ascii_lowercase();
@@ -96,35 +87,6 @@ pub fn integer(text: &str) -> Option<i128> {
     }
     let number = i128::from_str_radix(&digits.replace('_', ""), base).ok()?;
     Some(if text.starts_with('-') { -number } else { number })
-}
-
-/// Parses a duration in Go's syntax, numbers with units such as `1h30m`; none for any other text.
-pub fn go_duration(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    let (mut rest, mut nanos) = (text, 0_f64);
-    while !rest.is_empty() {
-        let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-        let end = tail
-            .find(|c: char| c.is_ascii_digit() || c == '.')
-            .unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(end);
-        let unit = match unit {
-            "ns" => 1.0,
-            "us" | "µs" | "μs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3_600e9,
-            _ => return None,
-        };
-        nanos += number.parse::<f64>().ok()? * unit;
-        rest = tail;
-    }
-    (!text.is_empty())
-        .then(|| Duration::try_from_secs_f64(nanos / 1e9).ok())
-        .flatten()
 }
 
 #[cfg(test)]
@@ -149,18 +111,6 @@ mod tests {
         }
         for wrong in ["", "-", "--1", "_1", "1_", "1__0", "1e3", "0x", "09", " 1", "8GiB"] {
             assert_eq!(integer(wrong), None, "{wrong}");
-        }
-    }
-
-    #[test]
-    fn durations_are_gos() {
-        let read = |text: &str| go_duration(text).map(|duration| duration.as_millis()).ok_or(());
-        assert_eq!(read("10m0s"), Ok(600_000));
-        assert_eq!(read("1.5h"), Ok(5_400_000));
-        assert_eq!(read("5000000000ns"), Ok(5_000));
-        assert_eq!(read("0"), Ok(0));
-        for wrong in ["5", "s", "5x", "-1s"] {
-            read(wrong).unwrap_err();
         }
     }
 

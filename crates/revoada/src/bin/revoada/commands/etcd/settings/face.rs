@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use revoada::{AutoCompaction, EtcdOptions};
+use revoada_core::go_syntax::parse_duration;
 use revoada_core::limits::{REQUEST_BYTES_MAX, TXN_OPS_MAX};
 
-use super::super::flags::{EtcdFlagValues, FlagError, go_duration};
+use super::super::flags::{EtcdFlagValues, FlagError};
 use super::invalid;
 
 /// The shortest interval of progress notifications to watches (etcd: `minWatchProgressInterval`).
@@ -73,7 +74,7 @@ fn auto_compaction(given: &EtcdFlagValues, warnings: &mut Vec<String>) -> Result
     let number = text.parse::<u64>().ok();
     let time = || {
         let wrong = || invalid(format!("error parsing CompactionRetention: {text:?} is not a duration"));
-        go_duration(text).ok_or_else(wrong)
+        parse_duration(text).ok_or_else(wrong)
     };
     let kept = match given.text("auto-compaction-mode") {
         "periodic" => AutoCompaction::Periodic(match number {
@@ -161,7 +162,7 @@ fn token_ttl(given: &EtcdFlagValues, warnings: &mut Vec<String>) -> Result<Durat
             for part in parts {
                 match part.split_once('=') {
                     Some(("ttl", text)) => {
-                        ttl = go_duration(text)
+                        ttl = parse_duration(text)
                             .ok_or_else(|| invalid(format!("invalid auth options: {text:?} is not a duration")))?;
                     }
                     Some(("pub-key", file)) => keys.public = file,
