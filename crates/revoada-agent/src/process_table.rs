@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use revoada_net::process_stat::{self, ProcessStat};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
@@ -58,21 +59,17 @@ pub(crate) struct ProcessRow {
 impl ProcessRow {
     /// Reads the state of a process.
     pub fn read(pid: i32) -> Option<Self> {
-        // The name, which comes first, may have any bytes.
-        let bytes = fs::read(format!("/proc/{pid}/stat")).ok()?;
-        let text = String::from_utf8_lossy(&bytes);
-        let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
-        let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
+        let stat = ProcessStat::read(pid).ok()?;
         Some(Self {
             stamp: ProcessStamp {
                 pid,
-                start_ticks: field(22)?,
+                start_ticks: stat.start_ticks,
             },
-            parent: field(4)?.try_into().ok()?,
-            has_exited: matches!(*fields.first()?, "Z" | "X") && field(20)? <= 1,
-            user_ticks: field(14)? + field(16)?,
-            system_ticks: field(15)? + field(17)?,
-            resident_pages: field(24)?,
+            parent: stat.parent,
+            has_exited: stat.has_exited(),
+            user_ticks: stat.user_ticks + stat.children_user_ticks,
+            system_ticks: stat.system_ticks + stat.children_system_ticks,
+            resident_pages: stat.resident_pages,
         })
     }
 
@@ -134,8 +131,7 @@ pub(crate) fn kill_families(is_root: &dyn Fn(&ProcessRow) -> bool) -> bool {
 
 /// Returns the id of this boot of the machine.
 pub(crate) fn boot_id() -> String {
-    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    id.trim().to_owned()
+    process_stat::boot_id().unwrap_or_default()
 }
 
 #[cfg(test)]

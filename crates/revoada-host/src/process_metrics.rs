@@ -3,12 +3,15 @@
 use std::fmt::Write as _;
 use std::fs;
 
+use revoada_net::process_stat::ProcessStat;
+
 /// Returns the metrics `process_*` in Prometheus' text format, without those that cannot be read.
 pub(crate) fn text() -> String {
     let read = |file: &str| fs::read_to_string(format!("/proc/{file}")).ok();
     let open_fds = fs::read_dir("/proc/self/fd").ok().map(Iterator::count);
     let mut metrics = Vec::new();
-    if let (Some(stat), Some(boot)) = (read("self/stat"), read("stat")) {
+    let stat = read("self/stat").and_then(|line| ProcessStat::parse(line.as_bytes()));
+    if let (Some(stat), Some(boot)) = (stat, read("stat")) {
         metrics.extend(of_stat(
             &stat,
             &boot,
@@ -38,38 +41,20 @@ pub(crate) fn text() -> String {
     text
 }
 
-/// Reads `/proc/self/stat`, and the time of the boot in `/proc/stat`.
-fn of_stat(stat: &str, boot: &str, ticks_per_second: f64, page_bytes: f64) -> Vec<(&'static str, f64)> {
-    // The second field is the name of the program in parentheses, which may contain both spaces and parentheses.
-    let fields: Vec<&str> = stat
-        .rsplit_once(')')
-        .map(|(_, rest)| rest.split_whitespace().collect())
-        .unwrap_or_default();
-    // Numbered as in the manual, where the field after the name is the third.
-    let field = |number: usize| fields.get(number - 3)?.parse::<f64>().ok();
+/// Returns the metrics of `/proc/self/stat`. `boot` is `/proc/stat`, which has the time of the boot.
+fn of_stat(stat: &ProcessStat, boot: &str, ticks_per_second: f64, page_bytes: f64) -> Vec<(&'static str, f64)> {
     let booted = boot
         .lines()
         .find_map(|line| line.strip_prefix("btime ")?.trim().parse::<f64>().ok());
-    let seconds = |ticks: f64| ticks / ticks_per_second;
-    let metrics = [
-        (
-            "process_cpu_seconds_total",
-            field(14).zip(field(15)).map(|(user, system)| seconds(user + system)),
-        ),
-        (
-            "process_start_time_seconds",
-            booted.zip(field(22)).map(|(booted, started)| booted + seconds(started)),
-        ),
-        ("process_virtual_memory_bytes", field(23)),
-        (
-            "process_resident_memory_bytes",
-            field(24).map(|pages| pages * page_bytes),
-        ),
-    ];
+    let seconds = |ticks: u64| ticks as f64 / ticks_per_second;
+    let mut metrics = vec![(
+        "process_cpu_seconds_total",
+        seconds(stat.user_ticks + stat.system_ticks),
+    )];
+    metrics.extend(booted.map(|booted| ("process_start_time_seconds", booted + seconds(stat.start_ticks))));
+    metrics.push(("process_virtual_memory_bytes", stat.virtual_bytes as f64));
+    metrics.push(("process_resident_memory_bytes", stat.resident_pages as f64 * page_bytes));
     metrics
-        .into_iter()
-        .filter_map(|(name, value)| Some((name, value?)))
-        .collect()
 }
 
 /// Reads `/proc/self/limits`.
@@ -100,7 +85,12 @@ mod tests {
     fn the_files_of_the_kernel_are_read_whatever_the_program_is_called() {
         let stat = "7 (a) b (c) S 1 7 7 0 -1 4194560 9 0 0 0 150 50 0 0 20 0 4 0 1000 4096 3 18446744073709551615 1";
         assert_eq!(
-            of_stat(stat, "cpu 1 2\nbtime 100\n", 100.0, 4096.0),
+            of_stat(
+                &ProcessStat::parse(stat.as_bytes()).unwrap(),
+                "cpu 1 2\nbtime 100\n",
+                100.0,
+                4096.0
+            ),
             [
                 ("process_cpu_seconds_total", 2.0),
                 ("process_start_time_seconds", 110.0),

@@ -6,10 +6,7 @@
 //! versions of all components as upstream's policy says (<https://kubernetes.io/releases/version-skew-policy/>).
 
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
 use std::fmt;
-use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -21,6 +18,7 @@ use parking_lot::Mutex;
 use revoada_core::declaration::{DeclarationFinding, FabricFace, FaceSpec, FindingCode};
 use revoada_core::payloads::{KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER, payloads};
 use revoada_net::file_stamp::FileStamp;
+use revoada_net::search_path::{find_program, is_program};
 use revoada_supervise::FoundBinary;
 use rustix::process::{Pid, Signal, kill_process_group};
 
@@ -163,7 +161,7 @@ impl KubernetesBinaries {
     fn file(&self, name: &str) -> Option<PathBuf> {
         match &self.folder {
             Some(folder) => Some(folder.join(name)).filter(|file| is_program(file)),
-            None => on_search_path(name, std::env::var_os("PATH").as_deref()),
+            None => find_program(name, &std::env::var_os("PATH")?),
         }
     }
 
@@ -262,19 +260,6 @@ fn version_skew(name: &str, found: KubernetesMinorVersion, reached: KubernetesMi
     }
 }
 
-fn is_program(file: &Path) -> bool {
-    fs::metadata(file).is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
-}
-
-fn on_search_path(name: &str, path: Option<&OsStr>) -> Option<PathBuf> {
-    let folders = std::env::split_paths(path?);
-    // A relative folder would be another one for each node.
-    let files = folders
-        .filter(|folder| folder.is_absolute())
-        .map(|folder| folder.join(name));
-    files.into_iter().find(|file| is_program(file))
-}
-
 /// Stands for the output of a binary that does not answer.
 const SILENT: &str = "nothing within 5 s";
 const SILENT_AFTER: Duration = Duration::from_secs(5);
@@ -317,6 +302,9 @@ fn version_of(file: &Path) -> String {
 /// written can be busy while it forks.
 #[cfg(test)]
 pub(super) fn put_program(folder: &Path, name: &str, prints: &str) {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt as _;
+
     let text = format!("#!/bin/sh\necho '{prints}'\n");
     let part = folder.join("part");
     fs::write(&part, text).unwrap();
@@ -327,6 +315,8 @@ pub(super) fn put_program(folder: &Path, name: &str, prints: &str) {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::put_program as put;
     use super::*;
 
@@ -416,19 +406,5 @@ mod tests {
         fs::File::open(&next).unwrap().set_modified(time).unwrap();
         fs::rename(next, &found.file).unwrap();
         assert_eq!(programs.find("kube-apiserver").unwrap().version, "1.36.8");
-    }
-
-    #[test]
-    fn the_search_path_is_looked_through_in_order() {
-        let dir = tempfile::tempdir().unwrap();
-        let [first, second] = ["a", "b"].map(|name| dir.path().join(name));
-        fs::create_dir_all(&first).unwrap();
-        fs::create_dir_all(&second).unwrap();
-        fs::write(first.join("p"), "no program").unwrap();
-        put(&second, "p", "");
-        let path = std::env::join_paths([Path::new("."), &first, &second]).unwrap();
-        assert_eq!(on_search_path("p", Some(&path)), Some(second.join("p")));
-        assert_eq!(on_search_path("q", Some(&path)), None);
-        assert_eq!(on_search_path("p", None), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Files, TLS, listeners, HTTP clients and tasks, each implemented once.
+//! Files, processes, TLS, listeners, HTTP clients and tasks, each implemented once.
 //!
 //! Every module is named after its subject and knows nothing of clusters: limits and names come from the caller. Rejected:
 //! a helper beside each caller. Twelve ways to write a file differed in what a power loss left of it.
@@ -11,6 +11,8 @@ pub mod handshake;
 pub mod http_client;
 pub mod listener;
 pub mod outbound_url;
+pub mod process_stat;
+pub mod search_path;
 pub mod ssh;
 pub mod task;
 pub mod tls;

@@ -14,6 +14,7 @@ use std::process::Stdio;
 
 use revoada_core::limits;
 use revoada_net::durable_file::{DurableFile, FileReaders};
+use revoada_net::process_stat::{ProcessStat, boot_id};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -157,12 +158,8 @@ fn find(pid: &str, then: &str) -> io::Result<Option<OwnedFd>> {
 /// Returns the start time of a process: the machine's boot, and the clock ticks since (proc(5), `starttime`). Unlike
 /// its name and its arguments, this exists from the fork on, and never changes.
 fn start_time(pid: Pid) -> io::Result<String> {
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The name is the second field, in brackets, and may contain anything. `starttime` is the 22nd.
-    let after_name = stat.rsplit(')').next().unwrap_or_default();
-    let ticks = after_name.split_whitespace().nth(19);
-    Ok(format!("{}:{}", boot.trim(), ticks.ok_or(io::ErrorKind::InvalidData)?))
+    let ticks = ProcessStat::read(pid.as_raw_pid())?.start_ticks;
+    Ok(format!("{}:{ticks}", boot_id()?))
 }
 
 /// Returns true if the process of a pidfd has exited, also after its parent has waited for it.

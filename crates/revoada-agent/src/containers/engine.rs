@@ -13,6 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use revoada_core::jobs::StringMap;
 use revoada_net::durable_file::{self, FileReaders};
+use revoada_net::search_path::find_program;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -238,8 +239,7 @@ impl EngineClient {
 /// Returns the path of a program, by the search path if it has only a name.
 fn locate(program: &Path, env: &StringMap) -> Option<PathBuf> {
     let search = env.get("PATH").map_or("/usr/local/bin:/usr/bin:/bin", String::as_str);
-    let folders = std::env::split_paths(search).filter(|folder| folder.is_absolute());
-    folders.map(|folder| folder.join(program)).find(|path| path.is_file())
+    find_program(program, search.as_ref())
 }
 
 /// The output of a call so far.

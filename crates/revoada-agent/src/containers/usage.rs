@@ -4,6 +4,8 @@
 
 use std::path::Path;
 
+use revoada_net::process_stat::ProcessStat;
+
 use crate::driver::TaskUsage;
 
 /// The mount point of control groups.
@@ -25,26 +27,17 @@ pub(super) fn measure(pid: u32, container_id: &str) -> Option<TaskUsage> {
         text.lines()
             .find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.parse::<u64>().ok())
     };
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The fields after the program's name begin with the third.
-    let field = |number: usize| {
-        stat.rsplit_once(") ")?
-            .1
-            .split(' ')
-            .nth(number - 3)?
-            .parse::<u64>()
-            .ok()
-    };
+    let stat = ProcessStat::read(pid).ok()?;
     let tick_ns = 1_000_000_000 / rustix::param::clock_ticks_per_second().max(1);
-    let time_ns = |unified: &str, legacy: &str, number: usize| {
-        let ticks = || value("cpuacct", "cpuacct.stat", legacy).or_else(|| field(number));
+    let time_ns = |unified: &str, legacy: &str, own_ticks: u64| {
+        let ticks = || value("cpuacct", "cpuacct.stat", legacy).unwrap_or(own_ticks);
         let time = value("", "cpu.stat", unified).map(|us| us.saturating_mul(1_000));
-        time.or_else(|| Some(ticks()?.saturating_mul(tick_ns)))
+        time.unwrap_or_else(|| ticks().saturating_mul(tick_ns))
     };
     let resident = value("", "memory.stat", "anon").or_else(|| value("memory", "memory.stat", "total_rss"));
     Some(TaskUsage {
-        resident_bytes: resident.or_else(|| Some(field(24)? * rustix::param::page_size() as u64))?,
-        user_ns: time_ns("user_usec", "user", 14)?,
-        system_ns: time_ns("system_usec", "system", 15)?,
+        resident_bytes: resident.unwrap_or(stat.resident_pages * rustix::param::page_size() as u64),
+        user_ns: time_ns("user_usec", "user", stat.user_ticks),
+        system_ns: time_ns("system_usec", "system", stat.system_ticks),
     })
 }

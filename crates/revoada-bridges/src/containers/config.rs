@@ -1,11 +1,11 @@
 //! Configuration of the place where Pods run, from the declaration and the machine.
 
 use std::ffi::OsStr;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revoada_core::declaration::ContainerRuntime;
+use revoada_net::search_path::find_program;
 
 use super::translate::setting::{EngineProgram, PodFolders};
 use crate::systemd::manager::SystemdBus;
@@ -57,43 +57,6 @@ impl SupervisedSystemdConfig {
 /// Finds the engine's program on the search path; returns its bare name if there is none.
 fn program(runtime: ContainerRuntime, search_path: Option<&OsStr>) -> PathBuf {
     let name = runtime.name();
-    let is_program = |file: &PathBuf| {
-        let found = file.metadata();
-        found.is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
-    };
-    // systemd runs programs only by absolute path.
-    let folders = search_path.into_iter().flat_map(std::env::split_paths);
-    let files = folders.filter(|folder| folder.is_absolute());
-    let mut files = files.map(|folder| folder.join(name));
-    files.find(is_program).unwrap_or_else(|| Path::new(name).to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs::{self, Permissions};
-
-    use super::*;
-
-    #[test]
-    fn the_engine_is_the_first_program_of_its_name_on_the_path() {
-        let folder = tempfile::tempdir().unwrap();
-        let put = |at: &str, mode: u32| {
-            let file = folder.path().join(at);
-            fs::create_dir_all(file.parent().unwrap()).unwrap();
-            fs::write(&file, "").unwrap();
-            fs::set_permissions(&file, Permissions::from_mode(mode)).unwrap();
-            file
-        };
-        put("no-program/docker", 0o644);
-        let docker = put("local/docker", 0o755);
-        put("usual/docker", 0o755);
-        let folders = ["relative", "no-program", "local", "usual"];
-        let path = std::env::join_paths(folders.map(|name| match name {
-            "relative" => name.into(),
-            name => folder.path().join(name),
-        }));
-        let path = path.unwrap();
-        assert_eq!(program(ContainerRuntime::Docker, Some(&path)), docker);
-        assert_eq!(program(ContainerRuntime::Podman, Some(&path)), Path::new("podman"));
-    }
+    let found = search_path.and_then(|folders| find_program(name, folders));
+    found.unwrap_or_else(|| Path::new(name).to_owned())
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use revoada_core::fencing::{BootTime, FenceFileError, FenceLease, GuardReport};
 use revoada_net::durable_file::{DurableFile, FileReaders};
+use revoada_net::process_stat::boot_id;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The node writes it, the guard reads it.
@@ -37,10 +38,9 @@ pub struct GuardFolder {
 impl GuardFolder {
     /// Opens the folder, which must exist.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
         Ok(Self {
             path: path.to_owned(),
-            boot: boot.trim().to_owned(),
+            boot: boot_id()?,
         })
     }
 

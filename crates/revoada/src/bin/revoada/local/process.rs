@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use revoada::node::rollout::ProgramFolder;
 use revoada_core::error::ErrorKind;
+use revoada_net::process_stat::ProcessStat;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -113,12 +114,7 @@ impl LocalNodeProcess {
 
     /// Returns true if a signal has stopped the process, until SIGCONT continues it.
     pub fn is_paused(&self) -> bool {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
-        // The state is the first field behind the command, which is in parentheses and may contain any (proc_pid_stat(5)).
-        let state = stat
-            .rsplit_once(')')
-            .and_then(|(_, rest)| rest.trim_start().chars().next());
-        matches!(state, Some('T' | 't'))
+        ProcessStat::read(self.pid).is_ok_and(|stat| stat.is_stopped())
     }
 }
 

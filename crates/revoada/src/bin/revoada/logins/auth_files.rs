@@ -11,6 +11,7 @@ use std::process::{Command, Stdio};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use revoada_core::error::ErrorKind;
+use revoada_net::search_path::find_program;
 use serde_json::{Value, json};
 
 use super::folder::write;
@@ -40,8 +41,7 @@ impl EngineAuthFile {
         let until_reboot = path("XDG_RUNTIME_DIR").map_or_else(of_uid, |folder| folder.join("containers/auth.json"));
         let docker = path("DOCKER_CONFIG").unwrap_or_else(|| home.join(".docker"));
         let search = variable("PATH").unwrap_or_default();
-        let has_docker =
-            docker.exists() || std::env::split_paths(&search).any(|folder| folder.join("docker").is_file());
+        let has_docker = docker.exists() || find_program("docker", search.as_ref()).is_some();
         let file = |path, is_docker, is_used| Self {
             path,
             is_docker,
