@@ -14,12 +14,6 @@ const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
 /// The last second of the year 9999, which ends RFC 3339.
 const LAST_SECOND: u64 = 253_402_300_799;
 
-/// Returns bytes as hex digits in lower case.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
-}
-
 /// Escapes a name or a value of a query.
 pub(crate) fn query_escape(text: &str) -> String {
     utf8_percent_encode(text, IN_QUERY).to_string().replace(' ', "+")

@@ -16,7 +16,6 @@ use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
 use crate::driver::CommandLine;
-use crate::encoding::hex;
 
 /// The longest wait for more output after a program's exit, while a child of it keeps the pipe open.
 pub(crate) const OUTPUT_AFTER_EXIT: Duration = Duration::from_millis(250);
@@ -37,7 +36,7 @@ impl SessionLeader {
         let mut command = Command::new(&line.program);
         command.args(&line.arguments).env_clear().envs(&line.env);
         let random = ring::rand::generate::<[u8; 16]>(&ring::rand::SystemRandom::new());
-        let mark = hex(&random.map_err(|_| io::Error::other("no random numbers"))?.expose());
+        let mark = hex::encode(random.map_err(|_| io::Error::other("no random numbers"))?.expose());
         command.env(SESSION_VARIABLE, &mark);
         command.stdin(input).stdout(output).stderr(errors);
         if let Some(folder) = &line.folder {

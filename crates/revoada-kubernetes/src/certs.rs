@@ -15,7 +15,6 @@ use revoada_node::stored_value::ReplaceValueError;
 use revoada_store::admin::kubernetes::{AuthorityStatus, CERTS_PATH, CertsChange, CertsStatus, CertsWanted};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use sha2::{Digest as _, Sha256};
 
 use super::KubernetesHost;
 use super::keeper::{self, BeginError, KeepError};
@@ -92,8 +91,7 @@ fn authority_status(authority: &CertificateAuthority, signs: bool) -> Result<Aut
 /// Returns the SHA-256 of a CA's certificate.
 pub(super) fn sha256_of(authority: &CertificateAuthority) -> Result<String, KeysError> {
     let der = CertificateDer::from_pem_slice(authority.cert.as_bytes()).map_err(|_| KeysError::Damaged)?;
-    let digest = Sha256::digest(&der);
-    Ok(digest.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(revoada_net::tls::fingerprint(&der))
 }
 
 fn time(ms: u64) -> String {

@@ -68,12 +68,7 @@ pub fn load_or_create(path: &Path, seed: impl FnOnce() -> io::Result<[u8; 32]>) 
         .open(&part)
         .and_then(|file| DurableFile::adopt(file, &part, path))
         .map_err(failed("create"))?;
-    let text: String = key
-        .seed()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .chain(["\n".to_owned()])
-        .collect();
+    let text = hex::encode(key.seed()) + "\n";
     file.file()
         .set_permissions(fs::Permissions::from_mode(0o600))
         .map_err(failed("create"))?;

@@ -169,8 +169,7 @@ pub fn common_name(shown: &CertificateDer<'_>) -> Option<String> {
 
 /// Returns the SHA-256 of a certificate, in lower-case hex.
 pub fn fingerprint(shown: &CertificateDer<'_>) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, shown);
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(ring::digest::digest(&ring::digest::SHA256, shown))
 }
 
 /// Returns a store of trusted CAs with these certificates.

@@ -13,7 +13,7 @@ use revoada_net::outbound_url::absolute_url;
 use ring::digest;
 
 use super::ArtifactError;
-use crate::encoding::{hex, percent_decoded, query_escape, query_pair};
+use crate::encoding::{percent_decoded, query_escape, query_pair};
 
 /// The characters that people type in a URL, and that a request cannot carry.
 const IN_URL: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`').add(b'\\');
@@ -278,7 +278,7 @@ impl ArtifactChecksum {
                 (count, None) => md5.update(&buffer[..count]),
             }
         }
-        let actual = sha.map_or_else(|| hex(&md5.finalize()), |sha| hex(sha.finish().as_ref()));
+        let actual = sha.map_or_else(|| hex::encode(md5.finalize()), |sha| hex::encode(sha.finish()));
         let mismatch = || {
             ArtifactError::failed(format!(
                 "Checksums did not match: expected {}, got {actual}",

@@ -7,7 +7,6 @@ use revoada_core::jobs::{ServiceCheck, ServiceInstance, ServiceSpec};
 
 use super::CheckResult;
 use super::probe::CheckProbe;
-use crate::encoding::hex;
 use crate::task::{AllocationContext, RunningTask, TaskContext};
 
 /// A service and its checks.
@@ -95,7 +94,7 @@ fn resolve(
             .cloned();
         let identity = format!("{}/{owner}/{position}/{number}/{name}/{check:?}", allocation.id);
         let pending = CheckResult {
-            id: hex(&blake3::hash(identity.as_bytes()).as_bytes()[..16]),
+            id: hex::encode(&blake3::hash(identity.as_bytes()).as_bytes()[..16]),
             check: if check.name.is_empty() {
                 format!("service: {name:?} check")
             } else {

@@ -4,7 +4,6 @@ use serde_json::Value;
 
 use super::limits::WIDTH_MAX;
 use super::value::{Evaluated, GoValue, require_room, with_go_exponent};
-use crate::encoding::hex;
 
 /// Joins values as `print` does: with a space between two of which neither is a string.
 pub(super) fn print(values: &[GoValue]) -> String {
@@ -167,7 +166,7 @@ impl PrintfVerb<'_> {
             ('v', _) | ('t', GoValue::Bool(_)) | ('s', GoValue::Map(_)) => value.to_string(),
             ('s', _) => cut(value.text().ok()?),
             ('q', _) => quote(&cut(value.text().ok()?)),
-            ('x' | 'X', _) => hex(cut(value.text().ok()?).as_bytes()),
+            ('x' | 'X', _) => hex::encode(cut(value.text().ok()?).as_bytes()),
             _ => return None,
         })
     }

@@ -17,7 +17,7 @@ use super::limits::{NESTING_MAX, REGEX_BYTES_MAX, REGEX_INPUT_BYTES_MAX, STEP_BY
 use super::sources::TemplateSources;
 use super::value::GoValue::{Bool, Float, Int, List, Map, Nil, Text};
 use super::value::{Evaluated, GoValue, require_room};
-use crate::encoding::{hex, query_escape};
+use crate::encoding::query_escape;
 
 /// A function with the numbers of arguments that it takes.
 pub(super) struct TemplateFunction {
@@ -168,13 +168,13 @@ static FUNCTIONS: &[TemplateFunction] = &[
     pure("base64URLEncode", 1, |a| Ok(URL_SAFE.encode(a[0].text()?).into())),
     pure("base64Decode", 1, |a| decode(&STANDARD, a[0].text()?)),
     pure("base64URLDecode", 1, |a| decode(&URL_SAFE, a[0].text()?)),
-    pure("md5sum", 1, |a| Ok(hex(&md5::Md5::digest(a[0].text()?)).into())),
+    pure("md5sum", 1, |a| Ok(hex::encode(md5::Md5::digest(a[0].text()?)).into())),
     pure("sha256Hex", 1, |a| {
-        Ok(hex(digest::digest(&digest::SHA256, a[0].text()?.as_bytes()).as_ref()).into())
+        Ok(hex::encode(digest::digest(&digest::SHA256, a[0].text()?.as_bytes()).as_ref()).into())
     }),
     pure("hmacSHA256Hex", 2, |a| {
         let key = hmac::Key::new(hmac::HMAC_SHA256, a[1].text()?.as_bytes());
-        Ok(hex(hmac::sign(&key, a[0].text()?.as_bytes()).as_ref()).into())
+        Ok(hex::encode(hmac::sign(&key, a[0].text()?.as_bytes()).as_ref()).into())
     }),
     // Numbers. The last argument is the left operand, since it comes from the pipe.
     pure("add", 2, |a| calculate(a, i64::checked_add, |x, y| x + y)),

@@ -283,10 +283,9 @@ fn check(file: &File, length: u64, progress: &mut dyn FnMut(u64, u64)) -> Result
     if actual[..] == expected {
         return Ok(());
     }
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     Err(FileError::Damaged {
-        expected: hex(&expected),
-        actual: hex(&actual),
+        expected: hex::encode(expected),
+        actual: hex::encode(actual),
     })
 }
 

@@ -19,8 +19,9 @@ const YAML_ALIASES_MAX: usize = 16;
 
 /// Calls a function; none if it is not one of these.
 pub(super) fn call(name: &str, arguments: &[Value]) -> Computed<Option<Value>> {
-    let hash =
-        |algorithm, text: &Value| string(text).map(|text| hex(digest::digest(algorithm, text.as_bytes()).as_ref()));
+    let hash = |algorithm, text: &Value| {
+        string(text).map(|text| hex::encode(digest::digest(algorithm, text.as_bytes()).as_ref()))
+    };
     let text = match (name, arguments) {
         ("base64encode", [text]) => STANDARD.encode(string(text)?),
         ("base64decode", [text]) => {
@@ -42,7 +43,7 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Computed<Option<Value>> {
         ("yamlencode", [value]) => yaml_lines(value).join("\n") + "\n",
         ("yamldecode", [text]) => return read_yaml(&string(text)?).map(Some),
         ("csvdecode", [text]) => return read_csv(&string(text)?).map(Some),
-        ("md5", [text]) => hex(&Md5::digest(string(text)?)),
+        ("md5", [text]) => hex::encode(Md5::digest(string(text)?)),
         ("sha1", [text]) => hash(&SHA1_FOR_LEGACY_USE_ONLY, text)?,
         ("sha256", [text]) => hash(&SHA256, text)?,
         ("sha512", [text]) => hash(&SHA512, text)?,
@@ -59,15 +60,11 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Computed<Option<Value>> {
     Ok(Some(text.into()))
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn uuid(mut bytes: [u8; 16], version: u8) -> String {
     bytes[6] = bytes[6] & 0x0f | version << 4;
     bytes[8] = bytes[8] & 0x3f | 0x80;
     [0..4, 4..6, 6..8, 8..10, 10..16]
-        .map(|part| hex(&bytes[part]))
+        .map(|part| hex::encode(&bytes[part]))
         .join("-")
 }
 

@@ -3,8 +3,6 @@
 //! The token is encrypted in the SIV mode (RFC 5297) with BLAKE3 as both functions, by a secret that all nodes share, so any
 //! node continues the list. Rejected: ending each page at a visible resource, which a backend's token does not allow.
 
-use std::fmt::Write as _;
-
 use crate::error::StoreError;
 
 const TAG_BYTES: usize = 16;
@@ -24,17 +22,12 @@ pub(super) fn seal(secret: &[u8], token: &str) -> String {
     let (tag, mut text) = (tag(secret, token.as_bytes()), token.as_bytes().to_vec());
     let tag = &tag.as_bytes()[..TAG_BYTES];
     cipher(secret, tag, &mut text);
-    tag.iter().chain(&text).fold(String::new(), |mut hex, byte| {
-        // A string takes every write.
-        let _ = write!(hex, "{byte:02x}");
-        hex
-    })
+    hex::encode([tag, &text].concat())
 }
 
 pub(super) fn open(secret: &[u8], sealed: &str) -> Result<String, StoreError> {
     let opened = || {
-        let byte = |at: usize| u8::from_str_radix(sealed.get(at..at + 2)?, 16).ok();
-        let mut bytes: Vec<u8> = (0..sealed.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+        let mut bytes = hex::decode(sealed).ok()?;
         let (given, text) = bytes.split_at_mut_checked(TAG_BYTES)?;
         cipher(secret, given, text);
         let differences = given

@@ -5,7 +5,6 @@
 //! place, and dies with its node.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 
 use bytes::Bytes;
 use revoada_core::keyspace::{KeyEntry, KeyRange, KeyspaceView, RangeQuery, Revision};
@@ -218,11 +217,7 @@ impl ContinueToken {
     /// `1.REVISION.FINGERPRINT.KEY`, the key in hex without the prefix that all keys share.
     fn render(&self, fingerprint: &str) -> String {
         let key = self.after.strip_prefix(RESOURCE_PREFIX).unwrap_or(&self.after);
-        let mut text = format!("{TOKEN_VERSION}.{}.{fingerprint}.", self.revision);
-        for byte in key {
-            write!(text, "{byte:02x}").expect("a string takes whatever is written to it");
-        }
-        text
+        format!("{TOKEN_VERSION}.{}.{fingerprint}.{}", self.revision, hex::encode(key))
     }
 
     fn parse(text: &str, fingerprint: &str) -> Result<Self, StoreError> {
@@ -243,17 +238,10 @@ impl ContinueToken {
         if digits.len() % 2 != 0 {
             return Err(invalid("truncated"));
         }
-        let mut after = RESOURCE_PREFIX.to_vec();
-        for pair in digits.chunks_exact(2) {
-            let pair = std::str::from_utf8(pair)
-                .ok()
-                .filter(|pair| pair.bytes().all(|digit| digit.is_ascii_hexdigit()));
-            let byte = pair.and_then(|pair| u8::from_str_radix(pair, 16).ok());
-            after.push(byte.ok_or_else(|| invalid("malformed"))?);
-        }
+        let key = hex::decode(digits).map_err(|_| invalid("malformed"))?;
         Ok(Self {
             revision,
-            after: after.into(),
+            after: [RESOURCE_PREFIX, &key].concat().into(),
         })
     }
 }
