@@ -25,6 +25,7 @@ mod http;
 pub mod login;
 pub mod message;
 pub mod nomad;
+pub mod nomad_json;
 mod path;
 #[cfg(test)]
 mod pinned;

@@ -6,6 +6,7 @@
 use axum::http::Method;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use revoada_client::content::{LastCopies, last_copies_path};
+use revoada_client::nomad_json::{items, text};
 use revoada_client::versions::UndoneChange;
 use revoada_client::{Failure, PathBuilder};
 use revoada_core::error::ErrorKind;
@@ -21,7 +22,7 @@ use crate::limits::{ACTION_WITHIN, PREPARATION_INTERVAL, PREPARATION_WITHIN};
 use crate::page::SessionRequest;
 use crate::parts::{PageNotice, PageTone};
 use crate::text::{counted, listed};
-use crate::views::jobs::{JobAddress, items, text_of};
+use crate::views::jobs::JobAddress;
 use crate::views::resource::resource_path;
 
 /// Carries out the action of a request, and leads to a view that shows the result.
@@ -165,7 +166,7 @@ async fn restart_job(calls: &PageCalls, job: &JobAddress) -> Result<String, Fail
     let runs = |one: &&Value| one["ClientStatus"] == "running" && one["DesiredStatus"] == "run";
     let running: Vec<&Value> = items(&all).iter().filter(runs).collect();
     for (done, one) in running.iter().enumerate() {
-        if let Err(mut failure) = restart_allocation(calls, job, text_of(&one["ID"])).await {
+        if let Err(mut failure) = restart_allocation(calls, job, text(&one["ID"])).await {
             failure
                 .causes
                 .push(format!("{done} of {} allocations were restarted", running.len()));

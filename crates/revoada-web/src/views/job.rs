@@ -6,9 +6,10 @@ use std::cmp::Reverse;
 
 use askama::Template;
 use revoada_client::Failure;
+use revoada_client::nomad_json::{fields, items, number, placement_failures, text};
 use serde_json::Value;
 
-use super::jobs::{JobAddress, fields, items, job_badge, number, read_nomad, state_badge, text_of};
+use super::jobs::{JobAddress, job_badge, read_nomad, state_badge};
 use super::problems::{PageProblem, ProblemList};
 use crate::actions::{ActionList, PageAction};
 use crate::limits::SENTENCE_CHARS_MAX;
@@ -58,8 +59,8 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     )?;
     let mut stubs: Vec<&Value> = items(&all).iter().collect();
     stubs.sort_by_key(|stub| {
-        let has_ended = !matches!(text_of(&stub["ClientStatus"]), "pending" | "running");
-        let name = text_of(&stub["Name"]);
+        let has_ended = !matches!(text(&stub["ClientStatus"]), "pending" | "running");
+        let name = text(&stub["Name"]);
         (
             has_ended.then(|| Reverse(number(&stub["CreateIndex"]))),
             name.len(),
@@ -94,14 +95,14 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
 
 fn facts(job: &Value, summary: &Value, deployment: &Value) -> Vec<(String, String)> {
     let known = [
-        ("Namespace", text_of(&job["Namespace"]).to_owned()),
-        ("Type", text_of(&job["Type"]).to_owned()),
+        ("Namespace", text(&job["Namespace"]).to_owned()),
+        ("Type", text(&job["Type"]).to_owned()),
         ("Version", number(&job["Version"]).to_string()),
-        ("Deployment", text_of(&deployment["StatusDescription"]).to_owned()),
+        ("Deployment", text(&deployment["StatusDescription"]).to_owned()),
     ];
     let known = known.into_iter().filter(|(_, value)| !value.is_empty());
     let groups = items(&job["TaskGroups"]).iter().map(|group| {
-        let name = text_of(&group["Name"]);
+        let name = text(&group["Name"]);
         let counts = ["Running", "Starting", "Queued", "Failed", "Lost", "Complete"]
             .map(|state| (state, number(&summary["Summary"][name][state])));
         let counts = counts.iter().filter(|(state, count)| *count > 0 || *state == "Running");
@@ -119,7 +120,7 @@ fn facts(job: &Value, summary: &Value, deployment: &Value) -> Vec<(String, Strin
 /// Returns the reasons why groups wait, or have no node.
 fn problems(summary: &Value, evaluations: &Value) -> Vec<PageProblem> {
     let waiting = fields(&summary["Waiting"]);
-    let waiting = waiting.map(|(group, why)| PageProblem::new(&format!("The group {group} waits"), text_of(why)));
+    let waiting = waiting.map(|(group, why)| PageProblem::new(&format!("The group {group} waits"), text(why)));
     let failed = items(evaluations)
         .iter()
         .filter(|one| fields(&one["FailedTGAllocs"]).next().is_some());
@@ -129,21 +130,15 @@ fn problems(summary: &Value, evaluations: &Value) -> Vec<PageProblem> {
     let queued =
         fields(&newest["FailedTGAllocs"]).filter(|(group, _)| number(&summary["Summary"][group]["Queued"]) > 0);
     let unplaced = queued.map(|(group, metrics)| {
-        let nodes = |count: &Value| counted(number(count), "node");
-        let none = (number(&metrics["NodesEvaluated"]) == 0).then(|| "no node is ready and eligible".to_owned());
-        let filtered = fields(&metrics["ConstraintFiltered"]);
-        let filtered = filtered.map(|(rule, count)| format!("the constraint `{rule}` excludes {}", nodes(count)));
-        let exhausted = fields(&metrics["DimensionExhausted"]);
-        let exhausted = exhausted.map(|(what, count)| format!("{what} is exhausted on {}", nodes(count)));
-        let reasons: Vec<String> = none.into_iter().chain(filtered).chain(exhausted).collect();
+        let reasons = placement_failures(metrics);
         PageProblem::new(&format!("The group {group} has no node"), &reasons.join("; "))
     });
     waiting.chain(unplaced).collect()
 }
 
 fn allocation(visit: &PageVisit, job: &JobAddress, stub: &Value) -> AllocationRow {
-    let [id, name, node] = ["ID", "Name", "NodeName"].map(|field| text_of(&stub[field]));
-    let state = match text_of(&stub["ClientStatus"]) {
+    let [id, name, node] = ["ID", "Name", "NodeName"].map(|field| text(&stub[field]));
+    let state = match text(&stub["ClientStatus"]) {
         "running" if stub["DesiredStatus"] != "run" => "stopping",
         "running" if stub["DeploymentStatus"]["Healthy"] == false => "unhealthy",
         state => state,
@@ -151,7 +146,7 @@ fn allocation(visit: &PageVisit, job: &JobAddress, stub: &Value) -> AllocationRo
     let tasks = fields(&stub["TaskStates"]).map(|(task, seen)| {
         let restarts = number(&seen["Restarts"]);
         let event = items(&seen["Events"]).last().filter(|_| seen["State"] != "running");
-        let event = event.map(|event| cut(text_of(&event["DisplayMessage"]), SENTENCE_CHARS_MAX));
+        let event = event.map(|event| cut(text(&event["DisplayMessage"]), SENTENCE_CHARS_MAX));
         let remarks: Vec<String> = (restarts > 0)
             .then(|| counted(restarts, "restart"))
             .into_iter()

@@ -4,6 +4,7 @@
 //! scheduler's own records, to which Nomad's API applies the permissions.
 
 use askama::Template;
+use revoada_client::nomad_json::{fields, items, number, text};
 use revoada_client::{Failure, PathBuilder};
 use revoada_core::access::{AccessRequest, AccessVerb};
 use revoada_core::declaration::FaceKind;
@@ -66,26 +67,6 @@ impl JobAddress {
     }
 }
 
-/// Returns a string; empty for anything else.
-pub fn text_of(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-/// Returns a count; 0 for anything else.
-pub fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or_default()
-}
-
-/// Returns the items of a list; none for null.
-pub fn items(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
-/// Returns the fields of an object; none for null.
-pub fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    value.as_object().into_iter().flatten()
-}
-
 pub fn runs_jobs(visit: &PageVisit) -> bool {
     visit.status.cluster.id.split('/').next() == Some(FaceKind::Nomad.name())
 }
@@ -110,7 +91,7 @@ pub fn job_badge(job: &Value) -> StateBadge {
     state_badge(if job["Stop"] == true {
         "stopped"
     } else {
-        text_of(&job["Status"])
+        text(&job["Status"])
     })
 }
 
@@ -147,7 +128,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let all = read_nomad(visit, nomad_path(&["jobs"], "*")).await?;
     let wanted = page.filter.trim().to_lowercase();
     let matches = |stub: &&Value| {
-        let words = ["ID", "Namespace", "Type", "Status"].map(|field| text_of(&stub[field]));
+        let words = ["ID", "Namespace", "Type", "Status"].map(|field| text(&stub[field]));
         words.iter().any(|word| word.to_lowercase().contains(&wanted))
     };
     let mut stubs: Vec<&Value> = items(&all).iter().filter(matches).collect();
@@ -163,13 +144,13 @@ fn row(stub: &Value) -> JobRow {
             .sum()
     };
     let job = JobAddress {
-        name: text_of(&stub["ID"]).to_owned(),
-        namespace: text_of(&stub["Namespace"]).to_owned(),
+        name: text(&stub["ID"]).to_owned(),
+        namespace: text(&stub["Namespace"]).to_owned(),
     };
     JobRow {
         href: job.link("/ui/job", &[]),
         job,
-        kind: text_of(&stub["Type"]).to_owned(),
+        kind: text(&stub["Type"]).to_owned(),
         state: job_badge(stub),
         running: total("Running"),
         waiting: total("Queued") + total("Starting"),

@@ -6,10 +6,11 @@
 use askama::Template;
 use revoada_client::Failure;
 use revoada_client::nomad::frame_bytes;
+use revoada_client::nomad_json::{number, text};
 use revoada_core::error::ErrorKind;
 use serde_json::Value;
 
-use super::jobs::{JobAddress, number, text_of};
+use super::jobs::JobAddress;
 use crate::calls::nomad_path;
 use crate::limits::{LOG_BYTES_MAX, LOG_LINES_MAX};
 use crate::text::{command, without_colours};
@@ -79,7 +80,7 @@ fn lines(frames: &[u8]) -> Vec<TaskLogLine> {
         .map_while(Result::ok)
     {
         let bytes = frame_bytes(&frame["Data"]);
-        let file = text_of(&frame["File"]).rsplit('.').next().unwrap_or_default();
+        let file = text(&frame["File"]).rsplit('.').next().unwrap_or_default();
         let mut offset = number(&frame["Offset"]).saturating_sub(bytes.len() as u64);
         total += bytes.len();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {

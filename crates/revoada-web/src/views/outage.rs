@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use askama::Template;
 use askama::filters::HtmlSafe;
 use revoada_client::Failure;
+use revoada_client::nomad_json::{items, text};
 use revoada_core::NodeId;
 use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
 use revoada_sim::fleet::{OutageEvent, OutageForecast, OutageStep, RunningCluster, forecast_outage};
 use revoada_store::admin::ClusterStatus;
 
-use super::jobs::{items, read_nomad, runs_jobs, text_of};
+use super::jobs::{read_nomad, runs_jobs};
 use crate::calls::{nomad_path, off_thread};
 use crate::limits::{READ_WITHIN, SUMMARY_ITEMS_MAX};
 use crate::parts::{PageProse, PageTone};
@@ -188,10 +189,8 @@ async fn allocations(visit: &PageVisit, dying: &BTreeSet<&str>, keeps_quorum: bo
     let path = nomad_path(&["allocations"], "*").parameter("task_states", Some(false));
     let path = path.parameter("filter", Some(r#"ClientStatus == "running""#));
     let all = read_nomad(visit, path).await.ok()?;
-    let lost = items(&all)
-        .iter()
-        .filter(|one| dying.contains(text_of(&one["NodeName"])));
-    let jobs: BTreeSet<&str> = lost.clone().map(|one| text_of(&one["JobID"])).collect();
+    let lost = items(&all).iter().filter(|one| dying.contains(text(&one["NodeName"])));
+    let jobs: BTreeSet<&str> = lost.clone().map(|one| text(&one["JobID"])).collect();
     if jobs.is_empty() {
         return Some("No allocation runs there.".to_owned());
     }

@@ -5,12 +5,12 @@
 
 use askama::Template;
 use revoada_client::message::{ListedKind, ListedKinds, ListedResources};
+use revoada_client::nomad_json::{fields, text};
 use revoada_client::versions::ChangedBy;
 use revoada_client::{Failure, PathBuilder};
 use revoada_core::resource::ResourceRef;
 use serde_json::Value;
 
-use super::jobs::{fields, text_of};
 use super::resource::{qualified_kind, resource_link};
 use crate::calls::parse;
 use crate::limits::{ROWS_MAX, SEARCH_STEP, SEARCH_STEPS_MAX, SUMMARY_ITEMS_MAX};
@@ -117,7 +117,7 @@ impl ResourcesPage<'_> {
             let listed: ListedResources = parse(answer.into_body()).await?;
             let changes = listed.changed.iter().map(Option::as_ref).chain(std::iter::repeat(None));
             let found = listed.items.iter().zip(changes);
-            let found = found.filter(|(item, _)| text_of(&item["metadata"]["name"]).to_lowercase().contains(&wanted));
+            let found = found.filter(|(item, _)| text(&item["metadata"]["name"]).to_lowercase().contains(&wanted));
             self.rows
                 .extend(found.filter_map(|(item, changed)| row(visit, item, changed)));
             let remaining = listed.remaining.filter(|more| wanted.is_empty() && *more > 0);
@@ -139,9 +139,7 @@ fn row(visit: &PageVisit, item: &Value, changed: Option<&ChangedBy>) -> Option<R
     Some(ResourceRow {
         href: resource_link("/ui/resource", &reference, &[]),
         reference,
-        labels: labels
-            .map(|(name, value)| format!("{name}={}", text_of(value)))
-            .collect(),
+        labels: labels.map(|(name, value)| format!("{name}={}", text(value))).collect(),
         author: changed.map(|changed| changed.author.clone()).unwrap_or_default(),
         changed: changed.map(|changed| visit.time(&changed.time)).unwrap_or_default(),
     })

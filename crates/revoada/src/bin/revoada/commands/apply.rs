@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use revoada::client::message::{AppliedResource, ApplyDocuments, Document, GetResource, Target};
+use revoada::client::nomad_json;
 use revoada_bridges::systemd::document as systemd;
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{Resource, ResourceFormat};
@@ -21,8 +22,8 @@ use serde_json::{Value, json};
 
 use super::interruption::Interruption;
 use super::job::input::{ComposeArguments, PreparedJob};
+use super::job::submit;
 use super::job::work::{AppliedWork, ApplyStep};
-use super::job::{api, submit};
 use super::{declare, files, target};
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -325,7 +326,7 @@ impl ApplyProgress<'_> {
                 false => format!(" {} at revision {}", one.action.name(), one.revision),
             };
             match self.job_details.get(&position) {
-                Some(details) => api::fields(details).for_each(|(key, value)| result[key] = value.clone()),
+                Some(details) => nomad_json::fields(details).for_each(|(key, value)| result[key] = value.clone()),
                 None if work.is_idle(one) => {
                     result["runs"] = false.into();
                     line += ": stored, nothing here runs it";

@@ -2,13 +2,14 @@
 
 use clap::Args;
 use revoada::client::message::{ListResources, ListedResources};
+use revoada::client::nomad_json;
 use revoada::client::versions::ChangedBy;
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{LabelSelector, ResourceFormat, render_contents};
 use serde_json::Value;
 
 use super::history::{UNKNOWN_AUTHOR, whole_seconds};
-use super::job::{api, documents};
+use super::job::documents;
 use super::kinds::{ALL, KindArgument};
 use super::target::{self, NamespaceFilterArguments};
 use crate::connect::CommandContext;
@@ -125,7 +126,7 @@ async fn add_jobs(
     listed: &mut ListedResources,
 ) -> Result<bool, CliError> {
     let stubs = documents::stubs(context, namespaces).await?.body;
-    if api::items(&stubs).is_empty() {
+    if nomad_json::items(&stubs).is_empty() {
         return Ok(false);
     }
     match context.out.format(OutputFormat::Table) {

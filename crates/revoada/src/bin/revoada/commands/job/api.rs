@@ -2,6 +2,7 @@
 
 use clap::Args;
 use revoada::client::nomad::{NomadReply, NomadRequest};
+use revoada::client::nomad_json::{items, number, text};
 use revoada_core::error::ErrorKind;
 use revoada_core::jobs::DEFAULT_NAMESPACE;
 use serde_json::Value;
@@ -99,26 +100,6 @@ pub async fn require(context: &CommandContext) -> Result<(), CliError> {
     }
     let message = "this cluster runs no jobs, because it does not serve the API nomad";
     Err(CliError::new(ErrorKind::Unsupported, message).hint(SWITCH_ON))
-}
-
-/// Returns a string; empty for anything else.
-pub fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-/// Returns a count; 0 for anything else.
-pub fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or_default()
-}
-
-/// Returns the items of a list; none for null.
-pub fn items(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
-/// Returns the fields of an object; none for null.
-pub fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    value.as_object().into_iter().flatten()
 }
 
 /// Returns the first digits of an id.

@@ -3,10 +3,11 @@
 //! A job is shown as the document that the backend `nomad-http` has for it, so `apply` accepts what `get` prints.
 
 use revoada::client::nomad::{NomadReply, NomadRequest};
+use revoada::client::nomad_json::{fields, items, number, text};
 use revoada_core::resource::{KindSelector, ResourceFormat};
 use serde_json::{Value, json};
 
-use super::api::{self, KIND, NamedJob, fields, if_found, items, number, text};
+use super::api::{self, KIND, NamedJob, if_found};
 use super::runners::WorkRunners;
 use crate::commands::kinds::fits;
 use crate::commands::target::NamespaceFilterArguments;

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use revoada::client::nomad::NomadRequest;
+use revoada::client::nomad_json::{items, text};
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::NodeState;
 use revoada_store::admin::QuorumState;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::api::{self, has_ended, instance, items, text};
+use super::api::{self, has_ended, instance};
 use super::runners::WorkRunners;
 use crate::connect::CommandContext;
 use crate::failure::CliError;

@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revoada::client::nomad::NomadRequest;
+use revoada::client::nomad_json::items;
 use revoada::node::config::{JobsConfig, NodeConfig};
 use revoada_core::error::ErrorKind;
 use revoada_store::access::users::OperatorTokenState;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::api::{self, items};
+use super::api;
 use super::runners::WorkRunners;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};

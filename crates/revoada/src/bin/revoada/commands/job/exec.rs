@@ -4,13 +4,13 @@ use std::io::{self, Write as _};
 
 use futures::{SinkExt as _, StreamExt as _};
 use revoada::client::nomad::{NomadRequest, frame_bytes, frame_field};
+use revoada::client::nomad_json::text;
 use revoada_core::error::ErrorKind;
 use serde_json::{Value, json};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
-use super::api::text;
 use super::tasks::ChosenTasks;
 use crate::commands::pods::{self, ExecArguments};
 use crate::connect::CommandContext;

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use revoada::client::nomad_json::text;
 use revoada_core::jobs::StringMap;
 use revoada_core::resource::{Resource, hcl_blocks};
 use revoada_jobspec::compose::{ComposeFolder, ComposeInput, compose_job_name, translate_compose};
 use revoada_jobspec::{InvalidJob, JobFileVariables, JobTarget, admit_job, parse_job_file};
 use serde_json::{Value, json};
 
-use super::api::{self, KIND, NamedJob, text};
+use super::api::{self, KIND, NamedJob};
 use crate::commands::files;
 use crate::failure::CliError;
 

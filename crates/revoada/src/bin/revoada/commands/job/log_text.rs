@@ -1,9 +1,9 @@
 //! Turns the frames of a task's log into lines.
 
 use revoada::client::nomad::frame_bytes;
+use revoada::client::nomad_json::{items, number, text};
 use serde_json::Value;
 
-use super::api::{items, number, text};
 use crate::output::printable;
 
 /// The longest line that is kept until its end; a longer one is broken.

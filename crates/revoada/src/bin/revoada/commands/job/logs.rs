@@ -12,11 +12,12 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use revoada::client::nomad::{NomadFrames, NomadReply, NomadRequest};
+use revoada::client::nomad_json::{items, number, text};
 use revoada_core::error::ErrorKind;
 use revoada_net::backoff::Backoff;
 use serde_json::{Value, json};
 
-use super::api::{self, items, number, text};
+use super::api;
 use super::log_text::{LogLines, TaskLogPosition, for_terminal};
 use super::tasks::ChosenTasks;
 use crate::commands::pods::LogsArguments;

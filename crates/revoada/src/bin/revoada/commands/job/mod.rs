@@ -20,6 +20,7 @@ pub mod work;
 
 use clap::{Args, Subcommand};
 use revoada::client::nomad::NomadRequest;
+use revoada::client::nomad_json::{items, number, text};
 use revoada_core::error::ErrorKind;
 use serde_json::{Value, json};
 
@@ -27,7 +28,7 @@ use super::target::NamespaceFilterArguments;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputFormat, counted, note, printable};
-use api::{NamedJob, items, number, text};
+use api::NamedJob;
 
 /// The remedy for a stopped job.
 const STARTS_AGAIN: &str = "`revoada apply -f FILE` starts it again";

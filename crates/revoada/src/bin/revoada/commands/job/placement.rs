@@ -1,31 +1,15 @@
 //! Explains why groups have no node, from the `FailedTGAllocs` of an evaluation or a plan.
 
+use revoada::client::nomad_json::{fields, number, placement_failures};
 use serde_json::Value;
 
-use super::api::{fields, number};
 use crate::output::{counted, printable};
-
-fn reasons(metrics: &Value) -> Vec<String> {
-    let nodes = |count: &Value| counted(number(count), "node", "nodes");
-    let mut reasons = Vec::new();
-    if number(&metrics["NodesEvaluated"]) == 0 {
-        reasons.push("no node of its pool and datacenters is ready and eligible".to_owned());
-    }
-    let filtered = fields(&metrics["ConstraintFiltered"]);
-    reasons
-        .extend(filtered.map(|(constraint, count)| format!("constraint \"{constraint}\" excludes {}", nodes(count))));
-    let exhausted = fields(&metrics["DimensionExhausted"]);
-    reasons.extend(
-        exhausted.map(|(dimension, count)| format!("dimension \"{dimension}\" is exhausted on {}", nodes(count))),
-    );
-    reasons
-}
 
 /// Returns the reasons of each group, for JSON.
 pub fn reasons_by_group(failed: &Value) -> Value {
     Value::Object(
         fields(failed)
-            .map(|(group, metrics)| (group.clone(), reasons(metrics).into()))
+            .map(|(group, metrics)| (group.clone(), placement_failures(metrics).into()))
             .collect(),
     )
 }
@@ -37,7 +21,7 @@ pub fn explain(failed: &Value) -> String {
         let count = counted(number(&metrics["CoalescedFailures"]) + 1, "allocation", "allocations");
         text.push_str(&format!("cannot place {count} of the group {group:?}:\n"));
         text.extend(
-            reasons(metrics)
+            placement_failures(metrics)
                 .iter()
                 .map(|reason| format!("  {}\n", printable(reason))),
         );

@@ -3,10 +3,11 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use revoada::client::nomad::NomadRequest;
+use revoada::client::nomad_json::{fields, items, number, text};
 use revoada_core::jobs::JobDocument;
 use serde_json::{Value, json};
 
-use super::api::{self, NamedJob, fields, if_found, items, number, short_id, text};
+use super::api::{self, NamedJob, if_found, short_id};
 use super::{documents, placement};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};

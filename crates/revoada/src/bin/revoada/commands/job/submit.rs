@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use revoada::client::message::AppliedResource;
 use revoada::client::nomad::NomadRequest;
+use revoada::client::nomad_json::{fields, items, number, text};
 use revoada_core::error::ErrorKind;
 use revoada_core::jobs::META_GROUP_NAMES;
 use revoada_jobspec::compose::secrets_path;
 use revoada_store::ApplyAction;
 use serde_json::{Value, json};
 
-use super::api::{self, KIND, NamedJob, fields, if_found, items, number, text};
+use super::api::{self, KIND, NamedJob, if_found};
 use super::input::PreparedJob;
 use super::placement;
 use crate::connect::CommandContext;

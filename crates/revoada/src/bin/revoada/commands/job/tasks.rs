@@ -1,10 +1,11 @@
 //! The tasks that `logs` and `exec` name, as in `job/web` or `deployment/web -c proxy`.
 
+use revoada::client::nomad_json::{fields, items, text};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::KindSelector;
 use serde_json::Value;
 
-use super::api::{self, NamedJob, items, text};
+use super::api::{self, NamedJob};
 use super::runners::WorkRunners;
 use crate::commands::kinds::{fits, pod_name};
 use crate::commands::pods::OfPod;
@@ -94,7 +95,7 @@ impl<'a> ChosenTasks<'a> {
     /// Returns the chosen tasks of an allocation, each with its state.
     pub fn tasks_in<'v>(&self, allocation: &'v Value) -> Vec<(&'v String, &'v Value)> {
         let group = text(&allocation["TaskGroup"]);
-        api::fields(&allocation["TaskStates"])
+        fields(&allocation["TaskStates"])
             .filter(|(task, _)| self.has(group, task))
             .collect()
     }
