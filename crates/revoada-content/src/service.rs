@@ -4,7 +4,6 @@
 //! leader restores lost copies and deletes records that nothing needs; each node then deletes its own bytes. Rejected: counts
 //! of references in the records, which work that is declared elsewhere could not keep right.
 
-mod alone;
 mod blobs;
 mod collector;
 mod files;
@@ -20,6 +19,7 @@ mod record;
 mod repair;
 mod routes;
 mod scrubber;
+mod single_node;
 mod sweeper;
 #[cfg(test)]
 mod tests;

@@ -8,8 +8,8 @@
 //! Several writers may share a folder. The names of a writer's files contain the cluster's identity and its own name.
 //! It looks at no other files, and so can neither count nor delete those of another writer.
 
-mod keep;
 mod name;
+mod periodic;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -23,9 +23,9 @@ use revoada_core::snapshot::SnapshotInspection;
 use revoada_net::durable_file::{DurableFile, sync_folder};
 use revoada_store::{StoreError, verify_snapshot};
 
-pub(crate) use keep::of;
-pub use keep::{BackupBackoff, BackupStatus, keep, next_due_ms};
 pub use name::BackupName;
+pub(crate) use periodic::of;
+pub use periodic::{BackupBackoff, BackupStatus, keep, next_due_ms};
 
 /// Size of the buffer for writing and verifying a backup.
 const BUFFER_BYTES: usize = 256 * 1024;

@@ -1,7 +1,7 @@
 //! Member lists that clients change, as in etcd: what a member publishes when it starts, and the end of a member that was
 //! removed. The leader decides about changes ([`revoada_node::roster`]).
 
-mod keep;
+mod member_task;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use revoada_attest::NodeId;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use keep::keep;
+pub(crate) use member_task::keep;
 
 use crate::introduction::{IntroductionServer, MemberIdentity, PeerPort};
 use crate::listen::EtcdListen;
