@@ -326,7 +326,7 @@ impl<P: BridgePeer> StoreBackend for Bridge<P> {
     async fn delete(&self, reference: &ResourceRef, if_revision: Option<u64>) -> Result<DeleteResult, StoreError> {
         if if_revision == Some(0) {
             return Err(StoreError::invalid(
-                "revision 0 means that the resource does not exist; give its present revision to delete it",
+                "revision 0 means that the resource does not exist; specify its current revision to delete it",
             ));
         }
         let address = reference.check();
@@ -375,7 +375,7 @@ impl<P: BridgePeer> StoreBackend for Bridge<P> {
         let snapshot = read_snapshot(source).await?;
         if !snapshot.contents.contains(&SnapshotContent::Resources) {
             return Err(StoreError::invalid(format_args!(
-                "the snapshot holds only {}, and {} keeps resources; nothing was changed",
+                "the snapshot contains only {}, but {} stores resources; nothing was changed",
                 describe_contents(&snapshot.contents),
                 self.peer.name()
             )));

@@ -47,7 +47,7 @@ pub enum AttachError {
         there: Vec<String>,
     },
     /// The Pod has several containers, and none was named.
-    #[error("{pod} has several containers; name one of {}", there.join(", "))]
+    #[error("{pod} has several containers; specify one of {}", there.join(", "))]
     Which {
         /// The Pod.
         pod: ResourceRef,
@@ -221,7 +221,7 @@ impl PodContainers {
             .output();
         let listed = timeout(CONTAINERS_CALL_MAX, listed).await;
         let listed = listed.map_err(|_| AttachError::Refused {
-            said: format!("{} ps did not answer in time", words[0]),
+            said: format!("{} ps timed out", words[0]),
         })?;
         let listed = listed.map_err(|source| AttachError::Engine {
             program: words[0].clone(),

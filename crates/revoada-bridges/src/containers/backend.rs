@@ -60,7 +60,7 @@ pub enum OpenSupervisedSystemdError {
         source: io::Error,
     },
     /// The stored resources do not fit into the mirror.
-    #[error("cannot load the resources that were applied before")]
+    #[error("cannot load the previously applied resources")]
     Shown(#[source] StoreError),
     /// systemd had to be reachable when the backend opened, and was not.
     #[error("systemd could not be reached within {} s: {why}", patience.as_secs_f32())]

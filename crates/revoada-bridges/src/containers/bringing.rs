@@ -117,7 +117,7 @@ async fn refuse_taken_containers(shared: &PodBackendState, names: &[String]) -> 
 
 fn described(owner: &str) -> String {
     if owner.is_empty() {
-        "somebody else".to_owned()
+        "another owner".to_owned()
     } else {
         format!("the backend in {owner}")
     }

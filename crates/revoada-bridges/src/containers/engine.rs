@@ -42,7 +42,7 @@ pub enum EngineError {
         said: String,
     },
     /// The command did not end in time.
-    #[error("{program} {verb} took longer than {} s", patience.as_secs())]
+    #[error("{program} {verb} timed out after {} s", patience.as_secs())]
     Slow {
         /// Path of the program.
         program: String,
@@ -289,7 +289,7 @@ pub(crate) fn last_words(said: &str) -> String {
         begins || line.trim().is_empty()
     };
     let last = said.lines().rev().find(|line| !is_beside(line));
-    let last = last.or_else(|| said.lines().last()).unwrap_or("it says nothing").trim();
+    let last = last.or_else(|| said.lines().last()).unwrap_or("no output").trim();
     let last = last.strip_prefix("docker: ").unwrap_or(last);
     let last = last.strip_prefix("Error response from daemon: ").unwrap_or(last);
     last.strip_prefix("Error: ").unwrap_or(last).to_owned()
@@ -399,6 +399,6 @@ mod tests {
         let newer =
             "docker: Error response from daemon: pull access denied\n\nRun 'docker run --help' for more information\n";
         assert_eq!(last_words(newer), "pull access denied");
-        assert_eq!(last_words(""), "it says nothing");
+        assert_eq!(last_words(""), "no output");
     }
 }

@@ -50,7 +50,7 @@ async fn hear(shared: &Arc<PodBackendState>, manager: &SystemdClient) -> String 
         Ok(pods) => *shared.remains.lock() = pods,
         Err(error) => tracing::warn!(
             error = ErrorChain(&error).to_string(),
-            "cannot list the containers of earlier processes"
+            "cannot list the containers created by earlier processes"
         ),
     }
     shared.manager.send_replace(Some(manager.clone()));

@@ -132,7 +132,7 @@ impl PodKeeper {
                     tracing::warn!(
                         pod = %self.pod,
                         error = trouble,
-                        "cannot bring the Pod to its desired state; trying again"
+                        "cannot reconcile the Pod; retrying"
                     );
                     self.sight = None;
                     self.tell_trouble(&trouble).await;
@@ -258,7 +258,7 @@ impl PodKeeper {
                 tracing::warn!(
                     pod = %self.pod,
                     %error,
-                    "cannot store that the Pod has completed; it will run again after a reboot"
+                    "cannot record that the Pod has completed; it will run again after a reboot"
                 );
             }
         }

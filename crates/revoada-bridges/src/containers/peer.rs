@@ -98,7 +98,8 @@ impl ContainersPeer {
                 _ => Err(StoreError::outcome_unknown("the backend was closed while the Pod was being stopped")),
             },
             () = lost => Err(StoreError::outcome_unknown(
-                "the connection to systemd was lost while the Pod was being stopped; revoada continues when it is back",
+                "the connection to systemd was lost while the Pod was being stopped; \
+                 revoada resumes after reconnecting",
             )),
         }
     }

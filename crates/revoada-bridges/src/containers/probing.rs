@@ -202,7 +202,7 @@ pub(crate) async fn ask_and_end(prober: ContainerProber, id: String, policy: Res
         tracing::warn!(
             container = unit.name,
             error = ErrorChain(&error).to_string(),
-            "cannot stop the container; trying again"
+            "cannot stop the container; retrying"
         );
         backoff.wait().await;
     }

@@ -99,7 +99,7 @@ impl ObservedContainer<'_> {
             Some(found) if found.state == ContainerPhase::Ended && !self.systemd.is_starting() => {
                 let end = ContainerTermination::of(found);
                 if self.systemd.will_start_again() {
-                    let message = format!("exited with {}, and will be restarted after a pause", end.code);
+                    let message = format!("exited with {}, and will be restarted after a back-off delay", end.code);
                     waiting("CrashLoopBackOff", message)
                 } else {
                     ContainerState::Ended(end)

@@ -69,7 +69,7 @@ impl EtcdConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenEtcdError {
     /// The configuration has no endpoint.
-    #[error("there is no endpoint: name the URL of each member")]
+    #[error("no endpoint is configured: specify the URL of each member")]
     NoEndpoint,
     /// An endpoint is not a valid URL.
     #[error("cannot use the endpoint {endpoint}")]
@@ -84,7 +84,7 @@ pub enum OpenEtcdError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// One of two options that belong together is missing.
-    #[error("{given} also needs {missing}")]
+    #[error("{given} also requires {missing}")]
     Half {
         /// The option that is set.
         given: &'static str,
@@ -174,7 +174,10 @@ impl EtcdBackend {
                 let why = backend.mirror().served().err();
                 return Err(OpenEtcdError::NotRead {
                     patience,
-                    why: why.map_or_else(|| "it was just read".to_owned(), |why| why.to_string()),
+                    why: why.map_or_else(
+                        || "the first read completed just after the timeout".to_owned(),
+                        |why| why.to_string(),
+                    ),
                 });
             }
             Ok(backend)
@@ -231,8 +234,8 @@ async fn login(config: &EtcdConfig) -> Result<Option<EtcdLogin>, OpenEtcdError> 
     let (name, password_file) = match (&config.user, &config.password_file) {
         (Some(name), Some(file)) => (name.clone(), file.clone()),
         (None, None) => return Ok(None),
-        (Some(_), None) => return Err(half("a user", "a file with the password")),
-        (None, Some(_)) => return Err(half("a password", "the name of its user")),
+        (Some(_), None) => return Err(half("a user", "a password file")),
+        (None, Some(_)) => return Err(half("a password", "a user name")),
     };
     let read = tokio::fs::read_to_string(&password_file).await;
     read.map_err(|source| OpenEtcdError::Password {
@@ -373,7 +376,7 @@ mod tests {
         let at = |endpoint: &str| EtcdConfig::at([endpoint]);
         let config = at("http://127.0.0.1:1");
         for (config, refusal) in [
-            (EtcdConfig::at([""; 0]), "there is no endpoint"),
+            (EtcdConfig::at([""; 0]), "no endpoint is configured"),
             (at("ftp://a:1"), "cannot use the endpoint ftp://a:1"),
             (at("http://a"), "cannot use the endpoint http://a"),
             (at("http://root:secret@a:1"), "an endpoint must not contain a user"),
@@ -389,14 +392,14 @@ mod tests {
                     cert: missing.clone(),
                     ..config.clone()
                 },
-                "a certificate also needs its key",
+                "a certificate also requires its key",
             ),
             (
                 EtcdConfig {
                     user: Some("a".to_owned()),
                     ..config.clone()
                 },
-                "a user also needs a file with the password",
+                "a user also requires a password file",
             ),
             (
                 EtcdConfig {
@@ -424,6 +427,6 @@ mod tests {
             ..config
         };
         let error = EtcdBackend::open(hurried).await.err().unwrap().to_string();
-        assert!(error.contains("no etcd answers at 127.0.0.1:1: "), "{error}");
+        assert!(error.contains("cannot connect to etcd at 127.0.0.1:1: "), "{error}");
     }
 }

@@ -193,7 +193,9 @@ impl EtcdClient {
             password: password.to_owned(),
         };
         let token = self.auth.authenticate(request).await?.into_inner().token;
-        let mut token: HeaderValue = token.parse().map_err(|_| Status::internal("the token is no header"))?;
+        let mut token: HeaderValue = token
+            .parse()
+            .map_err(|_| Status::internal("the token is not a valid header value"))?;
         token.set_sensitive(true);
         Ok(token)
     }

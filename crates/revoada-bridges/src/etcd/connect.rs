@@ -31,7 +31,7 @@ const HTTP2: Http2Settings = Http2Settings {
 #[derive(Debug, thiserror::Error)]
 pub enum EtcdConnectError {
     /// The address is not valid.
-    #[error("{given} is not the address of an etcd: write HOST:PORT")]
+    #[error("{given} is not a valid etcd address: use HOST:PORT")]
     Address {
         /// Address that was given.
         given: String,
@@ -40,7 +40,7 @@ pub enum EtcdConnectError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// No etcd answers at the address.
-    #[error("no etcd answers at {address}")]
+    #[error("cannot connect to etcd at {address}")]
     Unreachable {
         /// The address.
         address: String,

@@ -83,7 +83,7 @@ pub enum CopyError {
     #[error("this cluster returned an error")]
     Destination(#[source] EtcdCallError),
     /// Another copy from the same source has started.
-    #[error("another migration from the same etcd has started since, and continues")]
+    #[error("a newer migration from the same etcd has taken over")]
     TakenOver,
     /// Another client keeps writing the same keys.
     #[error(
@@ -95,7 +95,7 @@ pub enum CopyError {
         key: Bytes,
     },
     /// The key of the record has another value.
-    #[error("{key} exists, but is not the record of a migration: delete it to start again")]
+    #[error("{key} exists, but is not a migration record: delete it to start again")]
     Record {
         /// Key of the record.
         key: String,

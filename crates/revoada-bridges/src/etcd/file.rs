@@ -41,10 +41,10 @@ pub enum FileError {
         source: io::Error,
     },
     /// The file has no digest at its end: it is truncated, or a copy of a database.
-    #[error("the snapshot has no digest at its end: it is truncated, or a copy of member/snap/db")]
+    #[error("the snapshot does not end with a digest: it is truncated, or a copy of member/snap/db")]
     NoDigest,
     /// The digest does not match.
-    #[error("the snapshot is damaged: its digest is {actual}, and {expected} was written")]
+    #[error("the snapshot is damaged: its digest is {actual}, expected {expected}")]
     Damaged {
         /// Digest at the end of the file.
         expected: String,
@@ -52,10 +52,10 @@ pub enum FileError {
         actual: String,
     },
     /// It is a bbolt database, but not etcd's.
-    #[error("the database has no bucket of keys: it is not etcd's")]
+    #[error("the database has no key bucket: it is not an etcd database")]
     NotEtcd,
     /// The database has a record that etcd does not write.
-    #[error("the database holds a record that etcd does not write, at byte {at}: {what}")]
+    #[error("the database contains an invalid etcd record at byte {at}: {what}")]
     Record {
         /// Description of the problem.
         what: String,
@@ -296,10 +296,10 @@ fn newest(bolt: &BoltDatabase) -> Result<(BTreeMap<Bytes, ValuePosition>, u64, R
     let mut last = (1, None);
     bolt.for_each::<FileError>(&bucket, &mut |pair: BoltPair| {
         let record = |what: String| FileError::Record { what, at: pair.at };
-        let written = RevisionKey::parse(pair.key).ok_or_else(|| record("its key is no revision".to_owned()))?;
+        let written = RevisionKey::parse(pair.key).ok_or_else(|| record("its key is not a revision".to_owned()))?;
         let revision = written.main;
         if last.1.is_some_and(|last| last >= (revision, written.sub)) {
-            return Err(record(format!("revision {revision} comes twice, or too late")));
+            return Err(record(format!("revision {revision} is duplicated or out of order")));
         }
         last = (revision, Some((revision, written.sub)));
         // An empty record, which etcdutl writes to skip revisions (`snapshot restore --bump-revision`).
@@ -308,7 +308,7 @@ fn newest(bolt: &BoltDatabase) -> Result<(BTreeMap<Bytes, ValuePosition>, u64, R
         }
         let kv = decoded(pair.value, pair.at)?;
         if kv.key.is_empty() {
-            return Err(record("it is of no key".to_owned()));
+            return Err(record("it has an empty key".to_owned()));
         }
         if written.deletes {
             keys.remove(&kv.key);
@@ -319,7 +319,9 @@ fn newest(bolt: &BoltDatabase) -> Result<(BTreeMap<Bytes, ValuePosition>, u64, R
             && kv.create_revision <= kv.mod_revision
             && kv.version > 0;
         if !fits {
-            return Err(record(format!("its numbers are not those of revision {revision}")));
+            return Err(record(format!(
+                "its revision and version fields are inconsistent with revision {revision}"
+            )));
         }
         let bytes = u32::try_from(pair.value.len()).map_err(|_| record("it is too large".to_owned()))?;
         // Copied, because the key shares its buffer with the value's whole page.

@@ -87,7 +87,7 @@ enum EtcdFollowError {
     #[error("the watch ended: {0}")]
     Ended(String),
     /// The member was silent.
-    #[error("no answer came for {} s", ETCD_SILENCE_MAX.as_secs())]
+    #[error("timed out after {} s", ETCD_SILENCE_MAX.as_secs())]
     Silent,
     /// The mirror refused a change.
     #[error("cannot update the mirror: {0}")]
@@ -139,7 +139,7 @@ impl EtcdFollower {
             if again {
                 self.followed.mirror.lost(broken.clone());
             }
-            tracing::debug!(why = %broken, "cannot follow etcd; trying again");
+            tracing::debug!(why = %broken, "cannot watch etcd; retrying");
             why = Some(broken);
             if again {
                 backoff.wait().await;

@@ -83,7 +83,7 @@ pub(super) fn resource(kv: &KeyValue, reference: &ResourceRef) -> Result<Resourc
         .and_then(|resource| resource.with_default_namespace(&reference.namespace));
     match resource {
         Ok(resource) if resource.reference == *reference => Ok(resource),
-        Ok(resource) => Err(format!("it is the document of {}", resource.reference)),
+        Ok(resource) => Err(format!("it contains the document of {}", resource.reference)),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -136,7 +136,7 @@ mod tests {
         );
         assert_eq!(
             put("/revoada//ConfigMap/web/b", document).unwrap_err(),
-            "it is the document of ConfigMap web/a"
+            "it contains the document of ConfigMap web/a"
         );
         assert!(put("/revoada//ConfigMap/web/a", "").is_err());
     }

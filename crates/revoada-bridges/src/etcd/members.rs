@@ -194,7 +194,7 @@ impl EtcdMemberPool {
             // As in etcd's own clients: without authentication the user is ignored.
             Ok(Err(error)) if error.to_string().ends_with("authentication is not enabled") => Ok(client),
             Ok(Err(error)) => Err(login_failed(error.to_string())),
-            Err(_) => Err(login_failed("no answer came".to_owned())),
+            Err(_) => Err(login_failed("the request timed out".to_owned())),
         }
     }
 }

@@ -63,15 +63,11 @@ impl EtcdPeer {
     /// Runs a transaction on a member that has a leader. `what` names the resource in messages.
     async fn transact(&self, txn: pb::TxnRequest, what: &WriteSubject) -> Result<pb::TxnResponse, StoreError> {
         let members = &self.followed.members;
-        let mut refused =
-            StoreError::unavailable(format_args!("{what} was not written: no member of etcd has a leader"));
+        let mut refused = StoreError::unavailable(format_args!("{what} was not written: no etcd member has a leader"));
         // Each member once, and once more with a new token.
         for _ in 0..=members.count() {
             let mut member = members.member().await.map_err(|error| {
-                StoreError::unavailable_because(
-                    format_args!("{what} was not sent: no member of etcd can be reached"),
-                    error,
-                )
+                StoreError::unavailable_because(format_args!("{what} was not sent: no etcd member is reachable"), error)
             })?;
             let status = match timeout(ETCD_WRITE_MAX, member.client.transact(txn.clone())).await {
                 Ok(Ok(answer)) => return Ok(answer),
@@ -79,7 +75,7 @@ impl EtcdPeer {
                 Err(_) => {
                     members.leave(&member).await;
                     return Err(StoreError::outcome_unknown(format_args!(
-                        "{what} was sent to etcd, and no answer came for {} s",
+                        "{what} was sent to etcd, but the request timed out after {} s",
                         ETCD_WRITE_MAX.as_secs()
                     )));
                 }
@@ -105,7 +101,7 @@ impl EtcdPeer {
         match timeout(ETCD_WATCH_DELAY_MAX, there).await {
             Ok(Ok(heard)) if heard.history == history => Ok(revision + heard.above),
             Ok(_) => Err(StoreError::outcome_unknown(format_args!(
-                "{what} was written at etcd's revision {revision}, and etcd was restored since"
+                "{what} was written at etcd's revision {revision}, but etcd has since been restored"
             ))),
             Err(_) => Err(StoreError::outcome_unknown(format_args!(
                 "{what} was written at etcd's revision {revision}, but the watch did not report it within {} s",
@@ -305,13 +301,13 @@ impl BridgePeer for EtcdPeer {
     /// Writes the offset of the revisions, which makes all nodes that follow this etcd read everything again.
     async fn restored(&self, mirror: &MirrorKeyspace, above: u64) -> Result<u64, StoreError> {
         let key = self.followed.layout.above();
-        let what = "the end of the restore";
+        let what = "the revision offset of the restore";
         let heard = *self.followed.heard.borrow();
         // The key is written at a higher revision than the last one received.
         let least = heard.above.max(above.saturating_sub(heard.revision));
         if least + heard.revision >= RESTORE_REVISION_MAX {
             return Err(StoreError::invalid(format_args!(
-                "the revision {above} of the snapshot is too high: it leaves none for later changes"
+                "the revision {above} of the snapshot is too high: no revisions are left for later changes"
             )));
         }
         let put = pb::PutRequest {
@@ -335,7 +331,7 @@ impl BridgePeer for EtcdPeer {
             name: "etcd-member".to_owned(),
             ok: member.is_some(),
             detail: member.map_or_else(
-                || "none is connected".to_owned(),
+                || "no member is connected".to_owned(),
                 |member| format!("{member} is connected"),
             ),
         }];
@@ -344,8 +340,8 @@ impl BridgePeer for EtcdPeer {
                 name: "etcd-keys".to_owned(),
                 ok: false,
                 detail: format!(
-                    "keys below the prefix that hold no resource are not shown, {} in all: correct or delete them with \
-                     etcdctl; the first is {}: {why}",
+                    "keys under the prefix that do not contain a resource are not shown, {} in total: \
+                     correct or delete them with etcdctl; the first is {}: {why}",
                     unreadable.len(),
                     key.escape_ascii()
                 ),

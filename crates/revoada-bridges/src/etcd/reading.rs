@@ -66,7 +66,7 @@ impl EtcdContents {
 }
 
 pub(super) fn note_unreadable(unreadable: &mut BTreeMap<Bytes, String>, key: &Bytes, why: String) {
-    tracing::warn!(key = %key.escape_ascii(), %why, "a key of an etcd holds no resource");
+    tracing::warn!(key = %key.escape_ascii(), %why, "an etcd key does not contain a valid resource");
     if unreadable.len() < ETCD_UNREADABLE_KEYS_MAX {
         unreadable.insert(key.clone(), why);
     }

@@ -24,7 +24,7 @@ pub(super) fn is_not_begun(status: &Status) -> bool {
 /// Returns the store's condition for a failed write. Only errors from etcd itself are certain; a broken connection
 /// leaves the outcome unknown.
 pub(super) fn refusal(what: &WriteSubject, status: Status) -> StoreError {
-    let said = format!("etcd refuses {what}: {}", status.message());
+    let said = format!("etcd rejected {what}: {}", status.message());
     let certain = status.message().starts_with("etcdserver: ");
     match status.code() {
         Code::Unauthenticated if certain => Unauthenticated {

@@ -199,7 +199,7 @@ fn located(config: &KubeConfig) -> Result<Config, OpenKubeError> {
     let Some(mut kubeconfig) = kubeconfig else {
         return match endpoint {
             _ if config.context.is_some() => Err(OpenKubeError::Kubeconfig(
-                "there is none, and a context needs one".to_owned(),
+                "a context is set, but there is no kubeconfig".to_owned(),
             )),
             Some(endpoint) => Ok(Config::new(endpoint)),
             // A process in a pod has the files of its service account instead.
@@ -213,7 +213,7 @@ fn located(config: &KubeConfig) -> Result<Config, OpenKubeError> {
     let mut made = Config::try_from(kubeconfig).map_err(|error| OpenKubeError::Kubeconfig(unread(&error)))?;
     if let Some(proxy) = proxy {
         return Err(OpenKubeError::Kubeconfig(format!(
-            "it reaches the server through {}, and a proxy is not supported",
+            "it uses the proxy {}, and proxies are not supported",
             without_credentials(&proxy)
         )));
     }
@@ -276,7 +276,7 @@ fn address(endpoint: &str) -> Result<hyper::Uri, OpenKubeError> {
     let uri: hyper::Uri = endpoint.parse().map_err(|_| unusable("it is not a URL"))?;
     match (uri.scheme_str(), uri.authority()) {
         (_, Some(authority)) if authority.as_str().contains('@') => {
-            Err(unusable("it has credentials in it: put them into a file"))
+            Err(unusable("it contains credentials: put them in a file"))
         }
         (Some("https" | "http"), Some(_)) => Ok(uri),
         _ => Err(unusable("it must begin with https:// and a host")),
@@ -321,7 +321,7 @@ pub(super) fn unspoken_credentials(error: &AuthError) -> String {
         AuthError::AuthExecRun { cmd, out } => format!("the plugin {cmd} failed with {}", out.status),
         AuthError::AuthExecStart(error) => format!("the plugin cannot be started: {error}"),
         AuthError::ReadTokenFile(error, path) => format!("{} cannot be read: {error}", path.display()),
-        AuthError::MissingCommand => "the kubeconfig names no command for its plugin".to_owned(),
+        AuthError::MissingCommand => "the kubeconfig specifies no command for its plugin".to_owned(),
         AuthError::ExecPluginFailed => "the plugin returned no status".to_owned(),
         _ => "the credentials of the kubeconfig or its plugin are not valid".to_owned(),
     }
@@ -351,7 +351,7 @@ impl TokenFile {
         let invalid = |why| io::Error::new(io::ErrorKind::InvalidData, why);
         let token = token.trim();
         if token.is_empty() {
-            return Err(invalid("there is no token in it"));
+            return Err(invalid("it contains no token"));
         }
         let header = HeaderValue::try_from(format!("Bearer {token}"));
         let mut header = header.map_err(|_| invalid("it is not a valid token"))?;
@@ -492,7 +492,7 @@ mod tests {
             .replace("https://127.0.0.1:1", "https://me:hunter2@127.0.0.1:1");
         for (config, refusal) in [
             (at("127.0.0.1:6443"), "begin with https://"),
-            (at("https://admin:hunter2@a:1"), "credentials in it"),
+            (at("https://admin:hunter2@a:1"), "it contains credentials"),
             (
                 KubeConfig {
                     ca: file("ca", "hunter2"),
@@ -521,9 +521,9 @@ mod tests {
             ),
             (
                 of(file("proxy", proxy)),
-                "through proxy:3128, and a proxy is not supported",
+                "the proxy proxy:3128, and proxies are not supported",
             ),
-            (of(file("credentials", &credentials)), "credentials in it"),
+            (of(file("credentials", &credentials)), "it contains credentials"),
             (of(file("plugin", plugin)), "the plugin sh failed with exit status: 3"),
         ] {
             let client = access(&config).and_then(|access| access.client().map_err(|error| refused(&error)));

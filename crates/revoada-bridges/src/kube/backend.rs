@@ -126,7 +126,7 @@ pub enum OpenKubeError {
     #[error("cannot use the kubeconfig: {0}")]
     Kubeconfig(String),
     /// Neither an endpoint nor a kubeconfig was found.
-    #[error("no API server is configured: name an endpoint or a kubeconfig")]
+    #[error("no API server is configured: specify an endpoint or a kubeconfig")]
     Nowhere,
     /// The file with the CA of the server cannot be used.
     #[error(transparent)]
@@ -144,10 +144,10 @@ pub enum OpenKubeError {
     #[error("cannot use the credentials for the API server: {0}")]
     Credentials(String),
     /// The minimum version is not a version of Kubernetes.
-    #[error("`{0}` is not a version of Kubernetes, such as 1.34")]
+    #[error("`{0}` is not a Kubernetes version, such as 1.34")]
     Version(String),
     /// The server is older than the minimum version.
-    #[error("the API server has version {found}, but at least {needed} is needed")]
+    #[error("the API server has version {found}, but at least {needed} is required")]
     TooOld {
         /// Version of the server.
         found: String,
@@ -217,10 +217,10 @@ impl KubeApiServerBackend {
                 let ready = timeout(patience, mirroring.ready()).await;
                 ready.map_err(|_| OpenKubeError::NotRead {
                     patience,
-                    why: mirror
-                        .served()
-                        .err()
-                        .map_or_else(|| "it was just read".to_owned(), |why| why.to_string()),
+                    why: mirror.served().err().map_or_else(
+                        || "the first read completed just after the timeout".to_owned(),
+                        |why| why.to_string(),
+                    ),
                 })?;
             }
             Ok(Self::new(KubePeer::new(mirroring, config.deletion, ended), mirror))
@@ -240,7 +240,7 @@ async fn speaker(config: &KubeConfig, access: &KubeAccess) -> Result<Authenticat
         Ok(Ok(Err(error))) if config.patient && is_plugins(&error) => Err(unspoken(&error)),
         Ok(Ok(Err(error))) => return Err(refused(&error)),
         Ok(Err(error)) => return Err(OpenKubeError::Credentials(error.to_string())),
-        Err(_) if config.patient => Err("the plugin has not answered yet".to_owned()),
+        Err(_) if config.patient => Err("the plugin has not responded yet".to_owned()),
         Err(_) => {
             let why = "its plugin returned no credentials".to_owned();
             return Err(OpenKubeError::NotRead { patience, why });
@@ -292,14 +292,14 @@ mod tests {
             ..config
         };
         let error = KubeApiServerBackend::open(odd).await.err().unwrap().to_string();
-        assert!(error.contains("`v1beta1` is not a version"), "{error}");
+        assert!(error.contains("`v1beta1` is not a Kubernetes version"), "{error}");
     }
 
     #[tokio::test]
     async fn a_plugin_that_fails_or_hangs_does_not_keep_a_patient_backend_from_beginning() {
         let folder = tempfile::tempdir().unwrap();
         let hangs = format!("while [ -e {} ]; do sleep 0.05; done", folder.path().display());
-        for (does, said) in [("exit 3", "exit status: 3"), (&hangs, "not answered yet")] {
+        for (does, said) in [("exit 3", "exit status: 3"), (&hangs, "not responded yet")] {
             let kubeconfig = folder.path().join("kubeconfig");
             let text = format!(
                 "apiVersion: v1\nkind: Config\ncurrent-context: a\n\

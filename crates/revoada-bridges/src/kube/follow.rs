@@ -201,7 +201,7 @@ impl KindFollower {
                 Err(KubeFollowError::Call(error)) if error.is(KubeRefusalReason::Expired) => {
                     tracing::debug!(
                         kind = self.followed.name,
-                        "the version of a watch has expired; listing all objects again"
+                        "the resource version of a watch has expired; listing all objects again"
                     );
                     self.at = 0;
                 }
@@ -305,7 +305,7 @@ impl KindFollower {
             } = page.metadata;
             let version: u64 = version
                 .parse()
-                .map_err(|_| KubeFollowError::Answer(format!("{version:?} is no version")))?;
+                .map_err(|_| KubeFollowError::Answer(format!("{version:?} is not a valid resource version")))?;
             next = r#continue;
 
             self.mirroring.begin_below(version);
@@ -472,7 +472,7 @@ impl KindFollower {
                 return Err(KubeCallError::Refused(refusal).into());
             }
         };
-        let version = version.ok_or_else(|| KubeFollowError::Answer("an event without a version".to_owned()))?;
+        let version = version.ok_or_else(|| KubeFollowError::Answer("an event has no resource version".to_owned()))?;
         // A bookmark changes nothing in the mirror, whose revisions belong to changes of objects.
         if let Some(sighting) = sighting {
             self.see(self.mirroring.revisions.of(version), &[sighting])?;
@@ -494,7 +494,7 @@ impl LineSplitter {
     fn more(&mut self, piece: &[u8]) -> Result<(), KubeFollowError> {
         if self.kept.len() + piece.len() > KUBE_EVENT_BYTES_MAX {
             return Err(KubeFollowError::Answer(format!(
-                "an event has more than {KUBE_EVENT_BYTES_MAX} bytes"
+                "an event exceeds {KUBE_EVENT_BYTES_MAX} bytes"
             )));
         }
         self.kept.extend_from_slice(piece);

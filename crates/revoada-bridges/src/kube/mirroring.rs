@@ -206,7 +206,7 @@ impl KubeMirror {
         let answer = self.server.probe(&call).await?;
         let told = serde_json::from_slice(&answer.body).ok();
         let newest = told.and_then(|list| version_of(&list));
-        newest.ok_or_else(|| KubeCallError::NoAnswer("a list came without a version".to_owned()))
+        newest.ok_or_else(|| KubeCallError::NoAnswer("a list response has no resource version".to_owned()))
     }
 
     /// Records a version that the server has reported.
@@ -580,7 +580,7 @@ impl KubeMirror {
                 .raise(&self.server, newest, wanted)
                 .await
                 .map_err(|error| error.to_string()),
-            None => Err("the server's newest version cannot be seen".to_owned()),
+            None => Err("cannot determine the server's latest resource version".to_owned()),
         };
         if let Err(why) = raised {
             tracing::warn!(

@@ -54,7 +54,7 @@ impl KubePeer {
     /// Returns the kind of a resource, which the bridge already follows.
     fn followed(&self, reference: &ResourceRef) -> Result<Arc<FollowedKind>, StoreError> {
         let followed = self.mirroring.followed(&reference.group, &reference.kind);
-        followed.ok_or_else(|| StoreError::unavailable(format_args!("{} is not watched any more", reference.kind)))
+        followed.ok_or_else(|| StoreError::unavailable(format_args!("{} is no longer watched", reference.kind)))
     }
 
     /// Returns a kind with the versions that the server has now: it is asked again if a document uses an unknown one.
@@ -383,7 +383,7 @@ impl BridgePeer for KubePeer {
         match timeout(patience, gone).await {
             Ok(revision) => Ok(revision),
             Err(_) if last.deletion_timestamp.is_some() => Err(StoreError::outcome_unknown(format_args!(
-                "{reference} is marked for deletion, and still waits for: {}",
+                "{reference} is marked for deletion, and is still waiting for: {}",
                 match last.finalizers.is_empty() {
                     true if reference.kind == "Namespace" => "the resources in it".to_owned(),
                     true => "the node that it runs on".to_owned(),
@@ -426,7 +426,7 @@ impl BridgePeer for KubePeer {
             checks.push(HealthCheck {
                 name: "rights".to_owned(),
                 ok: true,
-                detail: format!("this account may not list these kinds, so snapshots lack them: {denied}"),
+                detail: format!("this account is not allowed to list these kinds, so snapshots omit them: {denied}"),
             });
         }
         let trouble = mirroring.in_trouble().await;

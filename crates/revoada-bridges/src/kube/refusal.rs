@@ -23,7 +23,7 @@ pub(super) enum KubeCallError {
     #[error("there are no credentials for the API server: {0}")]
     NoCredentials(String),
     /// The call was sent, and no complete response arrived.
-    #[error("the API server did not answer: {0}")]
+    #[error("the API server did not respond: {0}")]
     NoAnswer(String),
     /// The server returned an error.
     #[error("{0}")]
@@ -44,7 +44,7 @@ pub(super) struct KubeRefusal {
 
 impl fmt::Display for KubeRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the API server says: {}", self.message)
+        write!(f, "the API server returned: {}", self.message)
     }
 }
 
@@ -164,7 +164,7 @@ impl KubeCallError {
         match self {
             Self::NotSent(_) => StoreError::unavailable(format_args!("{what} was not written: {self}")),
             Self::NoCredentials(_) => unauthenticated(format_args!("{what} was not written: {self}")),
-            Self::NoAnswer(_) => StoreError::outcome_unknown(format_args!("{what} was sent, and {self}")),
+            Self::NoAnswer(_) => StoreError::outcome_unknown(format_args!("{what} was sent, but {self}")),
             Self::Refused(refusal) => match refusal.why {
                 KubeRefusalReason::Unauthenticated => {
                     unauthenticated(format_args!("{what} was not written: {refusal}"))
@@ -183,7 +183,7 @@ impl KubeCallError {
                     StoreError::unavailable(format_args!("{what} was not written: {refusal}"))
                 }
                 KubeRefusalReason::Unfinished => {
-                    StoreError::outcome_unknown(format_args!("{what} was sent, and {refusal}"))
+                    StoreError::outcome_unknown(format_args!("{what} was sent, but {refusal}"))
                 }
             },
         }

@@ -96,12 +96,12 @@ impl KubeServer {
                 Some(places) => timeout_at(deadline, places.acquire()).await.map(Some),
                 None => Ok(None),
             };
-            let place = place.map_err(|_| KubeCallError::NotSent("too many calls wait for an answer".to_owned()))?;
+            let place = place.map_err(|_| KubeCallError::NotSent("too many requests are in flight".to_owned()))?;
             self.pace.wait().await;
             let since = Instant::now();
             let answer = timeout_at(deadline, self.once(call))
                 .await
-                .map_err(|_| KubeCallError::NoAnswer(format!("nothing came within {} s", patience.as_secs_f32())))?;
+                .map_err(|_| KubeCallError::NoAnswer(format!("timed out after {} s", patience.as_secs_f32())))?;
             // Other calls can use the permit during the pause.
             drop(place);
             match &answer {
@@ -133,7 +133,7 @@ impl KubeServer {
                 opened => opened,
             }
         });
-        let silent = |_| Err(KubeCallError::NoAnswer("a watch was not opened in time".to_owned()));
+        let silent = |_| Err(KubeCallError::NoAnswer("timed out opening a watch".to_owned()));
         opened.await.unwrap_or_else(silent)
     }
 

@@ -36,7 +36,7 @@ pub(super) enum NomadApiError {
     #[error(transparent)]
     Http(#[from] HttpError),
     /// The agent returned an error.
-    #[error("Nomad refused the call ({status}): {text}")]
+    #[error("Nomad rejected the request ({status}): {text}")]
     Refused {
         /// Status code.
         status: StatusCode,
@@ -44,7 +44,7 @@ pub(super) enum NomadApiError {
         text: String,
     },
     /// The response cannot be parsed.
-    #[error("cannot parse the response of Nomad")]
+    #[error("cannot parse the response from Nomad")]
     Answer(#[from] serde_json::Error),
 }
 
@@ -75,9 +75,11 @@ impl NomadApiError {
         match self.certain(what) {
             Ok(certain) => certain,
             Err(Self::Refused { status, text }) if is_lasting(status, &text) => {
-                StoreError::invalid(format_args!("{what} is refused by Nomad: {text}"))
+                StoreError::invalid(format_args!("{what} was rejected by Nomad: {text}"))
             }
-            Err(other) => StoreError::unavailable_because(format_args!("{what} cannot be done now"), other),
+            Err(other) => {
+                StoreError::unavailable_because(format_args!("the request for {what} failed temporarily"), other)
+            }
         }
     }
 
@@ -89,12 +91,12 @@ impl NomadApiError {
             Err(Self::Refused { status, text })
                 if status == StatusCode::BAD_REQUEST || text.contains(CANNOT_UPDATE) =>
             {
-                StoreError::invalid(format_args!("{what} is refused by Nomad: {text}"))
+                StoreError::invalid(format_args!("{what} was rejected by Nomad: {text}"))
             }
             Err(Self::Refused { status, text })
                 if status == StatusCode::TOO_MANY_REQUESTS || text.contains("No cluster leader") =>
             {
-                StoreError::unavailable(format_args!("{what} cannot be done now: {text}"))
+                StoreError::unavailable(format_args!("the request for {what} failed temporarily: {text}"))
             }
             Err(other) => StoreError::outcome_unknown_because(format_args!("{what} was sent to Nomad"), other),
         }
@@ -111,7 +113,7 @@ impl NomadApiError {
                 status: StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED,
                 text,
             } => {
-                let said = format!("{what} is refused by Nomad: {text}");
+                let said = format!("{what} was rejected by Nomad: {text}");
                 // An unknown token is a different condition from one without the permission.
                 Ok(match text.contains("token") {
                     true => Unauthenticated {
@@ -353,7 +355,7 @@ impl NomadClient {
         }
         Err(NomadApiError::Refused {
             status: response.status(),
-            text: "there is no stream of events".to_owned(),
+            text: "the event stream is not available".to_owned(),
         })
     }
 
@@ -389,7 +391,7 @@ impl NomadClient {
             return Ok(answer);
         }
         if let Err(error) = self.http.renew_token().await {
-            tracing::debug!(%error, "cannot read the token for Nomad again");
+            tracing::debug!(%error, "cannot reload the Nomad token");
         }
         let token = self.http.token();
         if token == call.token {

@@ -59,7 +59,7 @@ impl NomadConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenNomadError {
     /// The address is not a valid URL.
-    #[error("{address} is not the URL of a Nomad agent: write http://HOST:PORT, and put a token into a file")]
+    #[error("{address} is not the URL of a Nomad agent: use http://HOST:PORT, and put any token in a file")]
     Address {
         /// Address in the configuration, without credentials.
         address: String,
@@ -165,7 +165,10 @@ impl NomadHttpBackend {
         let why = self.mirror().served().err();
         Err(OpenNomadError::NotRead {
             patience,
-            why: why.map_or_else(|| "it was just read".to_owned(), |why| why.to_string()),
+            why: why.map_or_else(
+                || "the first read completed just after the timeout".to_owned(),
+                |why| why.to_string(),
+            ),
         })
     }
 }
@@ -210,6 +213,9 @@ mod tests {
             ..config
         };
         let error = NomadHttpBackend::open(hurried).await.err().unwrap().to_string();
-        assert!(error.contains("no agent answers at http://127.0.0.1:1: "), "{error}");
+        assert!(
+            error.contains("cannot connect to the agent at http://127.0.0.1:1: "),
+            "{error}"
+        );
     }
 }

@@ -332,7 +332,7 @@ impl FollowedNomad {
         match job::resource(reference, job, spec) {
             Ok(resource) => Ok((index, Some(ReadJob { resource, numbers }))),
             Err(why) => {
-                tracing::warn!(job = %reference, %why, "cannot mirror a job of Nomad");
+                tracing::warn!(job = %reference, %why, "cannot mirror a Nomad job");
                 // The next list has it at this index.
                 Ok((numbers.modified, None))
             }

@@ -29,7 +29,7 @@ use crate::limits::{HTTP_CONNECTIONS_MAX, NOMAD_BODY_BYTES_MAX, NOMAD_CALL_MAX, 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HttpError {
     /// Nothing was sent.
-    #[error("no agent answers at {address}: {why}")]
+    #[error("cannot connect to the agent at {address}: {why}")]
     NotSent {
         /// Address of the agent.
         address: String,
@@ -37,7 +37,7 @@ pub(super) enum HttpError {
         why: String,
     },
     /// The request was sent, and its outcome is unknown.
-    #[error("the agent at {address} did not answer the request: {why}")]
+    #[error("the agent at {address} did not respond to the request: {why}")]
     NotAnswered {
         /// Address of the agent.
         address: String,
@@ -120,7 +120,7 @@ impl NomadHttpClient {
     pub(super) async fn renew_token(&self) -> std::io::Result<()> {
         let Some(file) = &self.token_file else { return Ok(()) };
         let token = tokio::fs::read_to_string(file).await?;
-        let no_header = |_| std::io::Error::new(std::io::ErrorKind::InvalidData, "it holds no token");
+        let no_header = |_| std::io::Error::new(std::io::ErrorKind::InvalidData, "it contains no token");
         let mut token = HeaderValue::from_str(token.trim()).map_err(no_header)?;
         token.set_sensitive(true);
         *self.token.lock() = Some(token);
@@ -142,7 +142,7 @@ impl NomadHttpClient {
         };
         match timeout(call.within, answered).await {
             Ok(answer) => answer,
-            Err(_) => Err(self.not_answered(format!("none came within {} s", call.within.as_secs()))),
+            Err(_) => Err(self.not_answered(format!("timed out after {} s", call.within.as_secs()))),
         }
     }
 
@@ -155,7 +155,7 @@ impl NomadHttpClient {
         let permit = self.permit().await?;
         match timeout(call.within, self.send(call)).await {
             Ok(sent) => sent.map(|(response, _)| (response, permit)),
-            Err(_) => Err(self.not_answered(format!("none came within {} s", call.within.as_secs()))),
+            Err(_) => Err(self.not_answered(format!("timed out after {} s", call.within.as_secs()))),
         }
     }
 
@@ -192,7 +192,7 @@ impl NomadHttpClient {
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, HttpFailure> {
         let opened = timeout(NOMAD_CONNECT_MAX, self.open()).await;
-        let late = |_| Err(format!("no connection within {} s", NOMAD_CONNECT_MAX.as_secs()).into());
+        let late = |_| Err(format!("the connection timed out after {} s", NOMAD_CONNECT_MAX.as_secs()).into());
         opened.unwrap_or_else(late).map_err(HttpFailure::NotSent)
     }
 

@@ -107,7 +107,8 @@ pub(super) fn job(
         match job.get(field).filter(|there| !there.is_null() && *there != "") {
             Some(there) if there != expected => {
                 return Err(StoreError::invalid(format_args!(
-                    "{reference} cannot be stored in Nomad: its metadata has {expected}, its spec the {field} {there}"
+                    "{reference} cannot be stored in Nomad: its metadata has {expected}, \
+                     but {field} in its spec is {there}"
                 )));
             }
             _ => job.insert(field.to_owned(), json!(expected)),
@@ -406,7 +407,7 @@ spec: { Type: service, TaskGroups: [{ Name: all }] }
         let other = serde_json::from_str(r#"{"ID": "api"}"#).unwrap();
         let text = job(&parsed(WEB), other, None).unwrap_err().to_string();
         assert!(
-            text.contains(r#"its metadata has web, its spec the ID "api""#),
+            text.contains(r#"its metadata has web, but ID in its spec is "api""#),
             "{text}"
         );
     }

@@ -196,7 +196,7 @@ impl BridgePeer for NomadPeer {
             }
         }
         Err(StoreError::unavailable(format_args!(
-            "{reference} was not written: somebody else has changed it {NOMAD_PLANS_MAX} times meanwhile"
+            "{reference} was not written: another client changed it {NOMAD_PLANS_MAX} times during the write"
         )))
     }
 
@@ -236,7 +236,7 @@ impl BridgePeer for NomadPeer {
     async fn restored(&self, mirror: &MirrorKeyspace, above: u64) -> Result<u64, StoreError> {
         if above >= RESTORE_REVISION_MAX / 2 {
             return Err(StoreError::invalid(format_args!(
-                "the revision {above} of the snapshot is too high: it leaves none for later changes"
+                "the revision {above} of the snapshot is too high: no revisions are left for later changes"
             )));
         }
         self.followed.raise(above).await;
@@ -249,7 +249,7 @@ impl BridgePeer for NomadPeer {
             name: "rights".to_owned(),
             ok: true,
             detail: format!(
-                "this token may not read the jobs in these namespaces, so lists and snapshots lack them: {}",
+                "this token is not allowed to read the jobs in these namespaces, so lists and snapshots omit them: {}",
                 denied.join(", ")
             ),
         };

@@ -149,7 +149,7 @@ impl SystemdDbusBackend {
             }
             let why = match &*link.borrow() {
                 SystemdLink::Down(why) => why.clone(),
-                SystemdLink::Starting | SystemdLink::Up(_) => "it does not answer".to_owned(),
+                SystemdLink::Starting | SystemdLink::Up(_) => "it does not respond".to_owned(),
             };
             Err(OpenSystemdError::NotRead {
                 patience: config.patience,

@@ -29,19 +29,22 @@ const NOTE_BYTES_MAX: usize = 65_536;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DocumentError {
     /// The document belongs to another system.
-    #[error("{reference} is nothing that systemd runs: its units have the apiVersion {API_VERSION}")]
+    #[error("{reference} is not a systemd unit: units have the apiVersion {API_VERSION}")]
     NotAUnit {
         /// Address of the document.
         reference: ResourceRef,
     },
     /// No unit file has this kind.
-    #[error("{kind} is no kind of unit; there are {}, and {DROP_IN}", KINDS.map(|(kind, _)| kind).join(", "))]
+    #[error(
+        "{kind} is not a unit kind; the supported kinds are {}, and {DROP_IN}",
+        KINDS.map(|(kind, _)| kind).join(", ")
+    )]
     UnknownKind {
         /// The kind.
         kind: String,
     },
     /// systemd does not accept the name.
-    #[error("{name:?} cannot be the name of a unit: {why}")]
+    #[error("{name:?} is not a valid unit name: {why}")]
     BadName {
         /// The name.
         name: String,
@@ -103,13 +106,13 @@ impl DesiredUnit {
             return Err(DocumentError::NotAUnit { reference });
         }
         if resource.content["apiVersion"] != API_VERSION {
-            return Err(field("apiVersion", "this bridge speaks v1"));
+            return Err(field("apiVersion", "only v1 is supported"));
         }
         if resource.content["metadata"]["namespace"]
             .as_str()
             .is_some_and(|name| !name.is_empty())
         {
-            return Err(field("metadata.namespace", "units have no namespace; leave it out"));
+            return Err(field("metadata.namespace", "units have no namespace; remove the field"));
         }
         reference.namespace.clear();
         let mut content = resource.content.clone();
@@ -118,7 +121,7 @@ impl DesiredUnit {
         }
         let spec = content["spec"]
             .as_object()
-            .ok_or_else(|| field("spec", "there is none"))?;
+            .ok_or_else(|| field("spec", "the field is required"))?;
         let text = text(&reference.kind, spec)?;
         let statements = ini::parse(&text).map_err(|error| DocumentError::Syntax {
             place: "spec.unit".to_owned(),
@@ -130,7 +133,7 @@ impl DesiredUnit {
         let flag = |name: &str| match spec.get(name) {
             None | Some(Value::Null) => Ok(None),
             Some(Value::Bool(flag)) => Ok(Some(*flag)),
-            Some(_) => Err(field(format!("spec.{name}"), "it is true or false")),
+            Some(_) => Err(field(format!("spec.{name}"), "must be true or false")),
         };
         let (active, enabled, restart) = (flag("active")?, flag("enabled")?, flag("restart")?);
         let (is_template, has_default) = (
@@ -138,12 +141,15 @@ impl DesiredUnit {
             !ini::values(&statements, "Install", "DefaultInstance").is_empty(),
         );
         if is_template && active == Some(true) {
-            return Err(field("spec.active", "a template never runs itself"));
+            return Err(field(
+                "spec.active",
+                "a template unit cannot be started without an instance",
+            ));
         }
         if enabled == Some(true) && !is_installed {
             return Err(field(
                 "spec.enabled",
-                "the unit has no [Install] section that says where",
+                "the unit has no [Install] section that specifies how to enable it",
             ));
         }
         let notes = notes(&content);
@@ -202,17 +208,18 @@ fn names(reference: &ResourceRef, spec: &Map<String, Value>) -> Result<(String, 
         name: name.to_owned(),
         why,
     };
-    let characters = "it has letters, digits and : - _ . \\ @ only, and at most 255 of them with its suffix";
+    let characters =
+        "it must consist of letters, digits and : - _ . \\ @, and have at most 255 characters including the suffix";
     if reference.kind == DROP_IN {
         let of = spec.get("of").and_then(Value::as_str);
         let of = of.ok_or_else(|| {
             field(
                 "spec.of",
-                "it names the unit that the drop-in adds to, e.g. ssh.service",
+                "must name the unit that the drop-in extends, e.g. ssh.service",
             )
         })?;
         if !is_unit_name(of) || kind_of(of).is_none() {
-            return Err(bad(of, "a unit has its suffix, e.g. ssh.service"));
+            return Err(bad(of, "the unit name must include its suffix, e.g. ssh.service"));
         }
         // Both become parts of a path.
         if !is_unit_name(&format!("{name}.conf")) || name.starts_with('.') {
@@ -225,7 +232,7 @@ fn names(reference: &ResourceRef, spec: &Map<String, Value>) -> Result<(String, 
     })?;
     let unit = format!("{name}.{suffix}");
     if name.ends_with(&format!(".{suffix}")) {
-        return Err(bad(name, "the kind says its suffix already"));
+        return Err(bad(name, "omit the suffix, which is derived from the kind"));
     }
     if !is_unit_name(&unit) || name.starts_with('.') {
         return Err(bad(name, characters));
@@ -261,7 +268,7 @@ fn text(kind: &str, spec: &Map<String, Value>) -> Result<String, DocumentError> 
     {
         return Err(field(
             format!("spec.{unknown}"),
-            "there is no such field; sections of a unit begin with a capital letter",
+            "unknown field; section names begin with an uppercase letter",
         ));
     }
     let has_sections = spec.keys().any(|key| is_section(key));
@@ -269,14 +276,14 @@ fn text(kind: &str, spec: &Map<String, Value>) -> Result<String, DocumentError> 
         None | Some(Value::Null) if has_sections => sections(spec),
         None | Some(Value::Null) => Err(field(
             "spec",
-            "it holds neither sections nor a whole unit file as `unit`",
+            "must contain either sections or a complete unit file in `unit`",
         )),
         Some(Value::String(_)) if has_sections => Err(field(
             "spec.unit",
-            "there are sections beside it; one of the two is enough",
+            "cannot be combined with sections; specify only one of the two",
         )),
         Some(Value::String(text)) => Ok(text.clone()),
-        Some(_) => Err(field("spec.unit", "it is the text of a unit file")),
+        Some(_) => Err(field("spec.unit", "must be a string that contains a unit file")),
     }
 }
 
@@ -290,9 +297,12 @@ fn sections(spec: &Map<String, Value>) -> Result<String, DocumentError> {
     for (section, keys) in spec.iter().filter(|(key, _)| is_section(key)) {
         let place = |key: &str| format!("spec.{section}.{key}");
         let keys = keys.as_object();
-        let keys = keys.ok_or_else(|| field(format!("spec.{section}"), "a section is an object of keys"))?;
+        let keys = keys.ok_or_else(|| field(format!("spec.{section}"), "a section must be a map of keys to values"))?;
         if section.contains(char::is_control) {
-            return Err(field(format!("spec.{section:?}"), "the name of a section is one line"));
+            return Err(field(
+                format!("spec.{section:?}"),
+                "a section name must be a single line",
+            ));
         }
         if !text.is_empty() {
             text.push('\n');
@@ -312,7 +322,7 @@ fn sections(spec: &Map<String, Value>) -> Result<String, DocumentError> {
                     Value::Array(_) | Value::Object(_) => {
                         return Err(field(
                             place(key),
-                            "a value is a text, a number, true, false, or a list of them",
+                            "a value must be a string, a number, a boolean, or a list of these",
                         ));
                     }
                 };
@@ -365,7 +375,8 @@ fn parts(path: &str) -> Option<(&'static str, &str, Option<&str>)> {
 pub fn from_unit_file(path: &str, text: &str) -> Result<Resource, DocumentError> {
     let (kind, name, of) = parts(path).ok_or_else(|| DocumentError::BadName {
         name: path.to_owned(),
-        why: "a unit file ends in .service, .socket, .timer and the like, a drop-in in .conf within UNIT.d/",
+        why: "a unit file must end in a unit suffix such as .service, .socket or .timer; \
+              a drop-in must match UNIT.d/*.conf",
     })?;
     ini::parse(text).map_err(|error| DocumentError::Syntax {
         place: path.to_owned(),
@@ -380,7 +391,12 @@ pub fn from_unit_file(path: &str, text: &str) -> Result<Resource, DocumentError>
     spec.insert("unit".to_owned(), text.into());
     let content = json!({"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": name}, "spec": spec});
     let resource = Resource::from_content(content, ResourceFormat::Yaml);
-    let resource = resource.map_err(|_| field(path, "it is too large, or its name has characters that no unit has"))?;
+    let resource = resource.map_err(|_| {
+        field(
+            path,
+            "it is too large, or its name contains characters that are not valid in a unit name",
+        )
+    })?;
     DesiredUnit::of(&resource)?;
     Ok(resource)
 }

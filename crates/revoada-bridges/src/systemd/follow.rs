@@ -84,7 +84,7 @@ impl SystemdFollower {
                 Err(broken) => broken,
             };
             let why = ErrorChain(&broken).to_string();
-            tracing::info!(%why, "lost the connection to systemd; connecting again");
+            tracing::info!(%why, "lost the connection to systemd; reconnecting");
             self.book.mirror.lost(&*why);
             self.shared.link.send_replace(SystemdLink::Down(why));
             backoff.wait().await;
@@ -170,7 +170,7 @@ impl SystemdFollower {
         let signal = match heard {
             SignalEvent::Signal(signal) => signal,
             SignalEvent::Missed(missed) => {
-                tracing::debug!(missed, "missed signals of systemd; reading all units again");
+                tracing::debug!(missed, "missed signals from systemd; reading all units again");
                 self.shared.forget_reloads();
                 // The end of a reload may be among them, or the return of a unit that had gone.
                 *unsettled = UnsettledUnits::default();
@@ -287,7 +287,7 @@ async fn files_of(folder: &UnitFolder) -> Result<Vec<DesiredUnit>, UnitFileError
                 if found.is_none() {
                     tracing::warn!(
                         file = name,
-                        "ignoring a unit file of revoada: its comments do not hold a valid document any more"
+                        "ignoring a unit file written by revoada: its comments no longer contain a valid document"
                     );
                 }
                 found

@@ -202,7 +202,9 @@ impl UnitWriter {
                 self.book.applied(after, is_new_text && !self.shared.auto_reload)
             }
             (Some(before), None) => self.book.removed(before),
-            (None, None) => Err(StoreError::invalid("nothing is to become nothing")),
+            (None, None) => Err(StoreError::invalid(
+                "the change has neither a current nor a desired unit",
+            )),
         }
     }
 }
@@ -503,7 +505,7 @@ impl UnitWriteGroup<'_> {
             let folder = self.connected.folder.clone();
             let restored = task::spawn_blocking(move || folder.edit(&undone)).await;
             for error in restored.unwrap_or_default().into_iter().filter_map(Result::err) {
-                tracing::error!(%error, "cannot undo the change of a unit file that systemd refused");
+                tracing::error!(%error, "cannot roll back the change to a unit file that systemd rejected");
             }
         }
         self.enable_as_before().await;
@@ -513,7 +515,7 @@ impl UnitWriteGroup<'_> {
         if self.has_reloaded
             && let Err(error) = self.writer.shared.reload(&self.connected.manager).await
         {
-            tracing::warn!(%error, "systemd did not reload the unit files after a change was undone");
+            tracing::warn!(%error, "systemd did not reload the unit files after a rollback");
         }
         for step in self.steps.iter().filter(|step| !step.goes_on()) {
             let (Some(_), Some(after)) = (step.acted, &step.change.after) else {
@@ -525,7 +527,7 @@ impl UnitWriteGroup<'_> {
                 UnitOperation::Stop
             };
             if let Err(error) = self.connected.manager.queue(verb, &after.unit).await {
-                tracing::warn!(%error, unit = after.unit, "a unit whose change was undone may still run");
+                tracing::warn!(%error, unit = after.unit, "a unit whose change was rolled back may still be running");
             }
         }
     }
@@ -546,7 +548,7 @@ impl UnitWriteGroup<'_> {
                 _ => Ok(()),
             };
             if let Err(error) = done {
-                tracing::warn!(%error, "a unit that systemd refused may still be enabled");
+                tracing::warn!(%error, "a unit that systemd rejected may still be enabled");
             }
         }
     }

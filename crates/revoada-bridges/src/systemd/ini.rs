@@ -68,7 +68,7 @@ pub fn parse(text: &str) -> Result<Vec<Statement<'_>>, UnitSyntaxError> {
         let (length, meaning) = logical_line(rest);
         let (raw, behind) = rest.split_at(length);
         if raw.contains('\0') || raw.trim_end_matches(BLANKS).contains('\r') && has_lone_return(raw) {
-            return Err(error("a character that ends a line stands inside of it"));
+            return Err(error("the line contains a NUL or a stray carriage return"));
         }
         let statement = match meaning {
             None => Statement::Aside { raw },
@@ -128,15 +128,15 @@ fn read<'a>(raw: &'a str, meaning: Cow<'a, str>, in_section: bool) -> Result<Sta
     if meaning.trim_matches(BLANKS).starts_with('[') {
         // A section header cannot be continued: the next line would become part of the name.
         let Cow::Borrowed(line) = meaning else {
-            return Err("the name of a section continues on the next line");
+            return Err("a section header must not continue on the next line");
         };
         let name = line
             .trim_matches(BLANKS)
             .strip_prefix('[')
             .and_then(|name| name.strip_suffix(']'));
-        let name = name.ok_or("a section has no ] at its end")?;
+        let name = name.ok_or("missing ']' at the end of the section header")?;
         if name.is_empty() || name.chars().any(|char| char.is_control() || "[]\"'\\".contains(char)) {
-            return Err("this cannot be the name of a section");
+            return Err("invalid section name");
         }
         return Ok(Statement::Section { name, raw });
     }
@@ -144,12 +144,12 @@ fn read<'a>(raw: &'a str, meaning: Cow<'a, str>, in_section: bool) -> Result<Sta
         text.split_once('=')
             .map(|(key, _)| (key.len(), key.trim_matches(BLANKS).is_empty()))
     };
-    let (at, is_nameless) = split(&meaning).ok_or("there is no = in it")?;
+    let (at, is_nameless) = split(&meaning).ok_or("missing '='")?;
     if is_nameless {
-        return Err("there is no key before the =");
+        return Err("missing key name before '='");
     }
     if !in_section {
-        return Err("it stands before the first section");
+        return Err("assignment outside of a section");
     }
     let trimmed = |text: &str| text.trim_matches(BLANKS).to_owned();
     Ok(match meaning {
@@ -193,16 +193,16 @@ pub fn has_section(statements: &[Statement<'_>], section: &str) -> bool {
 pub fn write_entry(text: &mut String, key: &str, value: &str) -> Result<(), &'static str> {
     let is_key = |char: char| char.is_ascii_alphanumeric() || char == '-' || char == '_';
     if key.is_empty() || !key.chars().all(is_key) {
-        return Err("a key has letters, digits, - and _ only");
+        return Err("a key must consist of letters, digits, '-' and '_'");
     }
     if value.contains(['\n', '\r', '\0']) {
-        return Err("a value is one line; give the whole unit as `unit` to have it in several");
+        return Err("a value must be a single line; for continuation lines, specify the whole unit file in `unit`");
     }
     if value.trim_matches(BLANKS).len() != value.len() {
-        return Err("systemd strips the blanks at the ends of a value; put it into quotes");
+        return Err("systemd strips leading and trailing whitespace from a value; put it in quotes");
     }
     if is_continued(value) {
-        return Err("a backslash at its end would continue the value in the next line");
+        return Err("a trailing backslash would continue the value on the next line");
     }
     for part in [key, "=", value, "\n"] {
         text.push_str(part);

@@ -51,7 +51,7 @@ async fn have_one_done(manager: &SystemdClient, book: &UnitRecords, turns: &Reso
             Ok(None) => {}
             Ok(Some(_)) => return,
             Err(error) => {
-                return tracing::warn!(%error, unit, "systemd refused a deferred job");
+                return tracing::warn!(%error, unit, "systemd rejected a deferred job");
             }
         }
     }

@@ -78,7 +78,7 @@ impl SystemdBridgeState {
             |path: &&String| matches!(Path::new(path).file_name(), Some(name) if name == "system" || name == "user");
         let found = paths.iter().find(is_for_units);
         let found = found.ok_or(ManagerError::Unreachable {
-            what: Some("it reports no folder for unit files"),
+            what: Some("it reports no directory for unit files"),
             source: None,
         })?;
         self.forget_reloads();

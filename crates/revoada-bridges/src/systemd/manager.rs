@@ -164,7 +164,7 @@ impl SystemdClient {
         let connecting = Self::connect_patiently(bus);
         let connected = tokio::time::timeout(SYSTEMD_ANSWER_MAX, connecting).await;
         connected.unwrap_or(Err(ManagerError::Unreachable {
-            what: Some("the bus does not answer"),
+            what: Some("the bus does not respond"),
             source: None,
         }))
     }

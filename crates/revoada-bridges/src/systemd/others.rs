@@ -88,7 +88,7 @@ async fn is_of_our_template(connected: &SystemdConnection, unit: &str) -> Result
 /// Returns the error for a change to a unit that this bridge did not write.
 pub(super) fn not_ours(unit: &str) -> StoreError {
     StoreError::Denied(Denied {
-        what: format!("{unit} was not created by this backend, which leaves it alone; extend it with a DropIn"),
+        what: format!("{unit} was not created by this backend and will not be modified; extend it with a DropIn"),
         source: None,
     })
 }
@@ -105,7 +105,7 @@ pub(super) async fn alone_in(folder: &Path) -> Result<Option<File>, StoreError> 
             Err(Errno::WOULDBLOCK) if Instant::now() < deadline => sleep(SYSTEMD_ALONE_EVERY).await,
             Err(Errno::WOULDBLOCK) => {
                 return Err(StoreError::unavailable(format_args!(
-                    "another process keeps the folder {} locked; nothing was written, try again",
+                    "another process holds the lock on the folder {}; nothing was written, try again",
                     folder.display()
                 )));
             }

@@ -21,7 +21,7 @@ pub enum ManagerError {
         source: Option<zbus::Error>,
     },
     /// The call was sent, and no answer came.
-    #[error("systemd did not answer {call}")]
+    #[error("systemd did not respond to {call}")]
     Unanswered {
         /// Method of the call.
         call: &'static str,
@@ -32,7 +32,7 @@ pub enum ManagerError {
         source: Option<zbus::Error>,
     },
     /// The caller lacks the permission.
-    #[error("{by} refuses {call}: {message}")]
+    #[error("{by} denied {call}: {message}")]
     Denied {
         /// Method of the call.
         call: &'static str,
@@ -50,7 +50,7 @@ pub enum ManagerError {
         message: String,
     },
     /// The call is not possible now: the bus has reached a limit, or the machine shuts down.
-    #[error("systemd cannot do {call} now: {message}")]
+    #[error("systemd is temporarily unable to handle {call}: {message}")]
     Busy {
         /// Method of the call.
         call: &'static str,
@@ -58,7 +58,7 @@ pub enum ManagerError {
         message: String,
     },
     /// systemd returned any other error.
-    #[error("systemd refuses {call}: {message} ({name})")]
+    #[error("systemd rejected {call}: {message} ({name})")]
     Refused {
         /// Method of the call.
         call: &'static str,
@@ -68,7 +68,7 @@ pub enum ManagerError {
         message: String,
     },
     /// The call or the answer does not match the interface.
-    #[error("unexpected response of systemd to {call}")]
+    #[error("unexpected response from systemd to {call}")]
     Misunderstood {
         /// Method of the call.
         call: &'static str,
@@ -211,37 +211,42 @@ mod tests {
             (
                 "DBus.Error.InteractiveAuthorizationRequired",
                 "Interactive authentication required.",
-                "polkit refuses",
+                "polkit denied",
                 Denied,
             ),
-            ("DBus.Error.AccessDenied", "Permission denied", "polkit refuses", Denied),
-            ("PolicyKit1.Error.Failed", "Not authorized", "polkit refuses", Denied),
-            ("DBus.Error.AccessDenied", rejected, "the bus refuses", Denied),
+            ("DBus.Error.AccessDenied", "Permission denied", "polkit denied", Denied),
+            ("PolicyKit1.Error.Failed", "Not authorized", "polkit denied", Denied),
+            ("DBus.Error.AccessDenied", rejected, "the bus denied", Denied),
             (
                 "DBus.Error.AccessDenied",
                 "Sender is not authorized to send message",
-                "the bus refuses",
+                "the bus denied",
                 Denied,
             ),
             (
                 "DBus.Error.AccessDenied",
                 "SELinux policy denies access: Permission denied",
-                "the bus refuses",
+                "the bus denied",
                 Denied,
             ),
-            ("DBus.Error.AuthFailed", "", "the bus refuses", Denied),
+            ("DBus.Error.AuthFailed", "", "the bus denied", Denied),
             (
                 "DBus.Error.ServiceUnknown",
                 "",
                 "systemd cannot be reached",
                 Unavailable,
             ),
-            ("DBus.Error.NoReply", "", "systemd did not answer", OutcomeUnknown),
-            ("DBus.Error.LimitsExceeded", "", "systemd cannot do", Unavailable),
+            ("DBus.Error.NoReply", "", "systemd did not respond", OutcomeUnknown),
+            (
+                "DBus.Error.LimitsExceeded",
+                "",
+                "systemd is temporarily unable",
+                Unavailable,
+            ),
             (
                 "systemd1.TransactionIsDestructive",
                 "",
-                "systemd cannot do",
+                "systemd is temporarily unable",
                 Unavailable,
             ),
             (
@@ -253,7 +258,7 @@ mod tests {
             (
                 "systemd1.UnitMasked",
                 "Unit a.service is masked.",
-                "systemd refuses",
+                "systemd rejected",
                 Invalid,
             ),
         ];

@@ -328,7 +328,7 @@ impl SignalListener {
                 let _ = self.signals.send(signal);
             }
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "cannot parse a signal of systemd"),
+            Err(error) => tracing::warn!(%error, "cannot parse a signal from systemd"),
         }
     }
 }

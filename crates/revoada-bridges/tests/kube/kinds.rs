@@ -173,7 +173,7 @@ async fn what_the_server_refuses_is_refused_with_its_words() {
     let refused = backend.delete(&held.reference, None).await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::OutcomeUnknown);
     assert!(
-        refused.to_string().contains("still waits for: example.org/held"),
+        refused.to_string().contains("still waiting for: example.org/held"),
         "{refused}"
     );
 }

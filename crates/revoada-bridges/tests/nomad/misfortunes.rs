@@ -222,7 +222,7 @@ async fn jobs_that_may_not_be_read_keep_nobody_from_the_others() {
     assert_eq!(names, ["a"]);
     let health = backend.health().await;
     let rights = health.checks.iter().find(|check| check.name == "rights").unwrap();
-    assert!(rights.detail.ends_with("lack them: theirs"), "{rights:?}");
+    assert!(rights.detail.ends_with("omit them: theirs"), "{rights:?}");
 }
 
 #[tokio::test]

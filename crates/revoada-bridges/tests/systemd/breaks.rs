@@ -216,7 +216,7 @@ fn who_may_not_change_units_is_denied_and_changes_nothing() {
     };
     // There is no polkit here, so systemd refuses by itself.
     let refused = refused_to_nobody(&Arc::new(host));
-    assert!(refused.starts_with("polkit refuses"), "{refused}");
+    assert!(refused.starts_with("polkit denied"), "{refused}");
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn polkit_is_named_where_it_is_what_denies() {
     let host = Arc::new(host);
     let refused = refused_to_nobody(&host);
     assert!(
-        refused.starts_with("polkit refuses") && refused.contains("Interactive authentication required"),
+        refused.starts_with("polkit denied") && refused.contains("Interactive authentication required"),
         "{refused}"
     );
     assert_eq!(host.property("polkit.service", "Unit", "ActiveState"), "s \"active\"");

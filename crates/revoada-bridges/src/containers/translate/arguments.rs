@@ -46,8 +46,8 @@ pub(super) fn infra(
     if spec.host_network {
         arguments.push("--network=host".to_owned());
         if spec.hostname.is_some() {
-            let why = "with hostNetwork a Pod has the machine's name";
-            findings.warnings.push(format!("spec.hostname changes nothing: {why}"));
+            let why = "with hostNetwork a Pod uses the host's name";
+            findings.warnings.push(format!("spec.hostname has no effect: {why}"));
         }
     } else {
         arguments.extend(setting.network.iter().map(|network| format!("--network={network}")));
@@ -72,7 +72,7 @@ pub(super) fn infra(
             ("hostIPC", spec.host_ipc)
         };
         if is_shared {
-            let why = format_args!("would change the machine itself, because of {field}: set it there");
+            let why = format_args!("would affect the host because {field} is set: set the sysctl on the host instead");
             findings.refuse(&format!("spec.securityContext.sysctls[{index}]"), why);
         }
         if !sysctl.value.is_empty() {
@@ -130,7 +130,7 @@ fn publish(port: &ContainerPort, path: &str, host_network: bool, findings: &mut 
         if host_port != container_port {
             findings.refuse(
                 &format!("{path}.hostPort"),
-                "must be the containerPort with hostNetwork",
+                "must match containerPort when hostNetwork is true",
             );
         }
         return None;
@@ -195,7 +195,7 @@ pub(super) fn container(
         arguments.push(format!("--entrypoint={program}"));
     }
     if container.image.is_empty() || container.image.starts_with('-') {
-        findings.refuse(&format!("{path}.image"), "must be the name of an image");
+        findings.refuse(&format!("{path}.image"), "must be an image name");
     }
     arguments.push(container.image.clone());
     arguments.extend(command);
@@ -245,16 +245,16 @@ fn resources(
                 ("ephemeral-storage", _) => {
                     findings
                         .warnings
-                        .push(format!("{path} changes nothing: the disk of containers is not divided"));
+                        .push(format!("{path} has no effect: containers have no disk quotas"));
                     continue;
                 }
                 _ => {
-                    findings.refuse(&path, "is not supported: memory and cpu are");
+                    findings.refuse(&path, "is not supported: the supported resources are memory and cpu");
                     continue;
                 }
             };
             let Some(argument) = argument else {
-                findings.refuse(&path, "is no quantity, such as 500m or 64Mi");
+                findings.refuse(&path, "is not a quantity, such as 500m or 64Mi");
                 continue;
             };
             let is_kept = if name == "memory" {
@@ -265,8 +265,8 @@ fn resources(
             if is_kept {
                 arguments.push(argument);
             } else {
-                let why = "this machine has no such control group";
-                findings.warnings.push(format!("{path} changes nothing: {why}"));
+                let why = "the cgroup controller is not available on this machine";
+                findings.warnings.push(format!("{path} has no effect: {why}"));
             }
         }
     }
@@ -290,7 +290,7 @@ fn security(
         (None, _) => {}
     }
     if own.run_as_non_root.unwrap_or(pod.run_as_non_root) && user == Some(0) {
-        let why = "needs a runAsUser other than 0";
+        let why = "requires a runAsUser other than 0";
         findings.refuse(&format!("{path}.securityContext.runAsNonRoot"), why);
     }
     let groups = pod.supplemental_groups.iter().chain(&pod.fs_group);
@@ -329,7 +329,7 @@ fn security(
             Some(file) if file.starts_with('/') => arguments.push(format!("--security-opt=seccomp={file}")),
             _ => findings.refuse(
                 &format!("{path}.securityContext.seccompProfile.localhostProfile"),
-                "must be the whole path of a file, from /",
+                "must be an absolute file path",
             ),
         },
     }

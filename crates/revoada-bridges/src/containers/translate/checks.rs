@@ -68,7 +68,7 @@ impl ContainerProbes {
             }
             let grace = probe.termination_grace_period_seconds;
             if grace.is_some() && name == "readinessProbe" {
-                let why = "is for livenessProbe and startupProbe: this one ends no container";
+                let why = "is valid only for livenessProbe and startupProbe: a readinessProbe never stops a container";
                 findings.refuse(&format!("{path}.terminationGracePeriodSeconds"), why);
             }
             let seconds = |seconds: Option<u32>, default: u32| Duration::from_secs(seconds.unwrap_or(default).into());
@@ -153,7 +153,7 @@ fn action(
             port: port(&tcp.port, format!("{path}.tcpSocket.port"))?,
         }),
         _ => {
-            findings.refuse_unless_known(path, "must have one of exec (with a command), httpGet and tcpSocket");
+            findings.refuse_unless_known(path, "must specify one of exec (with a command), httpGet or tcpSocket");
             None
         }
     }

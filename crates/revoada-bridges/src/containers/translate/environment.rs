@@ -106,8 +106,8 @@ impl ContainerEnvironment {
                     let name = format!("{}{key}", from.prefix);
                     let at = format!("{path}.envFrom[{index}]");
                     if is_block(&name, value) && !is_identifier(&name) {
-                        let why = "a value that is long or has line breaks needs a name of letters, digits and '_'";
-                        findings.warnings.push(format!("{at} gives no variable {name}: {why}"));
+                        let why = "a long or multi-line value requires a name that consists of letters, digits and '_'";
+                        findings.warnings.push(format!("{at} skips the variable {name}: {why}"));
                         continue;
                     }
                     environment.add_bytes(&name, value, kind == SourceKind::Secret, &at, findings);
@@ -137,7 +137,10 @@ impl ContainerEnvironment {
             from.secret_key_ref.is_some(),
         ];
         if given.into_iter().filter(|is_given| *is_given).count() > 1 {
-            findings.refuse(path, "has more than one value: leave one, in value or in valueFrom");
+            findings.refuse(
+                path,
+                "has more than one value: specify only one, in value or in valueFrom",
+            );
             return;
         }
         let keys = [
@@ -150,7 +153,7 @@ impl ContainerEnvironment {
                 None => findings.refuse(
                     &format!("{path}.valueFrom.fieldRef"),
                     format_args!(
-                        "names {:?}, which is not known here; write the value itself",
+                        "refers to the unsupported field {:?}; use a literal value",
                         field.field_path
                     ),
                 ),
@@ -176,7 +179,8 @@ impl ContainerEnvironment {
         let expanded = self.expand(variable.value.as_deref().unwrap_or_default());
         if let Some(address) = expanded.address {
             let what = format_args!(
-                "uses $({address}), which is known only when the Pod has its network; join them in the command, by a shell"
+                "uses $({address}), which is known only after the Pod's network is set up; \
+                 build the value with a shell in the command"
             );
             findings.refuse(&format!("{path}.value"), what);
         }
@@ -193,14 +197,17 @@ impl ContainerEnvironment {
                 let text = text.to_owned();
                 self.add(name, VariableValue::Known { text, is_secret }, path, findings);
             }
-            Err(_) => findings.refuse(path, format_args!("has {name}, which is no text; mount it as a file")),
+            Err(_) => findings.refuse(
+                path,
+                format_args!("has a value for {name} that is not valid text; mount it as a file"),
+            ),
         }
     }
 
     fn add(&mut self, name: &str, value: VariableValue, path: &str, findings: &mut ManifestProblems) {
         let fits = |character: char| character.is_ascii_graphic() && character != '=';
         if name.is_empty() || name.starts_with('#') || !name.chars().all(fits) {
-            findings.refuse(path, format_args!("has the name {name:?}, which no variable can have"));
+            findings.refuse(path, format_args!("has the invalid variable name {name:?}"));
             return;
         }
         if let VariableValue::Known { text, .. } = &value {
@@ -215,7 +222,7 @@ impl ContainerEnvironment {
             let bytes = name.len() + "=".len() + text.len();
             if bytes > VARIABLE_BYTES_MAX {
                 let why = format_args!(
-                    "has {bytes} bytes in {name}, and Linux passes on {VARIABLE_BYTES_MAX}; mount it as a file"
+                    "has {bytes} bytes in {name}, but the limit on Linux is {VARIABLE_BYTES_MAX}; mount it as a file"
                 );
                 findings.refuse(path, why);
                 return;
@@ -229,7 +236,7 @@ impl ContainerEnvironment {
             if is_block && !is_identifier(name) {
                 findings.refuse(
                     path,
-                    format_args!("has {what} in {name}, whose name must be of letters, digits and '_' then"),
+                    format_args!("has {what} in {name}, so the name must consist of letters, digits and '_'"),
                 );
                 return;
             }
@@ -292,18 +299,20 @@ impl ContainerEnvironment {
         let expanded = self.expand(text);
         if let Some(name) = expanded.secret {
             let why = format_args!(
-                "uses $({name}), which comes from a Secret and would stand in the list of processes; have the program read the variable, or a shell: sh -c 'exec PROGRAM \"${name}\"'"
+                "uses $({name}), which comes from a Secret and would appear in the process list; \
+                 read the variable in the program, or use a shell: sh -c 'exec PROGRAM \"${name}\"'"
             );
             findings.refuse(path, why);
         }
         if let Some(name) = expanded.address {
             let why = format_args!(
-                "uses $({name}), which is known only when the Pod has its network; have a shell read the variable: sh -c 'exec PROGRAM \"${name}\"'"
+                "uses $({name}), which is known only after the Pod's network is set up; \
+                 read the variable in a shell: sh -c 'exec PROGRAM \"${name}\"'"
             );
             findings.refuse(path, why);
         }
         if expanded.text.contains('\0') {
-            findings.refuse(path, "has a NUL, which no command can have");
+            findings.refuse(path, "must not contain a NUL character");
         }
         expanded.text
     }

@@ -25,11 +25,11 @@ enum FieldTreatment {
 
 use FieldTreatment::{Free, Harmless, Refused, Used};
 
-const ONE_MACHINE: &str = "there is one machine to run on";
+const ONE_MACHINE: &str = "Pods run on a single machine, without a scheduler";
 const NO_ACCOUNTS: &str = "there are no service accounts, and no token is mounted";
 const MESSAGES: &str = "a container reports only its exit code; its last output is in its log";
-const NO_OTHERS: &str = "nobody else here waits for it or takes it away";
-const ENGINE_SECURITY: &str = "leave it to the engine's own configuration";
+const NO_OTHERS: &str = "no controller acts on this field";
+const ENGINE_SECURITY: &str = "set it in the container engine's configuration";
 const ONLY_SIMPLE_VOLUMES: &str = "use hostPath, emptyDir, configMap or secret";
 
 /// The fields of a Pod. `C` is any container, `P` any probe of one, `[]` any item of a list.
@@ -42,7 +42,7 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("metadata.deletionGracePeriodSeconds", Free),
     ("metadata.deletionTimestamp", Free),
     ("metadata.finalizers", Harmless(NO_OTHERS)),
-    ("metadata.generateName", Harmless("a Pod has the name that it is given")),
+    ("metadata.generateName", Harmless("a Pod always uses metadata.name")),
     ("metadata.generation", Free),
     ("metadata.labels", Free),
     ("metadata.managedFields", Free),
@@ -58,7 +58,7 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("spec.initContainers", Used),
     (
         "spec.activeDeadlineSeconds",
-        Refused("end the program yourself, for instance by `timeout`"),
+        Refused("limit the run time in the command, for example with `timeout`"),
     ),
     ("spec.affinity", Harmless(ONE_MACHINE)),
     ("spec.automountServiceAccountToken", Harmless(NO_ACCOUNTS)),
@@ -72,7 +72,7 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("spec.enableServiceLinks", Harmless("there are no Services to link to")),
     (
         "spec.ephemeralContainers",
-        Refused("look into a running container by `revoada exec`"),
+        Refused("use `revoada exec` to inspect a running container"),
     ),
     ("spec.hostAliases", Used),
     ("spec.hostAliases[].hostnames", Used),
@@ -80,41 +80,44 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("spec.hostIPC", Used),
     ("spec.hostNetwork", Used),
     ("spec.hostPID", Used),
-    ("spec.hostUsers", Harmless("users are those of the container engine")),
+    (
+        "spec.hostUsers",
+        Harmless("user namespaces follow the container engine's configuration"),
+    ),
     ("spec.hostname", Used),
     (
         "spec.imagePullSecrets",
-        Harmless("registries are those that the container engine is logged in to"),
+        Harmless("images are pulled with the container engine's registry credentials"),
     ),
     ("spec.nodeName", Used),
     ("spec.nodeSelector", Harmless(ONE_MACHINE)),
-    ("spec.os", Harmless("containers are those of Linux")),
+    ("spec.os", Harmless("all containers are Linux containers")),
     ("spec.overhead", Harmless(ONE_MACHINE)),
     ("spec.preemptionPolicy", Harmless(ONE_MACHINE)),
     ("spec.priority", Harmless(ONE_MACHINE)),
     ("spec.priorityClassName", Harmless(ONE_MACHINE)),
     (
         "spec.readinessGates",
-        Refused("nobody here opens them; use readinessProbe"),
+        Refused("no controller sets their conditions; use readinessProbe"),
     ),
     (
         "spec.resourceClaims",
-        Refused("mount the device by hostPath into a privileged container"),
+        Refused("mount the device into a privileged container with hostPath"),
     ),
-    ("spec.resources", Refused("give each container its own resources")),
+    ("spec.resources", Refused("set resources on each container")),
     ("spec.restartPolicy", Used),
     (
         "spec.runtimeClassName",
-        Refused("set the OCI runtime in the engine's own configuration"),
+        Refused("set the OCI runtime in the container engine's configuration"),
     ),
     ("spec.schedulerName", Harmless(ONE_MACHINE)),
-    ("spec.schedulingGates", Refused("apply the Pod when it is to run")),
+    ("spec.schedulingGates", Refused("apply the Pod when it is ready to run")),
     ("spec.schedulingGroup", Harmless(ONE_MACHINE)),
     ("spec.securityContext", Used),
     ("spec.securityContext.fsGroup", Used),
     (
         "spec.securityContext.fsGroupChangePolicy",
-        Harmless("volumes are small, and set right each time"),
+        Harmless("volumes are small, so their ownership is always set"),
     ),
     ("spec.securityContext.runAsGroup", Used),
     ("spec.securityContext.runAsNonRoot", Used),
@@ -132,16 +135,13 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("spec.serviceAccountName", Harmless(NO_ACCOUNTS)),
     (
         "spec.setHostnameAsFQDN",
-        Refused("write the whole name into spec.hostname"),
+        Refused("set spec.hostname to the fully qualified name"),
     ),
     (
         "spec.shareProcessNamespace",
         Refused("use hostPID, or one container for both programs"),
     ),
-    (
-        "spec.subdomain",
-        Harmless("there is no DNS of a cluster to be found in"),
-    ),
+    ("spec.subdomain", Harmless("there is no cluster DNS")),
     ("spec.terminationGracePeriodSeconds", Used),
     ("spec.tolerations", Harmless(ONE_MACHINE)),
     ("spec.topologySpreadConstraints", Harmless(ONE_MACHINE)),
@@ -159,7 +159,7 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("spec.volumes[].emptyDir.medium", Used),
     (
         "spec.volumes[].emptyDir.sizeLimit",
-        Harmless("the size of a volume is that of its disk"),
+        Harmless("a volume is limited only by the size of its disk"),
     ),
     ("spec.volumes[].hostPath", Used),
     ("spec.volumes[].hostPath.path", Used),
@@ -170,16 +170,16 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("spec.volumes[].secret.items[].key", Used),
     ("spec.volumes[].secret.items[].mode", Used),
     ("spec.volumes[].secret.items[].path", Used),
-    ("spec.volumes[].secret.name", Refused("write secretName")),
+    ("spec.volumes[].secret.name", Refused("use secretName")),
     ("spec.volumes[].secret.optional", Used),
     ("spec.volumes[].secret.secretName", Used),
     (
         "spec.volumes[].persistentVolumeClaim",
-        Refused("mount the folder by hostPath"),
+        Refused("mount the directory with hostPath"),
     ),
     (
         "spec.volumes[].projected",
-        Refused("mount each of its sources as a volume of its own"),
+        Refused("mount each of its sources as a separate volume"),
     ),
     ("spec.volumes[].downwardAPI", Refused("use env with valueFrom.fieldRef")),
     ("C", Used),
@@ -204,10 +204,7 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
         "C.env[].valueFrom.fileKeyRef",
         Refused("use configMapKeyRef or secretKeyRef"),
     ),
-    (
-        "C.env[].valueFrom.resourceFieldRef",
-        Refused("write the number as its value"),
-    ),
+    ("C.env[].valueFrom.resourceFieldRef", Refused("use a literal value")),
     ("C.envFrom", Used),
     ("C.envFrom[].configMapRef", Used),
     ("C.envFrom[].configMapRef.name", Used),
@@ -221,14 +218,14 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("C.lifecycle", Used),
     (
         "C.lifecycle.postStart",
-        Refused("do it at the beginning of the command"),
+        Refused("run it at the start of the container's command"),
     ),
     ("C.lifecycle.preStop", Used),
     ("C.lifecycle.preStop.exec", Used),
     ("C.lifecycle.preStop.exec.command", Used),
     (
         "C.lifecycle.preStop.httpGet",
-        Refused("use exec with a client that the image has"),
+        Refused("use exec with a client included in the image"),
     ),
     ("C.lifecycle.preStop.sleep", Used),
     ("C.lifecycle.preStop.sleep.seconds", Used),
@@ -250,11 +247,11 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("C.resources", Used),
     (
         "C.resources.claims",
-        Refused("mount the device by hostPath into a privileged container"),
+        Refused("mount the device into a privileged container with hostPath"),
     ),
     ("C.resources.limits", Free),
     ("C.resources.requests", Free),
-    ("C.restartPolicy", Refused("make it one of spec.containers")),
+    ("C.restartPolicy", Refused("move the container to spec.containers")),
     ("C.restartPolicyRules", Refused("use spec.restartPolicy")),
     ("C.securityContext", Used),
     ("C.securityContext.allowPrivilegeEscalation", Used),
@@ -273,13 +270,13 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("C.securityContext.windowsOptions", Refused(ENGINE_SECURITY)),
     ("C.startupProbe", Used),
     ("C.stdin", Used),
-    ("C.stdinOnce", Harmless("nobody is attached to a container's input")),
+    ("C.stdinOnce", Harmless("no client attaches to a container's stdin")),
     ("C.terminationMessagePath", Harmless(MESSAGES)),
     ("C.terminationMessagePolicy", Harmless(MESSAGES)),
     ("C.tty", Used),
     (
         "C.volumeDevices",
-        Refused("mount the device by hostPath into a privileged container"),
+        Refused("mount the device into a privileged container with hostPath"),
     ),
     ("C.volumeMounts", Used),
     ("C.volumeMounts[].mountPath", Used),
@@ -289,16 +286,19 @@ const FIELDS: &[(&str, FieldTreatment)] = &[
     ("C.volumeMounts[].subPath", Used),
     (
         "C.volumeMounts[].recursiveReadOnly",
-        Refused("leave it out; readOnly holds for the mount itself"),
+        Refused("remove it; readOnly applies to the mount itself"),
     ),
-    ("C.volumeMounts[].subPathExpr", Refused("write the path as subPath")),
+    (
+        "C.volumeMounts[].subPathExpr",
+        Refused("use subPath with a literal path"),
+    ),
     ("C.workingDir", Used),
     ("P.exec", Used),
     ("P.exec.command", Used),
     ("P.failureThreshold", Used),
     (
         "P.grpc",
-        Refused("use tcpSocket, or exec with a client that the image has"),
+        Refused("use tcpSocket, or exec with a client included in the image"),
     ),
     ("P.httpGet", Used),
     ("P.httpGet.host", Used),
@@ -363,14 +363,14 @@ impl ManifestProblems {
             Some((_, Free)) => {}
             Some(_) if says_nothing(value) && !(pattern == VOLUME_CLAIM && value.is_object()) => {}
             None if value.is_null() => {}
-            Some((_, Harmless(why))) => self.warnings.push(format!("{path} changes nothing: {why}")),
+            Some((_, Harmless(why))) => self.warnings.push(format!("{path} has no effect: {why}")),
             Some((_, Refused(remedy))) => self.refused.push(format!("{path} is not supported: {remedy}")),
             None => {
                 let is_directly = |field: &str| !field.contains(['.', '[']);
                 let other = OTHERS
                     .iter()
                     .find(|(below, _)| pattern.strip_prefix(below).is_some_and(is_directly));
-                let remedy = other.map_or("no such field is known; look at its spelling", |(_, remedy)| remedy);
+                let remedy = other.map_or("unknown field; check the spelling", |(_, remedy)| remedy);
                 self.refused.push(format!("{path} is not supported: {remedy}"));
             }
         }

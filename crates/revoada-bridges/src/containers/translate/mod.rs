@@ -191,21 +191,21 @@ impl PodTranslation<'_> {
         if spec.containers.is_empty() {
             findings
                 .refused
-                .push("spec.containers is empty: a Pod has at least one".to_owned());
+                .push("spec.containers is empty: a Pod requires at least one container".to_owned());
         }
         let all = self.named(&spec.init_containers, "initContainers");
         let all = all.into_iter().chain(self.named(&spec.containers, "containers"));
         let named = all.map(|(path, _, container)| (path, container.name.clone()));
         names::check(self.reference, named, findings);
         if let Some(node) = spec.node_name.as_deref().filter(|node| *node != self.setting.host.name) {
-            let why = format_args!("is {node:?}, and this machine is {:?}", self.setting.host.name);
+            let why = format_args!("is {node:?}, but this machine is {:?}", self.setting.host.name);
             findings.refuse("spec.nodeName", why);
         }
         match spec.dns_policy.as_deref() {
             // Without a cluster DNS all of them mean the machine's.
             None | Some("Default" | "ClusterFirst" | "ClusterFirstWithHostNet") => {}
             Some("None") if !spec.dns_config.nameservers.is_empty() => {}
-            Some("None") => findings.refuse("spec.dnsConfig.nameservers", "is needed where dnsPolicy is None"),
+            Some("None") => findings.refuse("spec.dnsConfig.nameservers", "is required when dnsPolicy is None"),
             Some(_) => findings.refuse(
                 "spec.dnsPolicy",
                 "must be Default, ClusterFirst, ClusterFirstWithHostNet or None",
@@ -217,7 +217,7 @@ impl PodTranslation<'_> {
                 || container.readiness_probe.is_some()
                 || container.startup_probe.is_some();
             if has_probe {
-                findings.refuse(&path, "has a probe, and an init container is done when it ends");
+                findings.refuse(&path, "has a probe, which is not allowed for init containers");
             }
         }
     }
@@ -285,7 +285,7 @@ impl PodTranslation<'_> {
         let before = &container.lifecycle.pre_stop;
         let is_one = |exec: &ExecAction| !exec.command.is_empty() && before.sleep.is_none();
         if !before.exec.as_ref().is_none_or(is_one) {
-            let why = "must have one of exec (with a command) and sleep";
+            let why = "must specify one of exec (with a command) or sleep";
             findings.refuse(&format!("{path}.lifecycle.preStop"), why);
         }
         let environment = ContainerEnvironment::of(container, path, &fields, self.sources, findings);

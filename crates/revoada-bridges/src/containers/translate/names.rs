@@ -76,23 +76,26 @@ pub(super) fn check(
     if !pod.name.split('.').all(is_part) {
         findings.refuse(
             "metadata.name",
-            "must be of small letters, digits, '-' and '.', as Kubernetes asks for",
+            "must consist of lowercase letters, digits, '-' and '.', as in Kubernetes",
         );
     }
     if !pod.namespace.is_empty() && !is_label(&pod.namespace) {
         findings.refuse(
             "metadata.namespace",
-            "must be of small letters, digits and '-', as Kubernetes asks for",
+            "must consist of lowercase letters, digits and '-', as in Kubernetes",
         );
     }
     let mut seen = Vec::new();
     for (path, name) in containers {
         if !is_label(&name) {
-            findings.refuse(&format!("{path}.name"), "must be of small letters, digits and '-'");
+            findings.refuse(
+                &format!("{path}.name"),
+                "must consist of lowercase letters, digits and '-'",
+            );
         } else if seen.contains(&name) {
             findings.refuse(
                 &format!("{path}.name"),
-                format_args!("is {name}, as that of another container"),
+                format_args!("is {name}, which is already used by another container"),
             );
         }
         seen.push(name);

@@ -104,25 +104,25 @@ pub(crate) fn data_of(kind: SourceKind, content: &Value) -> Result<SourceValues,
         let entries = match &content[field] {
             Value::Null => continue,
             Value::Object(entries) => entries,
-            _ => return Err(format!("{field} must be an object of keys and values")),
+            _ => return Err(format!("{field} must be a map of keys to values")),
         };
         for (key, value) in entries {
             let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
             if key.is_empty() || !key.bytes().all(fits) || matches!(&**key, "." | "..") {
                 return Err(format!(
-                    "{field} has the key {key:?}, which must be of letters, digits, '-', '_' and '.'"
+                    "{field} has the invalid key {key:?}: a key must consist of letters, digits, '-', '_' and '.'"
                 ));
             }
             let value = match value {
                 Value::Null => "",
                 Value::String(text) => text,
-                _ => return Err(format!("{field}.{key} must be a text; put it in quotes")),
+                _ => return Err(format!("{field}.{key} must be a string; put it in quotes")),
             };
             let value = if is_encoded {
                 let text: String = value.split_ascii_whitespace().collect();
                 STANDARD
                     .decode(text)
-                    .map_err(|_| format!("{field}.{key} is no base64"))?
+                    .map_err(|_| format!("{field}.{key} is not valid base64"))?
             } else {
                 value.as_bytes().to_vec()
             };
@@ -151,11 +151,11 @@ mod tests {
         let secret = json!({"data": {"password": "hunter2!"}});
         assert_eq!(
             data_of(SourceKind::Secret, &secret).unwrap_err(),
-            "data.password is no base64"
+            "data.password is not valid base64"
         );
         let config = json!({"data": {"port": 80}});
         let wrong = data_of(SourceKind::ConfigMap, &config).unwrap_err();
-        assert_eq!(wrong, "data.port must be a text; put it in quotes");
+        assert_eq!(wrong, "data.port must be a string; put it in quotes");
         assert!(data_of(SourceKind::ConfigMap, &json!({"data": {"../a": ""}})).is_err());
     }
 }

@@ -98,7 +98,10 @@ impl VolumePaths {
         for (index, volume) in spec.volumes.iter().enumerate() {
             let path = format!("spec.volumes[{index}]");
             if !is_label(&volume.name) {
-                findings.refuse(&format!("{path}.name"), "must be of small letters, digits and '-'");
+                findings.refuse(
+                    &format!("{path}.name"),
+                    "must consist of lowercase letters, digits and '-'",
+                );
                 continue;
             }
             let place = place_of(spec, volume, &path, places, sources, needs, findings);
@@ -107,7 +110,7 @@ impl VolumePaths {
             {
                 findings.refuse(
                     &format!("{path}.name"),
-                    format_args!("is {}, as that of another volume", volume.name),
+                    format_args!("is {}, which is already used by another volume", volume.name),
                 );
             }
         }
@@ -129,13 +132,13 @@ impl VolumePaths {
         for (index, mount) in container.volume_mounts.iter().enumerate() {
             let path = format!("{path}.volumeMounts[{index}]");
             let Some(place) = self.places.get(&mount.name) else {
-                let why = format_args!("is {:?}, and spec.volumes has none of that name", mount.name);
+                let why = format_args!("is {:?}, which is not defined in spec.volumes", mount.name);
                 findings.refuse(&format!("{path}.name"), why);
                 continue;
             };
             let sub_path = Path::new(&mount.sub_path);
             if !stays_inside(sub_path) {
-                findings.refuse(&format!("{path}.subPath"), "must be a path inside of the volume");
+                findings.refuse(&format!("{path}.subPath"), "must be a path inside the volume");
             }
             let [given, _] = &self.ours;
             let is_given = place.starts_with(given.join("volumes"));
@@ -143,7 +146,7 @@ impl VolumePaths {
                 // A container that writes to the volume could create a link there, which the engine would follow out of
                 // it.
                 let why =
-                    "is supported for ConfigMaps and Secrets only: mount the whole volume, or have one of its own";
+                    "is supported for ConfigMaps and Secrets only: mount the whole volume, or use a separate volume";
                 findings.refuse(&format!("{path}.subPath"), why);
             }
             let source = if mount.sub_path.is_empty() {
@@ -154,7 +157,7 @@ impl VolumePaths {
             let is_ours = self.ours.iter().any(|ours| source.starts_with(ours));
             let source = source.to_string_lossy();
             if !mount.mount_path.starts_with('/') {
-                findings.refuse(&format!("{path}.mountPath"), "must be a whole path, from /");
+                findings.refuse(&format!("{path}.mountPath"), "must be an absolute path");
             }
             if [&*source, &mount.mount_path]
                 .iter()
@@ -257,7 +260,7 @@ fn place_of(
             Some(place)
         }
         _ => {
-            findings.refuse_unless_known(path, "must have one of hostPath, emptyDir, configMap and secret");
+            findings.refuse_unless_known(path, "must specify one of hostPath, emptyDir, configMap or secret");
             None
         }
     }
@@ -271,7 +274,7 @@ fn host_path(
 ) -> Option<PathBuf> {
     let place = PathBuf::from(&host.path);
     if !place.is_absolute() {
-        findings.refuse(&format!("{path}.hostPath.path"), "must be a whole path, from /");
+        findings.refuse(&format!("{path}.hostPath.path"), "must be an absolute path");
         return None;
     }
     if !HOST_PATH_KINDS.contains(&&*host.kind) {
@@ -343,7 +346,7 @@ fn given_files(
         if item.path.is_empty() || !stays_inside(Path::new(&item.path)) {
             findings.refuse(
                 &format!("{path}.items[{index}].path"),
-                "must be a path inside of the volume",
+                "must be a path inside the volume",
             );
             continue;
         }
