@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::backend::SupervisedSystemdBackend;
 use super::engine::last_words;
-use super::marked::end_marked;
+use super::marked_processes::end_marked;
 use super::translate::setting::EngineProgram;
 use super::translate::{CONTAINER_LABEL, OWNER_LABEL, POD_LABEL, container_name};
 use crate::limits::CONTAINERS_CALL_MAX;

@@ -11,7 +11,7 @@ use revoada_net::task;
 use revoada_store::StoreError;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::bringing::pods_with_units;
+use super::reconcile::pods_with_units;
 use super::shared::{KeeperProgress, PodBackendState};
 use super::translate::pod_name_of_unit;
 use crate::limits::{CONTAINERS_ASK_EVERY, FIRST_CONTACT_MAX, RETRY_PAUSE, RETRY_PAUSE_MAX};

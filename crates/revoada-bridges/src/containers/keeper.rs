@@ -19,10 +19,10 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::bringing::{self, BringError};
-use super::crashes::{CrashLoops, RestartPauseChange};
+use super::crash_backoff::{CrashLoops, RestartPauseChange};
 use super::engine::{ContainerPhase, EngineContainer};
-use super::probing::{ContainerProber, ProbeResults, ask_and_end};
+use super::prober::{ContainerProber, ProbeResults, ask_and_end};
+use super::reconcile::{self, BringError};
 use super::shared::{KeeperChannel, KeeperProgress, PodBackendState};
 use super::status::{self, ContainerState, ContainerTermination, ObservedContainer, UnitState, reason_of};
 use super::store;
@@ -170,7 +170,7 @@ impl PodKeeper {
             (self.plan, self.findings) = (Arc::new(plan), findings);
             self.sight = None;
             self.known.said.clear();
-            let runs = bringing::was_made(&self.shared, &self.pod);
+            let runs = reconcile::was_made(&self.shared, &self.pod);
             if !self.findings.refused.is_empty() || !(self.findings.missing.is_empty() || runs) {
                 let wrong = [&*self.findings.refused, &*self.findings.missing].concat();
                 self.tell_trouble(&wrong.join("; ")).await;
@@ -188,10 +188,10 @@ impl PodKeeper {
                 self.is_up = true;
                 return Ok(());
             }
-            bringing::up(&self.shared, manager, &self.pod, &self.plan).await?;
+            reconcile::up(&self.shared, manager, &self.pod, &self.plan).await?;
             self.is_up = true;
         }
-        if bringing::was_made(&self.shared, &self.pod) {
+        if reconcile::was_made(&self.shared, &self.pod) {
             self.look(manager, applied).await?;
         }
         Ok(())
@@ -204,7 +204,7 @@ impl PodKeeper {
 
     /// Returns the last status of a Pod that had completed before the machine rebooted.
     fn was_over(&self, applied: &store::StoredManifest) -> Option<Value> {
-        if bringing::was_made(&self.shared, &self.pod) {
+        if reconcile::was_made(&self.shared, &self.pod) {
             return None;
         }
         let end = self.shared.store.end(&pod_name(&self.pod))?;
@@ -477,7 +477,7 @@ impl PodKeeper {
             .map(|name| known.said.get(name).cloned().unwrap_or_default())
             .collect();
         let mut status = self.status(&states, &known.found, &said, Some(trouble));
-        if known.found.is_empty() && bringing::was_made(&self.shared, &self.pod) {
+        if known.found.is_empty() && reconcile::was_made(&self.shared, &self.pod) {
             // The Pod may well be running: an earlier process started it, and this one has not been able to look yet.
             status["phase"] = json!("Unknown");
         }
@@ -512,7 +512,7 @@ impl PodKeeper {
     /// meanwhile, which happens to those that an earlier process left behind.
     async fn end(&mut self, manager: &SystemdClient) -> Result<bool, BringError> {
         self.asked.clear();
-        bringing::down(&self.shared, manager, &self.pod).await?;
+        reconcile::down(&self.shared, manager, &self.pod).await?;
         self.known = LastObservation::default();
         self.ends.clear();
         if let Err(error) = self.keep_end(None).await {

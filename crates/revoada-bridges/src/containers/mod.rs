@@ -11,17 +11,17 @@
 
 pub mod attach;
 mod backend;
-mod bringing;
 mod config;
-mod crashes;
+mod crash_backoff;
 mod engine;
 mod files;
 mod follower;
 mod keeper;
-mod marked;
+mod marked_processes;
 mod pause;
 mod peer;
-mod probing;
+mod prober;
+mod reconcile;
 mod shared;
 mod status;
 mod store;

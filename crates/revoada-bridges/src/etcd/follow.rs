@@ -32,9 +32,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
 use super::backend::{TooOld, not_too_old};
 use super::client::{EtcdCallError, KeyChange, KeyCondition, is_about_token};
+use super::contents::{EtcdContents, HistoryLandmark, NO_RESOURCE, note_unreadable};
 use super::layout::{EtcdKeyLayout, resource};
 use super::members::{ConnectedMember, EtcdMemberPool};
-use super::reading::{EtcdContents, HistoryLandmark, NO_RESOURCE, note_unreadable};
 use crate::limits::{
     ETCD_PAGE_KEYS, ETCD_PROGRESS_EVERY, ETCD_RESUME_MAX, ETCD_SILENCE_MAX, RETRY_PAUSE, RETRY_PAUSE_MAX,
 };

@@ -3,13 +3,13 @@
 mod backend;
 mod client;
 mod connect;
+mod contents;
 mod copy;
 mod file;
 mod follow;
 mod layout;
 mod members;
 mod peer;
-mod reading;
 mod refusal;
 
 pub use backend::{EtcdBackend, EtcdConfig, OpenEtcdError, TooOld};

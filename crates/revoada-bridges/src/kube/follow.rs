@@ -29,7 +29,7 @@ use super::call::{KubeCall, escaped};
 use super::document::{address, seen, version_of};
 use super::kinds::KubeKind;
 use super::mirroring::KubeMirror;
-use super::pace::jittered;
+use super::rate_limit::jittered;
 use super::refusal::{KubeCallError, KubeRefusal, KubeRefusalReason};
 use crate::limits::{
     KUBE_EVENT_BYTES_MAX, KUBE_FORGOTTEN_MAX, KUBE_PAGE_OBJECTS, KUBE_SILENCE_MAX, KUBE_UNREADABLE_OBJECTS_MAX,

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::access::{KubeAccess, access, refused, unspoken, unspoken_credentials};
 use super::backend::KubeConfig;
 use super::call::{KubeCall, KubeResponse};
-use super::pace::CallPacer;
+use super::rate_limit::CallPacer;
 use super::refusal::{KubeCallError, KubeRefusal, KubeRefusalReason};
 use crate::limits::{
     FIRST_CONTACT_MAX, KUBE_ANSWER_BYTES_MAX, KUBE_ANSWER_MAX, KUBE_CALLS_IN_FLIGHT_MAX, KUBE_CREDENTIALS_EVERY,

@@ -12,13 +12,13 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::book::UnitRecords;
+use super::connection::{SystemdBridgeState, SystemdLink};
 use super::follow::SystemdFollower;
-use super::group::UnitWriter;
-use super::link::{SystemdBridgeState, SystemdLink};
 use super::manager::SystemdBus;
 use super::peer::SystemdPeer;
-use super::turns::ResourceLocks;
+use super::resource_locks::ResourceLocks;
+use super::unit_records::UnitRecords;
+use super::writer::UnitWriter;
 use crate::Bridge;
 use crate::limits::{FIRST_CONTACT_MAX, SYSTEMD_WAITING_MAX};
 
@@ -163,8 +163,8 @@ impl SystemdDbusBackend {
 ///
 /// systemd has no revisions, and a restarted bridge must issue neither the same revision twice nor a smaller one.
 /// Changes are much rarer than one per microsecond, so the time is ahead of every revision that an earlier bridge
-/// counted to. If the clock was set back, the stored limit of the earlier bridge is ahead of them (`kept`). Rejected: a
-/// counter on disk, synced for each change of a unit's state.
+/// counted to. If the clock was set back, the stored limit of the earlier bridge is ahead of them (`state_file`).
+/// Rejected: a counter on disk, synced for each change of a unit's state.
 fn first_revision() -> Revision {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_micros()).unwrap_or_default().max(1)

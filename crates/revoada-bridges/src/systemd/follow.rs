@@ -16,16 +16,16 @@ use revoada_net::task::{self, SpawnBoxed};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-use super::book::{UnitRecord, UnitRecords, id_of, known_of};
+use super::connection::{SystemdBridgeState, SystemdConnection, SystemdLink};
+use super::deferred_jobs::{DeferredJob, have_done};
 use super::document::DesiredUnit;
-use super::later::{DeferredJob, have_done};
-use super::link::{SystemdBridgeState, SystemdConnection, SystemdLink};
 use super::manager::{ListedUnit, SystemdClient, UnitOperation};
 use super::names::kind_of;
 use super::properties::UnitProperties;
 use super::refusal::ManagerError;
+use super::resource_locks::ResourceLocks;
 use super::signals::{SignalEvent, SignalSubscription, SystemdSignal};
-use super::turns::ResourceLocks;
+use super::unit_records::{UnitRecord, UnitRecords, id_of, known_of};
 use super::units::{UnitFileError, UnitFolder, disk};
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX, SYSTEMD_CALLS_MAX, SYSTEMD_HEARD_EVERY, SYSTEMD_SETTLED_AFTER};
 

@@ -1,29 +1,29 @@
 //! systemd as a backend: a resource is a unit file, and its status is the state of the unit.
 //!
 //! `document` translates between resources and unit files, `units` writes the files, `manager` is the D-Bus client.
-//! Above them the follower (`follow`) observes systemd, and the writer (`group`) changes it; both record their
-//! knowledge in the `book`, which writes it into the mirror that serves all reads.
+//! Above them the follower (`follow`) observes systemd, and the `writer` changes it; both record their knowledge in
+//! `unit_records`, which writes it into the mirror that serves all reads.
 
 mod backend;
-mod book;
+mod connection;
+mod deferred_jobs;
 pub mod document;
 pub mod edits;
 mod follow;
-mod group;
+mod foreign_units;
 pub mod ini;
-mod kept;
-mod later;
-mod link;
 pub mod manager;
 pub mod names;
-mod others;
 mod peer;
 pub mod properties;
 pub mod refusal;
+mod resource_locks;
 pub mod signals;
+mod state_file;
 mod status;
-mod turns;
+mod unit_records;
 pub mod units;
+mod writer;
 
 pub use backend::{OpenSystemdError, SystemdConfig, SystemdDbusBackend};
 pub use manager::SystemdBus;

@@ -14,17 +14,17 @@ use revoada_store::{
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use super::book::{UnitRecords, id_of, id_of_reference, without_status};
+use super::connection::{SystemdBridgeState, SystemdConnection, SystemdLink};
 use super::document::{DROP_IN, DesiredUnit};
 use super::follow::look_again;
-use super::group::{UnitChange, UnitWriteRequest, UnitWriteResult};
-use super::link::{SystemdBridgeState, SystemdConnection, SystemdLink};
+use super::foreign_units::{conflict, is_changed, look_at, not_ours, theirs};
 use super::manager::UnitOperation;
 use super::names::is_template;
-use super::others::{conflict, is_changed, look_at, not_ours, theirs};
 use super::refusal::ManagerError;
-use super::turns::{ResourceLock, ResourceLocks};
+use super::resource_locks::{ResourceLock, ResourceLocks};
+use super::unit_records::{UnitRecords, id_of, id_of_reference, without_status};
 use super::units::{UnitFileError, UnitFileOwnership};
+use super::writer::{UnitChange, UnitWriteRequest, UnitWriteResult};
 use crate::bridge::{BridgePeer, BridgeWriteOptions};
 use crate::limits::SYSTEMD_CALLS_MAX;
 

@@ -8,7 +8,7 @@ use revoada_core::declaration::ContainerRuntime;
 use revoada_core::resource::ResourceRef;
 
 use super::environment::ContainerEnvironment;
-use super::findings::ManifestProblems;
+use super::problems::ManifestProblems;
 use super::quantity::{thousandths, whole};
 use super::setting::TranslationContext;
 use super::spec::{ContainerPort, ContainerSpec, PodSpec, PullPolicy, SeccompKind, SeccompProfile};

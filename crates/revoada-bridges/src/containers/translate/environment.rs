@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::findings::ManifestProblems;
+use super::problems::ManifestProblems;
 use super::setting::HostProperties;
 use super::sources::{PodSources, SourceKind};
 use super::spec::{ContainerSpec, EnvVar};

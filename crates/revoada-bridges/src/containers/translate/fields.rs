@@ -7,7 +7,7 @@
 
 use serde_json::Value;
 
-use super::findings::ManifestProblems;
+use super::problems::ManifestProblems;
 
 /// Treatment of a field.
 #[derive(Debug, Clone, Copy)]

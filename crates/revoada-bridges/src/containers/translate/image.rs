@@ -8,10 +8,10 @@ use std::path::{Component, Path, PathBuf};
 
 use revoada_core::declaration::ContainerRuntime;
 
+use super::quoting::for_shell;
 use super::setting::TranslationContext;
 use super::spec::{ContainerSpec, PodSpec};
 use super::units::said_by;
-use super::words::for_shell;
 
 /// Settings of one container that depend on its image. By default there are none.
 #[derive(Debug, Default)]

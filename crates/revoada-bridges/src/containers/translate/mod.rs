@@ -5,13 +5,14 @@
 //! types; of their thousand fields a hundred have an effect here, and the rest has to be looked up by name in any case.
 
 mod arguments;
-mod checks;
 mod environment;
 mod fields;
-mod findings;
 mod image;
 mod names;
+mod probes;
+mod problems;
 mod quantity;
+mod quoting;
 pub(crate) mod setting;
 mod sources;
 mod spec;
@@ -19,17 +20,16 @@ mod spec;
 mod tests;
 mod units;
 mod volumes;
-mod words;
 
 use revoada_core::resource::{Resource, ResourceRef, content_digest};
 use serde_json::{Value, json};
 
 pub(crate) use self::arguments::{CONTAINER_LABEL, OWNER_LABEL, POD_LABEL};
-pub(crate) use self::checks::{ContainerProbe, ContainerProbes, ProbeAction};
 use self::environment::{ContainerEnvironment, PodFields};
-pub(crate) use self::findings::ManifestProblems;
 use self::image::ImageSettings;
 pub(crate) use self::names::{container_name, pod_name, pod_name_of_unit, unit_of};
+pub(crate) use self::probes::{ContainerProbe, ContainerProbes, ProbeAction};
+pub(crate) use self::problems::ManifestProblems;
 use self::setting::TranslationContext;
 pub(crate) use self::sources::{PodSources, SourceKind, data_of, used_by};
 use self::spec::{ContainerSpec, ExecAction, without_nulls};
@@ -401,11 +401,11 @@ impl PodTranslation<'_> {
                 .command(["inspect", "--format", format, &self.infra]);
             let text = format!(
                 "address=$({}) && for name in {}; do echo \"$name=$address\"; done >{}",
-                words::for_shell(&inspect),
-                words::for_shell(&addresses),
-                words::for_shell(std::slice::from_ref(&path)),
+                quoting::for_shell(&inspect),
+                quoting::for_shell(&addresses),
+                quoting::for_shell(std::slice::from_ref(&path)),
             );
-            extra.push(format!("ExecStartPre={}", words::for_systemd(&words::script(text))));
+            extra.push(format!("ExecStartPre={}", quoting::for_systemd(&quoting::script(text))));
             given.push(format!("--env-file={path}"));
         }
     }

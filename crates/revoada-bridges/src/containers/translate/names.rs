@@ -7,7 +7,7 @@
 use revoada_core::resource::{ResourceRef, content_digest};
 use serde_json::json;
 
-use super::findings::ManifestProblems;
+use super::problems::ManifestProblems;
 use crate::systemd::names::UNIT_NAME_BYTES_MAX;
 
 /// Prefix of all names of this backend.

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::findings::ManifestProblems;
+use super::problems::ManifestProblems;
 use super::spec::PodSpec;
 
 /// Values by their keys.

@@ -12,9 +12,9 @@ use revoada_core::declaration::ContainerRuntime;
 
 use super::image::ImageSettings;
 use super::names::unit_of;
+use super::quoting::{for_shell, for_systemd, script};
 use super::setting::TranslationContext;
 use super::spec::{ContainerSpec, RestartPolicy};
-use super::words::{for_shell, for_systemd, script};
 use crate::limits::{CONTAINERS_PULL_MAX, CONTAINERS_STOP_MARGIN};
 
 /// Default grace period of Kubernetes.

@@ -10,8 +10,8 @@ use std::path::{Component, Path, PathBuf};
 
 use revoada_core::declaration::ContainerRuntime;
 
-use super::findings::ManifestProblems;
 use super::names::is_label;
+use super::problems::ManifestProblems;
 use super::sources::{PodSources, SourceKind};
 use super::spec::{ContainerSpec, EmptyDir, FilesFrom, HostPath, PodSpec, Volume};
 

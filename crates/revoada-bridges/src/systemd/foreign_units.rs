@@ -16,8 +16,8 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use tokio::time::{Instant, sleep};
 
+use super::connection::SystemdConnection;
 use super::document::DesiredUnit;
-use super::link::SystemdConnection;
 use super::manager::ListedUnit;
 use super::names::{is_template, template_of};
 use super::refusal::ManagerError;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::findings::ManifestProblems;
+use super::problems::ManifestProblems;
 use super::spec::{ContainerSpec, ProbeSpec};
 use super::units::StopCommand;
 

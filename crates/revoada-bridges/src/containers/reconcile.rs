@@ -256,7 +256,7 @@ async fn forget(shared: &Arc<PodBackendState>, manager: &SystemdClient, names: &
         let (own, unit_file) = (Arc::clone(shared), unit.clone());
         let said = said_by(&shared.engine.setting.folders.run, name);
         task::blocking(move || -> Result<(), BringError> {
-            own.units.remove(&super::crashes::drop_in(&unit_file))?;
+            own.units.remove(&super::crash_backoff::drop_in(&unit_file))?;
             own.units.remove(&unit_file)?;
             Ok(files::remove(&said)?)
         })

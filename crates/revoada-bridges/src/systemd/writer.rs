@@ -14,17 +14,17 @@ use revoada_store::StoreError;
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use super::book::{UnitRecords, id_of};
+use super::connection::{SystemdBridgeState, SystemdConnection};
+use super::deferred_jobs::{DeferredJob, have_done};
 use super::document::DesiredUnit;
 use super::edits::UnitFileEdit;
 use super::follow::look_again;
-use super::later::{DeferredJob, have_done};
-use super::link::{SystemdBridgeState, SystemdConnection};
+use super::foreign_units::{alone_in, conflict, is_changed, look_at, theirs};
 use super::manager::{SystemdClient, UnitOperation};
 use super::names::{is_template, kind_of};
-use super::others::{alone_in, conflict, is_changed, look_at, theirs};
 use super::refusal::ManagerError;
-use super::turns::ResourceLocks;
+use super::resource_locks::ResourceLocks;
+use super::unit_records::{UnitRecords, id_of};
 use crate::limits::{SYSTEMD_CALLS_MAX, SYSTEMD_GROUP_CHANGES};
 
 /// Change of one resource.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 
-use super::book::{UnitRecords, id_of};
 use super::document::DesiredUnit;
 use super::manager::{SystemdClient, UnitOperation};
-use super::turns::ResourceLocks;
+use super::resource_locks::ResourceLocks;
+use super::unit_records::{UnitRecords, id_of};
 use crate::limits::SYSTEMD_CALLS_MAX;
 
 /// A job that is queued when there is room.

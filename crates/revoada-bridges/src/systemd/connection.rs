@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use revoada_store::StoreError;
 use tokio::sync::{Mutex, watch};
 
-use super::kept::SystemdStateFile;
 use super::manager::{SystemdBus, SystemdClient};
 use super::refusal::ManagerError;
+use super::state_file::SystemdStateFile;
 use super::units::UnitFolder;
 
 /// A working connection, and the folder for unit files.
