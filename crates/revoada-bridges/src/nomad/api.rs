@@ -212,6 +212,22 @@ struct JobWriteResponse {
     job_modify_index: u64,
 }
 
+/// Response to a list of jobs.
+pub(super) struct JobListResponse {
+    /// Index of the list, which the next blocking query passes.
+    pub(super) index: u64,
+    /// The listed jobs.
+    pub(super) stubs: Vec<JobListStub>,
+}
+
+/// Response to a read of one job.
+pub(super) struct JobReadResponse {
+    /// Index of the response, which is also set for a job that does not exist.
+    pub(super) index: u64,
+    /// The job as an object of Nomad's API; `None` if it does not exist.
+    pub(super) job: Option<Value>,
+}
+
 /// Client for an agent and one region.
 pub(super) struct NomadClient {
     pub(super) http: NomadHttpClient,
@@ -227,7 +243,7 @@ impl NomadClient {
         prefix: &str,
         index: u64,
         wait: Duration,
-    ) -> Result<(u64, Vec<JobListStub>), NomadApiError> {
+    ) -> Result<JobListResponse, NomadApiError> {
         let (index, wait_ms) = (index.to_string(), format!("{}ms", wait.as_millis()));
         let mut query = vec![("namespace", namespace)];
         if !prefix.is_empty() {
@@ -240,20 +256,29 @@ impl NomadClient {
             within += wait + wait / 16;
         }
         let answer = self.ask(Method::GET, "/v1/jobs", &query, None, within).await?;
-        Ok((answer.index, parsed(&answer)?))
+        Ok(JobListResponse {
+            index: answer.index,
+            stubs: parsed(&answer)?,
+        })
     }
 
     /// Reads a job; returns it, if it exists, with the index of the response.
-    pub(super) async fn job(&self, namespace: &str, id: &str) -> Result<(u64, Option<Value>), NomadApiError> {
+    pub(super) async fn job(&self, namespace: &str, id: &str) -> Result<JobReadResponse, NomadApiError> {
         let path = format!("/v1/job/{}", encoded(id));
         let answer = self
             .http_call(Method::GET, &path, &[("namespace", namespace)], None, NOMAD_CALL_MAX)
             .await?;
         if answer.status == StatusCode::NOT_FOUND {
-            return Ok((answer.index, None));
+            return Ok(JobReadResponse {
+                index: answer.index,
+                job: None,
+            });
         }
         let answer = accepted(answer)?;
-        Ok((answer.index, Some(parsed(&answer)?)))
+        Ok(JobReadResponse {
+            index: answer.index,
+            job: Some(parsed(&answer)?),
+        })
     }
 
     /// Reads the source text of a version of a job, if Nomad has stored it.

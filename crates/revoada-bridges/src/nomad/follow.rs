@@ -30,7 +30,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::api::{JobListStub, JobSubmission, NomadApiError, NomadClient};
+use super::api::{JobListResponse, JobListStub, JobReadResponse, JobSubmission, NomadApiError, NomadClient};
 use super::job::{self, JobNumbers};
 use crate::limits::{
     HTTP_CONNECTIONS_MAX, NOMAD_EVENT_BYTES_MAX, NOMAD_EVENTS_SILENCE_MAX, NOMAD_LIST_EVERY, NOMAD_OFFSET_STEP,
@@ -142,7 +142,7 @@ impl FollowedNomad {
             // The list includes everything that was read before the call, unless the servers were restored.
             let newest = self.known.lock().newest;
             let asked = Instant::now();
-            let (now, stubs) = self
+            let JobListResponse { index: now, stubs } = self
                 .nomad
                 .jobs(&self.namespace, &self.prefix, index, NOMAD_WAIT)
                 .await?;
@@ -321,7 +321,7 @@ impl FollowedNomad {
 
     async fn read_job(&self, reference: &ResourceRef) -> Result<(u64, Option<ReadJob>), NomadApiError> {
         let (namespace, id) = (&reference.namespace, &reference.name);
-        let (index, job) = self.nomad.job(namespace, id).await?;
+        let JobReadResponse { index, job } = self.nomad.job(namespace, id).await?;
         let Some(job) = job else { return Ok((index, None)) };
         let numbers = job::numbers(&job);
         let there = self.mirrored(reference);

@@ -205,9 +205,9 @@ impl BridgePeer for NomadPeer {
         let what = reference.to_string();
         let _alone = self.alone(reference).await;
         let nomad = &self.followed.nomad;
-        let job = nomad.job(&reference.namespace, &reference.name).await;
-        let (_, job) = job.map_err(|error| error.of_read(&what))?;
-        let Some(job) = job else {
+        let response = nomad.job(&reference.namespace, &reference.name).await;
+        let response = response.map_err(|error| error.of_read(&what))?;
+        let Some(job) = response.job else {
             return Err(NotFound {
                 reference: reference.clone(),
             }

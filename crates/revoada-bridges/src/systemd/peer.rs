@@ -22,7 +22,7 @@ use super::manager::UnitOperation;
 use super::names::is_template;
 use super::refusal::ManagerError;
 use super::resource_locks::{ResourceLock, ResourceLocks};
-use super::unit_records::{UnitRecords, id_of, id_of_reference, without_status};
+use super::unit_records::{UnitCounts, UnitRecords, id_of, id_of_reference, without_status};
 use super::units::{UnitFileError, UnitFileOwnership};
 use super::writer::{UnitChange, UnitWriteRequest, UnitWriteResult};
 use crate::bridge::{BridgePeer, BridgeWriteOptions};
@@ -396,7 +396,7 @@ impl BridgePeer for SystemdPeer {
     }
 
     async fn checks(&self) -> Vec<HealthCheck> {
-        let (ours, failed) = self.book.count();
+        let UnitCounts { managed, failed } = self.book.count();
         let folder = match &*self.shared.link.borrow() {
             SystemdLink::Up(connected) => connected.folder.path().display().to_string(),
             SystemdLink::Starting | SystemdLink::Down(_) => return Vec::new(),
@@ -405,7 +405,7 @@ impl BridgePeer for SystemdPeer {
             name: "units".to_owned(),
             // Failed units are their owner's concern; the bridge itself works.
             ok: true,
-            detail: format!("{ours} units in {folder}, {failed} of them failed"),
+            detail: format!("{managed} units in {folder}, {failed} of them failed"),
         }]
     }
 }

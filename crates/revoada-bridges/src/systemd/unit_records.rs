@@ -322,13 +322,23 @@ impl UnitRecords {
     }
 
     /// Returns the number of units that this bridge wrote, and how many of them have failed.
-    pub(super) fn count(&self) -> (usize, usize) {
+    pub(super) fn count(&self) -> UnitCounts {
         let known = self.known.lock();
         let ours = known.values().filter(|one| one.wanted.is_some());
-        ours.fold((0, 0), |(ours, failed), one| {
-            (ours + 1, failed + usize::from(one.status.has_failed()))
+        ours.fold(UnitCounts::default(), |counts, one| UnitCounts {
+            managed: counts.managed + 1,
+            failed: counts.failed + usize::from(one.status.has_failed()),
         })
     }
+}
+
+/// Numbers of units, for the health check.
+#[derive(Debug, Default)]
+pub(super) struct UnitCounts {
+    /// Units that this bridge wrote.
+    pub(super) managed: usize,
+    /// Managed units that have failed.
+    pub(super) failed: usize,
 }
 
 /// Combines a line of the unit list with the unit's properties.

@@ -143,17 +143,37 @@ fn publish(port: &ContainerPort, path: &str, host_network: bool, findings: &mut 
     Some(format!("--publish={address}{host_port}:{container_port}/{protocol}"))
 }
 
-/// Returns the arguments for a container of the Pod; `given` has those for its variables and mounts, and its
-/// environment.
+/// Names that identify a container and its Pod to the container engine.
+#[derive(Clone, Copy)]
+pub(super) struct ContainerIdentity<'a> {
+    /// The Pod that the container belongs to.
+    pub(super) pod: &'a ResourceRef,
+    /// Name of the container in the engine.
+    pub(super) name: &'a str,
+    /// Name of the container that holds the Pod's network.
+    pub(super) infra: &'a str,
+}
+
+/// Variables and mounts of a container, already translated.
+pub(super) struct ContainerInputs<'a> {
+    /// Arguments of the engine that set the variables and mounts.
+    pub(super) arguments: Vec<String>,
+    /// Variables for the expansion of `$(NAME)` in the command.
+    pub(super) environment: &'a ContainerEnvironment,
+}
+
+/// Returns the arguments for a container of the Pod.
 pub(super) fn container(
     spec: &PodSpec,
     container: &ContainerSpec,
-    (pod, name, infra): (&ResourceRef, &str, &str),
+    identity: ContainerIdentity<'_>,
     path: &str,
-    (given, environment): (Vec<String>, &ContainerEnvironment),
+    inputs: ContainerInputs<'_>,
     setting: &TranslationContext,
     findings: &mut ManifestProblems,
 ) -> Vec<String> {
+    let ContainerIdentity { pod, name, infra } = identity;
+    let environment = inputs.environment;
     let mut arguments = run(setting, name, pod, pull(container));
     arguments.push(format!("--label={CONTAINER_LABEL}={}", container.name));
     arguments.push(format!("--network=container:{infra}"));
@@ -169,7 +189,7 @@ pub(super) fn container(
     if spec.host_pid {
         arguments.push("--pid=host".to_owned());
     }
-    arguments.extend(given);
+    arguments.extend(inputs.arguments);
     resources(container, path, setting, &mut arguments, findings);
     security(spec, container, path, setting, &mut arguments, findings);
     if container.stdin {

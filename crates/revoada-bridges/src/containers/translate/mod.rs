@@ -298,9 +298,16 @@ impl PodTranslation<'_> {
         let run = arguments::container(
             self.spec,
             container,
-            (self.reference, name, &self.infra),
+            arguments::ContainerIdentity {
+                pod: self.reference,
+                name,
+                infra: &self.infra,
+            },
             path,
-            (given, &environment),
+            arguments::ContainerInputs {
+                arguments: given,
+                environment: &environment,
+            },
             self.setting,
             findings,
         );
