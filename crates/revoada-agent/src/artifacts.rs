@@ -134,7 +134,7 @@ pub(crate) async fn download(task: &TaskContext) -> Result<(), TaskSetupError> {
     for artifact in &task.spec.artifacts {
         let late = |_| {
             Err(ArtifactError::failed(format!(
-                "it takes more than {} minutes",
+                "timed out after {} minutes",
                 ARTIFACT_TIME_MAX.as_secs() / 60
             )))
         };

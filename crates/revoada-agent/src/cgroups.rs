@@ -96,7 +96,7 @@ pub(crate) fn limit(groups: &[PathBuf], limits: CgroupLimits) -> Vec<&'static st
 pub(crate) fn unenforced(controllers: &[&str]) -> Option<String> {
     (!controllers.is_empty()).then(|| {
         format!(
-            "The task runs without its limits of {}: the node cannot use these controllers of cgroups",
+            "The task runs without its limits of {}: the node cannot use these cgroup controllers",
             controllers.join(", ")
         )
     })

@@ -297,5 +297,5 @@ pub(crate) async fn run_script(task: &RunningTask, command: &[String], limit: Du
         subprocess::output(&line).await.map_err(|error| error.to_string())
     };
     let ended = tokio::time::timeout(limit, run).await;
-    ended.unwrap_or_else(|_| Err(format!("the script did not end within {limit:?}")))
+    ended.unwrap_or_else(|_| Err(format!("the script timed out after {limit:?}")))
 }

@@ -121,7 +121,7 @@ impl ContainerDrivers {
     async fn engine(&self) -> Result<Arc<EngineClient>, TaskSetupError> {
         self.find_engine().await.cloned().map_err(|reason| {
             let reason = reason.as_deref().unwrap_or("install podman or docker");
-            recoverable(format!("No container engine answers on this node: {reason}"))
+            recoverable(format!("No container engine is available on this node: {reason}"))
         })
     }
 
@@ -156,7 +156,7 @@ impl ContainerDrivers {
         // The label is one that no container has, so the answer is short however many there are.
         let answer = engine.ask(&["ps", "--quiet", "--filter=label=dev.revoada.none"]).await;
         let has_hung = engine.has_hung.swap(false, Ordering::Relaxed);
-        let late = || format!("A call of {} has passed its time limit", engine.program.display());
+        let late = || format!("{} timed out", engine.program.display());
         answer.err().map(|error| error.message).or_else(|| has_hung.then(late))
     }
 
@@ -236,7 +236,10 @@ impl TaskDriver for ContainerDrivers {
         }
         let variables = EngineVariables::of(&task.env).map_err(invalid)?;
         if !variables.skipped.is_empty() {
-            progress(format!("The engine accepts no variables named {:?}", variables.skipped));
+            progress(format!(
+                "The engine does not accept variables named {:?}",
+                variables.skipped
+            ));
         }
         let (own_engine, own_task) = (Arc::clone(&engine), task.clone());
         blocking(move || begin_files(&own_engine, &own_task).map_err(unwritable)).await?;
@@ -460,7 +463,7 @@ fn run_apart(calls: BoxFuture<'static, Result<(), EngineCallError>>) -> io::Resu
     });
     calling?
         .join()
-        .map_err(|_| io::Error::other("a call of the container engine panicked"))?
+        .map_err(|_| io::Error::other("a call to the container engine panicked"))?
 }
 
 /// Runs `revoada task network SOCKET`, the holder of an allocation's network.

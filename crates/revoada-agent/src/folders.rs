@@ -97,7 +97,7 @@ pub(crate) fn create(allocation: &Path, tasks: &[&str]) -> io::Result<()> {
     for task in tasks {
         if !is_task_name(task) {
             return Err(io::Error::other(format!(
-                "{task:?} cannot be the name of a folder: rename the task"
+                "{task:?} is not a valid folder name: rename the task"
             )));
         }
         let own = provide(top.as_fd(), task.as_ref(), 0o1777)?;

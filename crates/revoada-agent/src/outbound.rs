@@ -31,7 +31,8 @@ pub(crate) async fn resolve(host: &str, port: u16, allows_loopback: bool) -> io:
     found.map_err(|error| match error {
         OutboundHostError::Lookup(error) => error,
         OutboundHostError::Loopback(_) => denied(format!(
-            "{host} leads to the node's loopback address; name 127.0.0.1 in the source, which needs the permission for host access"
+            "{host} resolves to the node's loopback address; name 127.0.0.1 in the source, which needs the host access \
+             permission"
         )),
         OutboundHostError::Metadata(_) => denied(format!("{error}, which jobs may not use")),
     })

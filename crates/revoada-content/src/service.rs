@@ -142,7 +142,7 @@ impl ContentService {
                 return Ok(());
             }
         }
-        let message = "the cluster cannot share images and files before its upgrade is finished: upgrade all nodes, and \
+        let message = "the cluster cannot share images and files until its upgrade is finished: upgrade all nodes, and \
                        run `revoada upgrade finish`";
         Err(ContentError::new(ErrorKind::Unsupported, message))
     }

@@ -84,7 +84,7 @@ impl BlobExchange {
     pub async fn serve(&self, peer: NodeId, frames: Box<dyn FramedStream>) {
         let serving = Box::pin(session::serve(self, peer, frames));
         if let Some(Err(error)) = self.stopped().run_until_cancelled(serving).await {
-            tracing::debug!(peer = %peer.short(), error = %ErrorChain(&error), "a connection for blobs failed");
+            tracing::debug!(peer = %peer.short(), error = %ErrorChain(&error), "a blob transfer connection failed");
         }
     }
 

@@ -91,7 +91,8 @@ impl ForwardedCaller {
             .remove(CALLER_HEADER)
             .and_then(|value| BASE64_STANDARD.decode(value).ok());
         let forwarded: Option<Self> = json.and_then(|json| serde_json::from_slice(&json).ok());
-        let forwarded = forwarded.ok_or_else(|| StoreError::unauthenticated("the request names no caller"))?;
+        let forwarded =
+            forwarded.ok_or_else(|| StoreError::unauthenticated("the request does not identify its caller"))?;
         let credential = match forwarded.credential {
             ForwardedCredential::Token(digest) => Credential::Token(digest),
             ForwardedCredential::SshKey(key) => Credential::SshKey(key),
@@ -189,7 +190,8 @@ impl JobsService {
                         return response;
                     }
                     Err(WorkLinkError::Broken(_)) if !is_repeatable => {
-                        let message = "the outcome is unknown: the connection to the leader broke before it answered";
+                        let message =
+                            "the outcome is unknown: the connection to the leader was lost before it responded";
                         return nomad_refusal(ErrorKind::OutcomeUnknown, message);
                     }
                     // A blocking query has had a leader until now.

@@ -183,7 +183,7 @@ impl AgentLink {
                 let mut pauses = Backoff::new(LEADER_LOOK, SILENCE_MIN);
                 loop {
                     if let Err(error) = self.receive(leader.node, &mut pauses).await {
-                        tracing::debug!(%error, "the stream of this node's allocations has ended");
+                        tracing::debug!(%error, "this node's allocation stream has closed");
                     }
                     pauses.wait().await;
                 }

@@ -54,7 +54,7 @@ pub enum WorkLinkError {
     #[error("the node cannot be reached")]
     NotSent(#[source] io::Error),
     /// It may have arrived.
-    #[error("the connection to the node broke")]
+    #[error("the connection to the node was lost")]
     Broken(#[source] hyper::Error),
 }
 

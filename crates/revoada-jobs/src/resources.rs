@@ -138,7 +138,8 @@ impl RunningBackend {
         let has_host_access = matters && self.may_reach_hosts(&job.namespace).await?;
         if !options.is_empty() && !has_host_access {
             return Err(StoreError::denied(format_args!(
-                "{reference} reaches the host ({}), and {:?} may not create {HOST_ACCESS}.{GROUP} in the namespace {:?}",
+                "{reference} accesses the host ({}), and {:?} may not create {HOST_ACCESS}.{GROUP} in the namespace \
+                 {:?}",
                 options.join(", "),
                 self.author,
                 job.namespace

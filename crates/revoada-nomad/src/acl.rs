@@ -90,7 +90,7 @@ pub(crate) async fn bootstrap(call: &mut NomadCall, body: axum::body::Body) -> N
     if has_bootstrap_token(&access.at_hand()) {
         return Err(NomadRefusal::bad_request(format_args!(
             "ACL bootstrap already done: `revoada token list` shows the token of {BOOTSTRAP_USER}, and `revoada token \
-             create` makes others"
+             create` creates more"
         )));
     }
     let creation = TokenCreation {

@@ -156,7 +156,7 @@ impl NomadCall {
         let needed = NomadPermission::host_access(&job.namespace);
         match self.require(needed.clone()).await {
             Err(refusal) if refusal.kind == ErrorKind::Denied => Err(NomadRefusal::denied(format_args!(
-                "the job {:?} reaches the host of its node ({}), and {:?} may not {}; the role admin includes that \
+                "the job {:?} accesses the host of its node ({}), and {:?} may not {}; the role admin includes that \
                  permission",
                 job.name,
                 options.join("; "),

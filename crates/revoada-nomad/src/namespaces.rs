@@ -71,7 +71,7 @@ pub(crate) async fn put(call: &mut NomadCall, body: Body, path_name: &str) -> No
     for setting in ["Quota", "Capabilities", "NodePoolConfiguration"] {
         if fields.take(setting).is_some_and(|value| is_set(&value)) {
             return Err(NomadRefusal::unsupported(format_args!(
-                "{setting} of a namespace is not supported; roles decide who may run jobs that reach the host"
+                "{setting} of a namespace is not supported; roles decide who may run jobs that access the host"
             )));
         }
     }

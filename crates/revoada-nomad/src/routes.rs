@@ -319,7 +319,7 @@ fn refused_route(path: &[&str]) -> Option<NomadRefusal> {
         }
         ["client", "metadata"] => unsupported("a node's metadata is set by `jobs.meta` in its configuration"),
         ["node", "pools"] | ["node", "pool", _] => {
-            unsupported("a pool exists while a node names it by `jobs.pool` in its configuration")
+            unsupported("a pool exists while a node sets it as `jobs.pool` in its configuration")
         }
         ["service", _, _] => unsupported("a service is registered for as long as its allocation runs: stop that"),
         _ => return None,

@@ -89,7 +89,8 @@ fn require_pool(state: &WorkState, job: &JobDocument) -> Result<(), NomadRefusal
         return Ok(());
     }
     let text = format!(
-        "job {:?} is in nonexistent node pool {pool:?}: a pool exists once a node names it by `jobs.pool` in its configuration",
+        "job {:?} is in nonexistent node pool {pool:?}: a pool exists once a node sets it as `jobs.pool` in its \
+         configuration",
         job.id
     );
     Err(NomadRefusal::of_server(ErrorKind::Invalid, text))

@@ -79,6 +79,6 @@ fn too_slow() -> RegistryError {
 }
 
 fn cut() -> RegistryError {
-    let why = "the connection ended before the body did: resume the upload, or push again";
+    let why = "the connection closed before the body was complete: resume the upload, or push again";
     RegistryError::new(RegistryCode::BlobUploadInvalid, why)
 }

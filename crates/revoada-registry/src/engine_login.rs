@@ -98,7 +98,8 @@ impl EngineLogins {
     fn random(&self) -> Result<LoginKey, ContentError> {
         let mut random = LoginKey::default();
         let drawn = self.access.node().draw(&mut random);
-        let failed = |error| ContentError::new(ErrorKind::Unavailable, format!("there are no random bytes: {error}"));
+        let failed =
+            |error| ContentError::new(ErrorKind::Unavailable, format!("cannot generate random bytes: {error}"));
         drawn.map(|()| random).map_err(failed)
     }
 
@@ -112,7 +113,7 @@ impl EngineLogins {
             let key = Bytes::copy_from_slice(&self.random()?);
             self.content.replace_record(KEY_RECORD, 0, Some(key)).await?;
         }
-        let damaged = || ContentError::new(ErrorKind::Unavailable, "the key for logins to the registry is damaged");
+        let damaged = || ContentError::new(ErrorKind::Unavailable, "the registry login key is damaged");
         let key = self.key().await?.ok_or_else(damaged)?;
         let (mut user, mut life_ms) = (caller.user().clone(), TOKEN_LIFE_MS);
         let origin = match caller.credential().cloned() {
@@ -162,7 +163,7 @@ impl EngineLogins {
         let refused =
             |why: &str| ContentError::new(ErrorKind::Unauthenticated, format!("{why}: run `revoada login` again"));
         let claims = self.key().await?.and_then(|key| EngineTokenClaims::verify(token, key));
-        let claims = claims.ok_or_else(|| refused("this login is not one of this cluster"))?;
+        let claims = claims.ok_or_else(|| refused("this login does not belong to this cluster"))?;
         if claims.expires_ms <= self.access.node().now_ms() {
             return Err(refused("this login has expired"));
         }

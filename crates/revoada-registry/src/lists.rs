@@ -28,7 +28,7 @@ impl<'a> WantedPage<'a> {
     fn parse(call: &'a RegistryCall) -> Result<Self, RegistryError> {
         let count = call.parameter("n").map_or(Ok(PAGE_NAMES_MAX), str::parse);
         let count =
-            count.map_err(|_| RegistryError::new(RegistryCode::SizeInvalid, "`n` has to be a number from 0 on"))?;
+            count.map_err(|_| RegistryError::new(RegistryCode::SizeInvalid, "`n` must be a non-negative number"))?;
         Ok(Self {
             after: call.parameter("last").unwrap_or_default(),
             count: count.min(PAGE_NAMES_MAX),

@@ -108,7 +108,7 @@ impl RegistryState {
         let may_be_upstreams = !self.content.strategy().upstreams.is_empty() && !login.has_cluster_form();
         match audience {
             RegistryAudience::Work(_) if may_be_upstreams => Ok(()),
-            RegistryAudience::Work(work) => Err(work.refusal("takes no login of the cluster")),
+            RegistryAudience::Work(work) => Err(work.refusal("does not accept cluster logins")),
             RegistryAudience::Local(client) => {
                 if may_be_upstreams && !self.access.recent().await.policy().has_user(&login.user) {
                     return Ok(());
@@ -144,8 +144,8 @@ impl RegistryState {
         if call.header(header::AUTHORIZATION).is_some() {
             self.access.record_refused_login(None, client, CallerApi::Registry);
         }
-        let why = "pushing and deleting need a login: run `revoada login`, or `podman login` with a token of `revoada token \
-                   create` as the password";
+        let why = "pushing and deleting need a login: run `revoada login`, or `podman login` with a token from \
+                   `revoada token create` as the password";
         Err(RegistryError::new(RegistryCode::Unauthorized, why))
     }
 

@@ -87,7 +87,7 @@ pub fn too_large() -> RegistryError {
 }
 
 fn invalid(why: impl std::fmt::Display) -> RegistryError {
-    RegistryError::new(RegistryCode::ManifestInvalid, format!("the manifest is refused: {why}"))
+    RegistryError::new(RegistryCode::ManifestInvalid, format!("invalid manifest: {why}"))
 }
 
 impl ParsedManifest {

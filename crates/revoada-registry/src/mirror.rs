@@ -192,5 +192,5 @@ fn random_bytes() -> Result<[u8; 16], ContentError> {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new());
     random
         .map(ring::rand::Random::expose)
-        .map_err(|_| ContentError::new(ErrorKind::Unavailable, "the system gives no random numbers"))
+        .map_err(|_| ContentError::new(ErrorKind::Unavailable, "cannot generate random numbers"))
 }

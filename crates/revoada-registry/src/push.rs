@@ -113,7 +113,7 @@ impl RepositoryWrite<'_> {
             return Err(manifest::too_large());
         }
         let Ok(Ok(_turn)) = timeout(MANIFEST_TURN_WAIT_MAX, self.registry.manifest_turns.acquire()).await else {
-            let why = "this node receives too many manifests at once: try again";
+            let why = "this node is receiving too many manifests at once: try again";
             return Err(RegistryError::new(RegistryCode::Toomanyrequests, why));
         };
         let bytes = read_manifest(body).await?;
@@ -163,7 +163,7 @@ impl RepositoryWrite<'_> {
             None if part.is_foreign => Ok(()),
             None => Err(RegistryError::new(
                 RegistryCode::ManifestBlobUnknown,
-                format!("the manifest names {digest}, which {name} does not have: push that first"),
+                format!("the manifest references {digest}, which {name} does not have: push that first"),
             )),
             Some(blob) if blob.size_bytes != part.size_bytes => Err(RegistryError::new(
                 RegistryCode::ManifestInvalid,

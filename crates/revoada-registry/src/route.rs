@@ -115,8 +115,8 @@ impl RegistryCall {
         };
         if !is_repository_name(name) {
             let why = format!(
-                "{name:.100?} is not the name of a repository: at most {NAME_BYTES_MAX} lower-case letters and digits, with \
-                 single `/`, `.`, `_` or `-` between them"
+                "{name:.100?} is not a valid repository name: at most {NAME_BYTES_MAX} lower-case letters and digits, \
+                 with single `/`, `.`, `_` or `-` between them"
             );
             return Err(RegistryError::new(RegistryCode::NameInvalid, why));
         }
@@ -136,14 +136,18 @@ impl RegistryCall {
             false => RegistryCode::ManifestInvalid,
         };
         let why = format!(
-            "{text:.100?} is not a tag: a letter, a digit or `_`, then those, `.` and `-`, at most {TAG_BYTES_MAX} in all"
+            "{text:.100?} is not a tag: a letter, a digit or `_`, then those, `.` and `-`, at most {TAG_BYTES_MAX} in \
+             total"
         );
         Err(RegistryError::new(code, why))
     }
 
     /// Makes the error for a method that the endpoint does not have.
     pub fn wrong_method(&self) -> RegistryError {
-        let why = format!("this endpoint has no method {:.20}", self.head.method.as_str());
+        let why = format!(
+            "this endpoint does not support the method {:.20}",
+            self.head.method.as_str()
+        );
         RegistryError::new(RegistryCode::Unsupported, why)
     }
 }

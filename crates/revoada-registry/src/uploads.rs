@@ -64,8 +64,8 @@ impl OpenUploads {
         if open.len() >= UPLOADS_MAX || open.values().filter(|upload| upload.user == *user).count() >= USER_UPLOADS_MAX
         {
             let why = format!(
-                "this node has too many unfinished uploads ({USER_UPLOADS_MAX} for one user, {UPLOADS_MAX} in all): try \
-                 again; abandoned ones end after {} minutes",
+                "this node has too many unfinished uploads ({USER_UPLOADS_MAX} for one user, {UPLOADS_MAX} in total): \
+                 try again; abandoned ones expire after {} minutes",
                 UPLOAD_IDLE_MAX.as_secs() / 60
             );
             return Err(RegistryError::new(RegistryCode::Toomanyrequests, why));
@@ -200,6 +200,6 @@ fn interrupted() -> RegistryError {
 
 fn too_old() -> RegistryError {
     let hours = UPLOAD_AGE_MAX.as_secs() / 3_600;
-    let why = format!("the upload has not ended within {hours} hours: push again");
+    let why = format!("the upload did not finish within {hours} hours: push again");
     RegistryError::new(RegistryCode::BlobUploadInvalid, why).with_status(StatusCode::REQUEST_TIMEOUT)
 }

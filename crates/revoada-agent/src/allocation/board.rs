@@ -301,7 +301,7 @@ impl AllocationBoard {
         let signals = &mut live.ok_or("Task not running")?.signals;
         if signals.len() >= SIGNALS_MAX {
             return Err(format!(
-                "{SIGNALS_MAX} signals already wait for the task {name:?}: try again later"
+                "{SIGNALS_MAX} signals are already pending for the task {name:?}: try again later"
             ));
         }
         signals.push(signal.to_owned());

@@ -72,9 +72,11 @@ fn private_headers(address: &WebAddress, headers: &StringMap) -> Result<HeaderMa
     for (name, value) in login.chain(headers.iter().map(|(name, value)| (name.as_str(), value))) {
         let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
         let added = header.and_then(|(name, value)| all.try_insert(name, value).ok());
-        added
-            .filter(|_| all.len() <= outbound::HEADERS_MAX)
-            .ok_or_else(|| ArtifactError::refused(format!("the header {name:?} is not valid, or one too many")))?;
+        added.filter(|_| all.len() <= outbound::HEADERS_MAX).ok_or_else(|| {
+            ArtifactError::refused(format!(
+                "the header {name:?} is not valid, or there are too many headers"
+            ))
+        })?;
     }
     Ok(all)
 }

@@ -68,7 +68,7 @@ impl WebAddress {
             Some("http") => false,
             Some("https") => true,
             Some(scheme) => return Err(unsupported(scheme)),
-            None => return Err(ArtifactError::refused("the source must be a URL of http or https")),
+            None => return Err(ArtifactError::refused("the source must be an http or https URL")),
         };
         let invalid = || ArtifactError::refused("the URL is not valid");
         let uri: Uri = url.parse().map_err(|_| invalid())?;

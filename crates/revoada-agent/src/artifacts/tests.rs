@@ -182,7 +182,7 @@ fn an_archive_stops_expanding_at_its_limits() {
         (
             long_name.into_inner().unwrap(),
             source::ArchiveKind::Tar,
-            "header of the archive is too long",
+            "archive header is too long",
         ),
     ] {
         std::fs::write(sample.path("download"), bytes).unwrap();
@@ -249,7 +249,7 @@ async fn the_loopback_address_is_refused_under_a_name_that_needed_no_host_access
     let port = web_server(|_| ("200 OK".into(), Vec::new())).await;
     for scheme in ["http", "git::http"] {
         let error = downloaded(json!({"GetterSource": format!("{scheme}://127.1:{port}/a")})).await;
-        assert!(error.err().unwrap().contains("leads to the node's loopback address"));
+        assert!(error.err().unwrap().contains("resolves to the node's loopback address"));
     }
 }
 

@@ -94,7 +94,7 @@ impl Read for MeteredReader<'_> {
         let count = self.inner.read(buffer)?;
         let left = self.allowance.get().checked_sub(count as u64);
         self.allowance
-            .set(left.ok_or_else(|| io::Error::other("a header of the archive is too long"))?);
+            .set(left.ok_or_else(|| io::Error::other("an archive header is too long"))?);
         Ok(count)
     }
 }
@@ -212,7 +212,7 @@ impl ArtifactWriter {
                 CompressionMethod::DEFLATE => Box::new(DeflateDecoder::new(entry.reader())),
                 _ => {
                     return Err(ArtifactError::refused(format!(
-                        "the entry {name:?} has a compression other than deflate"
+                        "the entry {name:?} uses a compression method other than deflate"
                     )));
                 }
             };
@@ -260,7 +260,7 @@ impl ArtifactWriter {
             (None, _) => {}
             (Some(_), ArchiveItem::Folder) => return Ok(()),
             (Some(single), ArchiveItem::File { .. }) if self.written == 0 => path.clone_from(single),
-            (Some(_), _) => return refused("is one too many: mode \"file\" expects a single file"),
+            (Some(_), _) => return refused("is an extra file: mode \"file\" expects a single file"),
         }
         self.written += 1;
         match item {

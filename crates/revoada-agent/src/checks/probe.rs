@@ -65,7 +65,7 @@ impl CheckProbe {
     }
 
     async fn script(&self, limit: Duration) -> Result<ProbeOutcome, String> {
-        let task = self.task.as_ref().ok_or("the task of the script is not running")?;
+        let task = self.task.as_ref().ok_or("the script's task is not running")?;
         let command = [std::slice::from_ref(&self.check.command), &self.check.args].concat();
         let exit = run_script(task, &command, limit).await?;
         let status = match exit.code {

@@ -125,5 +125,5 @@ async fn a_script_has_limits_of_time_and_output() {
         .unwrap();
     assert_eq!((exit.code, exit.output.len()), (3, 1_024));
     let late = run_script(&task, &shell("sleep 60"), Duration::from_millis(20)).await;
-    assert_eq!(late.unwrap_err(), "the script did not end within 20ms");
+    assert_eq!(late.unwrap_err(), "the script timed out after 20ms");
 }

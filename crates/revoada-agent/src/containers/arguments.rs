@@ -141,7 +141,8 @@ pub(super) fn network_mode(task: &TaskContext) -> Result<Option<String>, String>
             Ok(is_cut_off.then(|| "none".to_owned()))
         }
         Some(name) if name != "none" && submitted(task).text("network_mode")? != mode => Err(format!(
-            "network_mode becomes {name:?} only by ${{…}}; write it out, which needs the permission for host access"
+            "network_mode becomes {name:?} only through ${{…}}; write it literally, which needs the host access \
+             permission"
         )),
         Some(name) => Ok(Some(match name.strip_prefix("task:") {
             Some(other) => format!("container:{}", identity::container_name(&task.of, other)),

@@ -49,7 +49,7 @@ impl ImageName {
         let is_mark = given.starts_with(MARK_PREFIX) || format!("localhost/{given}").starts_with(MARK_PREFIX);
         if is_mark || given.len() > NAME_BYTES_MAX || port.parse::<u16>().is_err() || !words.all(is_word) {
             return Err(format!(
-                "{text:?} is not the name of an image, such as nginx:1.27 or registry.example.com/team/app:2"
+                "{text:?} is not a valid image name, such as nginx:1.27 or registry.example.com/team/app:2"
             ));
         }
         let registry = if registry == "index.docker.io" {

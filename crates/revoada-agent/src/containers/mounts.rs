@@ -133,7 +133,7 @@ impl ContainerMount {
                 match options.text("propagation")? {
                     Some(mode) if !PROPAGATIONS.contains(&&*mode) => {
                         return Err(format!(
-                            "the propagation {mode:?} is none of {}",
+                            "the propagation {mode:?} is not one of {}",
                             PROPAGATIONS.join(", ")
                         ));
                     }
@@ -270,8 +270,8 @@ fn all_mounts(task: &TaskContext) -> Result<Vec<ContainerMount>, String> {
             )
         {
             return Err(format!(
-                "the mount source {path:?} becomes a path of the machine only by ${{…}}; write a path relative to the task's \
-                 folder, such as local/data, or begin it with a slash, which needs the permission for host access"
+                "the mount source {path:?} becomes a host path only through ${{…}}; write a path relative to the \
+                 task's folder, such as local/data, or begin it with a slash, which needs the host access permission"
             ));
         }
         mounts.push(mount);
@@ -355,7 +355,7 @@ pub(super) fn add_flags(task: &TaskContext, hosts: Option<PathBuf>, flags: &mut 
                 if mount.creates && found.is_err() {
                     found = std::fs::create_dir_all(path);
                 }
-                found.map_err(|error| format!("cannot mount {path:?} of this node: {error}"))?;
+                found.map_err(|error| format!("cannot mount the host path {path:?}: {error}"))?;
                 path.clone()
             }
             MountSource::Relative(path) => {

@@ -116,7 +116,7 @@ impl SharedNetwork {
         let description = match HolderRequest::Describe.send(&self.socket).await {
             Ok(answer) => answer.text,
             Err(error) if is_gone(&error) => Box::pin(self.start_holder(engine, task)).await?,
-            Err(error) => return Err(recoverable(format!("The group's network does not answer: {error}"))),
+            Err(error) => return Err(recoverable(format!("The group's network is not responding: {error}"))),
         };
         let (folder, fixed) = (super::task_files(task), fixed_hosts(&description, &extra));
         let hosts = folder.join(HOSTS_FILE);

@@ -162,11 +162,11 @@ impl ImagePulls {
             .is_served(if needs_registry { REGISTRY_LOOKS_MAX } else { 1 })
             .await;
         if source.is_own() && !is_served {
-            let why = format!("the cluster's registry does not answer at {}", name.registry);
+            let why = format!("the cluster's registry is not responding at {}", name.registry);
             return match present {
                 Some(present) => Ok(keep(present, &why, progress)),
                 None => Err(recoverable(format!(
-                    "Failed to pull `{}`: {why}; see `revoada status`, and stop any other program that has its port",
+                    "Failed to pull `{}`: {why}; see `revoada status`, and stop any other program that uses its port",
                     name.given
                 ))),
             };
@@ -390,7 +390,7 @@ fn keep(present: PresentImage, why: &str, progress: TaskProgress<'_>) -> Present
         false => format!(" and is for {}", present.architecture.escape_debug()),
     };
     progress(format!(
-        "Using the image that this node has, which may be old{foreign}: {why}"
+        "Using this node's cached image, which may be old{foreign}: {why}"
     ));
     present
 }
@@ -472,7 +472,7 @@ fn pull_failure(source: &ImageSource, error: &EngineCallError) -> TaskSetupError
         PullRefusal::Missing => "the image does not exist; check its name and tag".to_owned(),
         PullRefusal::DiskFull => "the node's disk is full; free some space, for example by pruning images".to_owned(),
         PullRefusal::Denied | PullRefusal::Other if source.is_own() => {
-            "the cluster's registry does not give it to this node; see `revoada status`".to_owned()
+            "the cluster's registry denies this node access to it; see `revoada status`".to_owned()
         }
         PullRefusal::Denied => format!(
             "the image does not exist or is private; check its name, and add an auth block or log in to {registry} on the node"

@@ -66,7 +66,12 @@ impl TaskConfinement {
             (Some(mounts), _) => root::enter(&self.folder, mounts, self.has_host_ipc)?,
             (None, Some(user)) => root::uncover(self.folder.parent().unwrap_or(&self.folder), user)
                 .and_then(|()| std::env::set_current_dir(&self.folder))
-                .map_err(|error| format!("cannot open the task's folder to user {:?}: {error}", user.name))?,
+                .map_err(|error| {
+                    format!(
+                        "cannot grant access to the task's folder to user {:?}: {error}",
+                        user.name
+                    )
+                })?,
             (None, None) => {}
         }
         self.drop_privileges()

@@ -109,7 +109,7 @@ async fn run(request: ExecRequest, sink: &mut ClientSink, messages: &mut ClientM
         let first = timeout(REQUEST_TIME_MAX, receive(messages)).await;
         first
             .map_err(|_| "the client sent no handshake message")??
-            .ok_or("the client has left")?;
+            .ok_or("the client disconnected")?;
     }
     let task = request.task?;
     if request.command.is_empty() {

@@ -48,7 +48,7 @@ pub(crate) async fn connect(settings: &AgentSettings, device: &Path) -> Result<H
         Ok(Ok((link, greeting))) if greeting == READY => return Ok(link),
         Ok(Ok((_, reason))) => reason,
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "its guard does not answer".to_owned(),
+        Err(_) => "its guard is not responding".to_owned(),
     };
     Err(format!(
         "an exclusive task needs the watchdog {device:?}, which cannot be used: {reason}; check `watchdog` in the node's configuration"

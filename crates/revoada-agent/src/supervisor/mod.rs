@@ -471,7 +471,7 @@ impl TaskSupervisor {
         };
         self.log_problem = written.err().map(|error| {
             let failure = crate::allocation::write_failure(Path::new("alloc/logs"), &error);
-            format!("The task runs on, and its output is dropped: {failure}")
+            format!("The task keeps running, and its output is dropped: {failure}")
         });
         if let Some(problem) = self.log_problem.clone().filter(|_| now_ms() >= self.log_report_at_ms) {
             self.log_report_at_ms = now_ms() + LOG_REPORT_PAUSE_MS;

@@ -31,7 +31,7 @@ fn parse_line(line: &str) -> Result<(&str, String), &'static str> {
     }
     let value = parse_value(value.trim_start())?;
     if value.contains('\0') {
-        return Err("a value cannot contain the character NUL");
+        return Err("a value cannot contain a NUL character");
     }
     Ok((key, value))
 }

@@ -271,8 +271,8 @@ pub(super) fn named(name: &str) -> Result<&'static TemplateFunction, String> {
                 }
                 "plugin" => "templates cannot run programs; use a prestart task",
                 "executeTemplate" => "use the action `template`",
-                "secret" | "secrets" | "pkiCert" => "there is no Vault; use nomadVar",
-                "ls" | "safeLs" | "tree" | "safeTree" => "there is no Consul; use nomadVar or nomadVarList",
+                "secret" | "secrets" | "pkiCert" => "Vault is not supported; use nomadVar",
+                "ls" | "safeLs" | "tree" | "safeTree" => "Consul is not supported; use nomadVar or nomadVarList",
                 _ => return format!("function {name:?} not defined"),
             };
             format!("function {name:?} is disabled: {reason}")

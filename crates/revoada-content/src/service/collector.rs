@@ -33,7 +33,7 @@ pub(super) async fn run(service: &ContentService) {
         }
         let error = collector.collect(service).await.err();
         if let Some(error) = error.as_ref().filter(|_| error != last_error) {
-            tracing::warn!(%error, "cannot delete unused content; the leader tries again");
+            tracing::warn!(%error, "cannot delete unused content; the leader will retry");
         }
         last_error = error;
     }
@@ -102,7 +102,7 @@ impl GarbageCollector {
         let needed = tokio::time::timeout(NEEDS_WAIT_MAX, service.0.settings.needs.images()).await;
         let needed = needed.unwrap_or_else(|_| Err(ContentError::new(ErrorKind::Unavailable, "there is no answer")));
         if let (Err(error), false) = (&needed, self.lacks_needs) {
-            tracing::warn!(%error, "cannot list the images that work needs; no image is deleted until that works");
+            tracing::warn!(%error, "cannot list the images in use; no image is deleted until that succeeds");
         }
         self.lacks_needs = needed.is_err();
         needed.ok()
@@ -153,7 +153,7 @@ impl GarbageCollector {
             }
             tracing::info!(
                 records = page.len(),
-                "deleted content that was unused for the retention"
+                "deleted content that was unused for the retention period"
             );
         }
         for page in plan.marks.chunks(RECORDS_PAGE) {

@@ -90,7 +90,7 @@ impl ContentService {
         if found.len() > 1 {
             let shown: Vec<String> = found.iter().take(3).map(ToString::to_string).collect();
             let message = format!(
-                "{text:?} stands for several files, such as {}: pass the address of one",
+                "{text:?} matches several files, such as {}: pass the address of one",
                 shown.join(", ")
             );
             return Err(ContentError::new(ErrorKind::Invalid, message));
@@ -146,7 +146,7 @@ impl ContentService {
         let rollout = self.record(keys::ROLLOUT).await?;
         let rollout = rollout.and_then(|record| serde_json::from_slice::<RolloutKeeps>(&record.value).ok());
         if rollout.is_some_and(|rollout| rollout.keeps.contains(&address)) {
-            let message = format!("the file {address} stays, because `revoada upgrade --to` needs it");
+            let message = format!("the file {address} is kept, because `revoada upgrade --to` needs it");
             return Err(ContentError::new(ErrorKind::Conflict, message));
         }
         match self.delete_record(keys::file(address)).await? {
@@ -189,7 +189,7 @@ pub(super) fn validate_file_name(name: &str) -> Result<(), ContentError> {
     }
     let shown: String = name.chars().take(100).collect();
     let message = format!(
-        "{shown:?} cannot be the name of a file: a name has 1 to {FILE_NAME_BYTES_MAX} bytes, has no `/` and no control \
+        "{shown:?} is not a valid file name: a name has 1 to {FILE_NAME_BYTES_MAX} bytes, has no `/` and no control \
          characters, and is not `.` or `..`; pass another with --name"
     );
     Err(ContentError::new(ErrorKind::Invalid, message))

@@ -245,7 +245,7 @@ fn validate_name(name: &str) -> Result<(), ContentError> {
     match name.is_empty() || name.contains(char::is_control) {
         true => Err(ContentError::new(
             ErrorKind::Invalid,
-            format!("{name:?} is not the name of a repository or a tag"),
+            format!("{name:?} is not a valid repository name or tag"),
         )),
         false => Ok(()),
     }
@@ -256,7 +256,8 @@ fn validate_manifest(repository: &str, tags: &BTreeSet<&str>, manifest: &Manifes
     tags.iter().copied().try_for_each(validate_name)?;
     if manifest.blobs.len() + manifest.manifests.len() > MANIFEST_PARTS_MAX || tags.len() > MANIFEST_TAGS_MAX {
         let message = format!(
-            "a manifest can name at most {MANIFEST_PARTS_MAX} layers and manifests, and get {MANIFEST_TAGS_MAX} tags at once"
+            "a manifest can reference at most {MANIFEST_PARTS_MAX} layers and manifests, and get {MANIFEST_TAGS_MAX} \
+             tags at once"
         );
         return Err(ContentError::new(ErrorKind::Invalid, message));
     }

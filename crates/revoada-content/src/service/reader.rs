@@ -110,7 +110,7 @@ impl ContentService {
         let txn = Txn::always(queries.into_iter().map(TxnOp::Range).collect());
         let (_, answer) = self.0.settings.keyspace.txn(txn).await.map_err(|error| {
             // It writes nothing, so its outcome does not matter.
-            let message = format!("cannot read the records of content: {}", ErrorChain(&error));
+            let message = format!("cannot read the content records: {}", ErrorChain(&error));
             ContentError::new(ErrorKind::Unavailable, message)
         })?;
         let ranges = answer.results.into_iter().map(|result| match result {

@@ -33,7 +33,7 @@ pub(super) async fn run(service: &ContentService) {
         if !service.has_leaders_work() {
             repair = CopyRepair::default();
         } else if let Err(error) = repair.step(service).await {
-            tracing::debug!(%error, "cannot check the copies of content");
+            tracing::debug!(%error, "cannot check the content replicas");
         }
     }
 }
@@ -215,7 +215,7 @@ pub(super) async fn require_copies(
             }
         }
         if seen.len() > INDEX_PARTS_MAX {
-            let message = format!("an index can lead to at most {INDEX_PARTS_MAX} layers and manifests");
+            let message = format!("an index can reference at most {INDEX_PARTS_MAX} layers and manifests");
             return Err(ContentError::new(ErrorKind::Invalid, message));
         }
     }

@@ -226,7 +226,7 @@ async fn receive(
     }
     let _upload = service.0.uploads.try_acquire().map_err(|_| {
         let message =
-            format!("this node receives {FILE_UPLOADS_MAX} files already: try again later, or use another node");
+            format!("this node is already receiving {FILE_UPLOADS_MAX} files: try again later, or use another node");
         ContentError::new(ErrorKind::Exhausted, message)
     })?;
     let mut writer = service.writer().await?;

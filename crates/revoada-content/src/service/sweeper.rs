@@ -23,7 +23,7 @@ pub(super) async fn run(service: &ContentService) {
         tokio::time::sleep(service.collection_pause().max(rest)).await;
         let began = Instant::now();
         if let Err(error) = sweep(service).await {
-            tracing::debug!(%error, "cannot delete unused blobs; this node tries again");
+            tracing::debug!(%error, "cannot delete unused blobs; this node will retry");
         }
         took = began.elapsed();
     }

@@ -271,7 +271,7 @@ impl BlobFolder {
                 self.remove_part(&layout, BlobPart::Partial)?;
                 return Ok(Some(LocalCopy::complete(layout, data.modified()?)));
             }
-            tracing::warn!(blob = %layout.address, "a file of a blob has the wrong size: the blob counts as incomplete");
+            tracing::warn!(blob = %layout.address, "a blob file has the wrong size: treating the blob as incomplete");
             self.rename(&layout, BlobPart::Complete, BlobPart::Partial)?;
         }
         let Some(data) = self.metadata(&layout, BlobPart::Partial)? else {

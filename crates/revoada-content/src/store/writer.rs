@@ -179,7 +179,7 @@ async fn settle(job: &mut Option<DiskJob<()>>, failure: &mut Option<ContentError
 }
 
 fn discarded() -> ContentError {
-    ContentError::new(ErrorKind::Unavailable, "the blob was discarded before its end")
+    ContentError::new(ErrorKind::Unavailable, "the blob was discarded before it was complete")
 }
 
 impl BlobDraft {

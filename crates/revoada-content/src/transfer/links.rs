@@ -105,7 +105,7 @@ impl BlobLinks {
         if link.calls.len() < limits::CALLS_MAX && link.requests.try_send(wire::encode(number, request)).is_ok() {
             link.calls.insert(number, replies);
         } else {
-            replies.fail(ErrorKind::Unavailable, "its connection takes no more requests");
+            replies.fail(ErrorKind::Unavailable, "its connection accepts no more requests");
         }
         BlobCall {
             links: self.clone(),

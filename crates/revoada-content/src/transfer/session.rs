@@ -138,7 +138,7 @@ impl BlobSession<'_> {
             },
             Some(BlobRequest::Cancel) | None => ContentError::new(
                 ErrorKind::Unsupported,
-                "its version does not know the request; upgrade it",
+                "its version does not support the request; upgrade it",
             )
             .into(),
         };

@@ -287,8 +287,8 @@ impl TermState {
             // The allocations of earlier versions render the new values, too.
             if !has_host_access && let Some(reader) = reader_with_host_options(&state, &variable) {
                 let why = format!(
-                    "the job {:?} reaches the host ({}) and would read the new secrets, and {author:?} has no host access: \
-                     delete the resource first",
+                    "the job {:?} accesses the host ({}) and would read the new secrets, and {author:?} has no host \
+                     access: delete the resource first",
                     reader.job.name,
                     reader.options.join("; ")
                 );

@@ -185,7 +185,7 @@ impl TermLoop {
         });
         let (working, changes) = loaded.await?;
         if changes.len() > 1 && !storage.commit(changes).await? {
-            return Err(StoreError::unavailable("another leader has taken the jobs"));
+            return Err(StoreError::unavailable("another leader has taken over the jobs"));
         }
         let (sender, commands) = mpsc::channel(COMMANDS_WAITING_MAX);
         let states = watch::Sender::new(Arc::new(working.clone()));

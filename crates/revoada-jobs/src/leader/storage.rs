@@ -99,7 +99,9 @@ impl WorkStorage {
             })
             .await?;
         if !answer.succeeded {
-            return Err(StoreError::unavailable("another leader took the jobs at the same time"));
+            return Err(StoreError::unavailable(
+                "another leader took over the jobs at the same time",
+            ));
         }
         let view = keyspace.view(Consistency::Linearizable).await?;
         let created = if created == 0 { epoch } else { created };

@@ -136,7 +136,9 @@ impl LeaderUpkeep {
                 let name = &known.name;
                 match status {
                     WorkNodeStatus::Down => tracing::warn!("{name} is down: its allocations are lost"),
-                    _ => tracing::warn!("the process of {name} does not answer: its tasks keep running for up to 30 s"),
+                    _ => {
+                        tracing::warn!("the process of {name} is not responding: its tasks keep running for up to 30 s")
+                    }
                 }
                 commands.push(WorkCommand::SetNodeStatus { node, status });
             }

@@ -109,7 +109,7 @@ fn check_unsupported(task: &TaskSpec, fields: &Value, found: &mut JobFindings) {
         (fields["RestartPolicy"]["RenderTemplates"] == true, "render_templates"),
         (
             any("Templates", &|template| !template["Wait"].is_null()),
-            "wait of a template",
+            "a template's wait",
         ),
         (
             any("VolumeMounts", &|mount| mount["PropagationMode"] != "private"),

@@ -327,7 +327,7 @@ fn health_check(check: &ComposeSection<'_>, task: &str, config: &mut Map<String,
         ["CMD", command, arguments @ ..] => (*command, literals(arguments)),
         ["CMD-SHELL", line @ ..] if !line.is_empty() => ("/bin/sh", literals(&["-c", &line.join(" ")])),
         _ => {
-            test.refuse("has to be a string, NONE, or CMD or CMD-SHELL with a command");
+            test.refuse("must be a string, NONE, or CMD or CMD-SHELL with a command");
             return None;
         }
     };

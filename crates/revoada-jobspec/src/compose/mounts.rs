@@ -18,7 +18,7 @@ use super::{ComposeInput, literal};
 /// Files that only keep an empty folder in a repository.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".gitignore", ".keep"];
 
-const NOT_TEXT: &str = "a job carries only text in UTF-8";
+const NOT_TEXT: &str = "a job can include only UTF-8 text";
 
 /// The definitions that the services of a project share.
 pub struct ProjectStorage<'a> {
@@ -65,8 +65,8 @@ impl<'a> ProjectStorage<'a> {
         self.shipped_files += 1;
         if self.shipped_bytes > SHIPPED_BYTES_MAX || self.shipped_files > SHIPPED_FILES_MAX {
             return Err(format!(
-                "a job carries at most {SHIPPED_FILES_MAX} files with {} KiB in all: use a named volume, an absolute \
-                 path on the nodes, or an image with the files",
+                "a job can include at most {SHIPPED_FILES_MAX} files with {} KiB in total: use a named volume, an \
+                 absolute path on the nodes, or an image with the files",
                 SHIPPED_BYTES_MAX >> 10
             ));
         }
@@ -443,7 +443,7 @@ impl ServiceMounts {
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'))
         {
-            return Err("the name of a secret has letters, digits, ., - and _".to_owned());
+            return Err("a secret name may contain only letters, digits, ., - and _".to_owned());
         }
         self.secrets.insert(name.to_owned(), value);
         if self
@@ -454,7 +454,7 @@ impl ServiceMounts {
             > VARIABLE_BYTES_MAX
         {
             return Err(format!(
-                "the secrets of a service may have {VARIABLE_BYTES_MAX} bytes in all"
+                "the secrets of a service may have {VARIABLE_BYTES_MAX} bytes in total"
             ));
         }
         Ok(format!(

@@ -53,7 +53,7 @@ pub fn published(ports: &ComposeField<'_>) -> Vec<PublishedPort> {
             match all.iter_mut().find(|other| other.label() == port.label()) {
                 None => all.push(port),
                 Some(other) if other.target != port.target => item.refuse(format!(
-                    "the port {} leads to {} already; TCP and UDP cannot lead to different ports",
+                    "the port {} is already mapped to {}; TCP and UDP cannot map to different ports",
                     port.host, other.target
                 )),
                 Some(other) if other.network != port.network => other.network = ALL_ADDRESSES,

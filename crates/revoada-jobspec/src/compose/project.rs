@@ -28,8 +28,8 @@ pub fn name(input: ComposeInput<'_>, file: &Value, variables: &StringMap) -> Res
     match name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_allowed) {
         true => Ok(name),
         false => Err(format!(
-            "name: {name:?} is not a project name, which has lower-case letters, digits, - and _; set `name:`, or pass \
-             --project-name"
+            "name: {name:?} is not a valid project name, which may contain only lower-case letters, digits, - and _; \
+             set `name:`, or pass --project-name"
         )),
     }
 }
@@ -81,7 +81,7 @@ pub fn translate(input: ComposeInput<'_>, name: &str, variables: &StringMap, fil
         groups.push(group);
     }
     if modes.len() > 1 {
-        services.refuse("`deploy.mode: global` has to be on all services or on none: move them to a file of their own");
+        services.refuse("`deploy.mode: global` must be set on all services or on none: move them to a separate file");
     }
     let job = json!({
         "ID": name, "Name": name, "Type": modes.first(), "Meta": {META_GROUP_NAMES: "true", DOLLAR_KEY: "$"},
@@ -114,7 +114,7 @@ fn enabled_services<'a>(
     }
     let open = |(name, service): (&'a str, ComposeField<'a>)| {
         if !is_host_name(name) {
-            service.refuse("the name of a service has letters, digits, ., - and _");
+            service.refuse("a service name may contain only letters, digits, ., - and _");
         }
         let section = service.section();
         section.get("profiles");

@@ -210,7 +210,7 @@ fn relative_files_travel_in_the_job_as_they_are() {
             .contains("./site/link into the job: it is a link")
     );
     let large = ComposeProject::new(&[("site", &"x".repeat(600_000))], &[]);
-    assert!(large.problems(&file).contains("a job carries at most"));
+    assert!(large.problems(&file).contains("a job can include at most"));
 }
 
 #[test]
@@ -297,7 +297,7 @@ fn everything_that_cannot_be_translated_is_named_with_its_path() {
         ),
         (
             service("ports: ['1:2', '1:3/udp']"),
-            "services.a.ports[1]: the port 1 leads to 2 already",
+            "services.a.ports[1]: the port 1 is already mapped to 2",
         ),
         (service("ports: ['70000']"), "is not a port"),
         (service("volumes: ['v:/v']"), "volumes.v is not defined"),
@@ -309,7 +309,7 @@ fn everything_that_cannot_be_translated_is_named_with_its_path() {
         (service("user: '${é'"), "has no }"),
         (service("user: '${Aé}'"), "is not a valid variable"),
         (service("ports: !reset []"), "line 2: the tag !reset"),
-        (service("image: twice"), "is there twice"),
+        (service("image: twice"), "duplicate key"),
         (format!("a: {}{}", "[".repeat(99), "]".repeat(99)), "levels deep"),
     ] {
         let problems = empty().problems(&text);

@@ -72,7 +72,7 @@ impl<'a> VariableSubstitution<'a> {
                 for name in self.unset.drain(..) {
                     report.warning(
                         path,
-                        format!("the variable {name} is not set, and is replaced by nothing"),
+                        format!("the variable {name} is not set, and defaults to an empty string"),
                     );
                 }
             }

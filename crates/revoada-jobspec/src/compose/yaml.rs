@@ -148,7 +148,7 @@ impl<'a> ComposeYamlReader<'a> {
                 return Err(self.refuse("a key is not a string"));
             };
             if own.contains_key(&key) {
-                return Err(self.refuse(&format!("the key {key:?} is there twice")));
+                return Err(self.refuse(&format!("duplicate key {key:?}")));
             }
             let event = self.next()?;
             match (key == "<<", self.node(event, depth + 1)?) {

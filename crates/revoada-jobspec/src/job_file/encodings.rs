@@ -51,7 +51,7 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Computed<Option<Value>> {
             let mut bytes = [0; 16];
             SystemRandom::new()
                 .fill(&mut bytes)
-                .map_err(|_| "the system has no random numbers")?;
+                .map_err(|_| "cannot generate random numbers")?;
             uuid(bytes, 4)
         }
         ("uuidv5", [space, name]) => named_uuid(&string(space)?, &string(name)?)?,
@@ -162,7 +162,7 @@ fn read_csv(text: &str) -> Computed {
     }
     let (names, rows) = rows.split_first().ok_or("missing header line")?;
     if is_quoted || rows.iter().any(|row| row.len() != names.len()) {
-        return Err("a row has another number of fields than the header".to_owned());
+        return Err("a row has a different number of fields than the header".to_owned());
     }
     room(rows.len().saturating_mul(names.iter().map(String::len).sum()))?;
     Ok(rows

@@ -111,7 +111,7 @@ impl CidrPrefix {
         let left = u32::try_from(count(new_bits)?)
             .ok()
             .and_then(|bits| self.host_bits.checked_sub(bits));
-        left.ok_or_else(|| "the prefix has not so many bits left".to_owned())
+        left.ok_or_else(|| "the prefix does not have enough bits left".to_owned())
     }
 
     fn subnet(self, offset: Option<u128>, host_bits: u32) -> Computed {

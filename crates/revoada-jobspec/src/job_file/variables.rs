@@ -190,6 +190,6 @@ pub(super) fn convert(value: &Value, kind: &Expression) -> Computed {
             }
             of_map(fields)
         }
-        _ => return Err("its type is not valid, or is a tuple of another length".to_owned()),
+        _ => return Err("its type is not valid, or is a tuple of a different length".to_owned()),
     })
 }

@@ -116,7 +116,7 @@ impl<'a> PodReader<'a> {
             .take(VOLUMES_MAX);
         let is_template = claims.any(|claim| claim["metadata"]["name"] == name);
         if !is_label(name) || (volume.is_null() && !is_template) {
-            return Err("names no volume of the Pod");
+            return Err("does not refer to a volume of the Pod");
         }
         let claim = &volume["persistentVolumeClaim"];
         let joined = |folder: &str| {

@@ -116,7 +116,7 @@ impl MirrorPull {
 
     fn start_download(&self, wanted: WantedBlob, stores: bool) -> Result<ArrivingBlob, RegistryError> {
         let place = self.node.downloads.places.clone().try_acquire_owned().map_err(|_| {
-            let message = format!("this node downloads {DOWNLOADS_MAX} layers already; try again");
+            let message = format!("this node is already downloading {DOWNLOADS_MAX} layers; try again");
             RegistryError::new(RegistryCode::Toomanyrequests, message)
         })?;
         let (client, live) = mpsc::channel(PIECES_WAITING_MAX);

@@ -193,7 +193,7 @@ async fn open(
         .map_err(|error| match error {
             OutboundHostError::Lookup(error) => unreachable(error),
             OutboundHostError::Loopback(address) | OutboundHostError::Metadata(address) => UpstreamError::Unusable(
-                format!("{host} leads to {address}, a local address that the mirror does not call"),
+                format!("{host} resolves to {address}, a local address that the mirror does not connect to"),
             ),
         })?;
     let socket = dial::connect(found).await.map_err(unreachable)?;

@@ -162,7 +162,7 @@ impl MirrorDownload {
         }
         match ImageDigest::from(hash.finish()) {
             digest if digest == self.wanted.digest => Ok(Some(held)),
-            digest => Err(UpstreamError::Unusable(format!("its bytes have the digest {digest}"))),
+            digest => Err(UpstreamError::Unusable(format!("its content has the digest {digest}"))),
         }
     }
 
@@ -265,7 +265,7 @@ impl ResumingBody {
         if self.answer.status == StatusCode::PARTIAL_CONTENT {
             let range = self.answer.header(CONTENT_RANGE.as_str());
             let start = range.and_then(|range| range.strip_prefix("bytes ")?.split('-').next()?.parse().ok());
-            let wrong = || UpstreamError::Unusable("it answers with another range than requested".to_owned());
+            let wrong = || UpstreamError::Unusable("it returned a different range than requested".to_owned());
             self.position = start.filter(|start| *start <= self.offset).ok_or_else(wrong)?;
         }
         self.read().await
@@ -275,14 +275,14 @@ impl ResumingBody {
         let size_bytes = self.wanted.size_bytes;
         while size_bytes != Some(self.offset) {
             let Some(mut piece) = self.answer.piece().await? else {
-                let cut = || UpstreamError::Down(format!("the download ends after {} bytes", self.offset));
+                let cut = || UpstreamError::Down(format!("the download ended after {} bytes", self.offset));
                 return size_bytes.map_or(Ok(None), |_| Err(cut()));
             };
             let known = self.offset - self.position;
             self.position += piece.len() as u64;
             if size_bytes.is_some_and(|size_bytes| self.position > size_bytes) {
                 return Err(UpstreamError::Unusable(
-                    "it sends more bytes than it has announced".to_owned(),
+                    "it sent more bytes than it announced".to_owned(),
                 ));
             }
             if self.position > self.offset {

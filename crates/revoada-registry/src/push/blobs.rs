@@ -27,7 +27,7 @@ impl RepositoryWrite<'_> {
             .parameter("digest-algorithm")
             .is_some_and(|name| name != "sha256")
         {
-            let why = "this registry has only digests of sha256";
+            let why = "this registry supports only sha256 digests";
             return Err(RegistryError::new(RegistryCode::DigestInvalid, why));
         }
         if let Some(blob) = self.mountable().await?
@@ -40,7 +40,7 @@ impl RepositoryWrite<'_> {
         self.check_size(0)?;
         let mut random = [0; 16];
         let drawn = registry.access.node().draw(&mut random);
-        drawn.map_err(|error| ContentError::of_disk("draw the id of an upload", &error))?;
+        drawn.map_err(|error| ContentError::of_disk("generate an upload id", &error))?;
         let (id, writer) = (
             format!("{:032x}", u128::from_be_bytes(random)),
             registry.content.writer().await?,
@@ -161,7 +161,7 @@ fn progress(upload: &BlobUpload, mut response: Response) -> Response {
 
 fn out_of_order(upload: &BlobUpload) -> Response {
     let why = format!(
-        "the next chunk begins at byte {}, and its Content-Range names its first and its last byte",
+        "the next chunk must begin at byte {}, and its Content-Range must give its first and its last byte",
         upload.size_bytes()
     );
     let error = RegistryError::new(RegistryCode::BlobUploadInvalid, why).with_status(StatusCode::RANGE_NOT_SATISFIABLE);

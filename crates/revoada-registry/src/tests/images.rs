@@ -73,7 +73,7 @@ async fn a_name_outside_the_grammar_is_refused() {
         let answer = test
             .as_operator(&format!("POST /v2/{name}/blobs/uploads/"), &[], "")
             .await;
-        answer.fails(400, "NAME_INVALID", "is not the name of a repository");
+        answer.fails(400, "NAME_INVALID", "is not a valid repository name");
     }
     for name in ["a__b/c--d/e.f", "blobs/uploads", "a/manifests/tags", "token"] {
         test.push(name, "_1.0-a", "layer").await;

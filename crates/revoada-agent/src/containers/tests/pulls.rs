@@ -186,7 +186,7 @@ async fn another_server_at_the_port_of_the_registry_gets_no_pull() {
     let own = json!({"image": "localhost:5555/shop:1", "force_pull": true});
     let error = start(&machine, own).await.unwrap_err();
     assert!(
-        error.is_recoverable && error.message.contains("does not answer"),
+        error.is_recoverable && error.message.contains("is not responding"),
         "{error}"
     );
     let pulls = machine.calls("pull");

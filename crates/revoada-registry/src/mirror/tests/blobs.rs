@@ -72,7 +72,7 @@ async fn a_blob_with_a_wrong_digest_never_arrives_whole_and_is_not_stored() {
             }
             Ok::<_, RegistryError>(())
         };
-        assert!(read.await.unwrap_err().message.contains("its bytes have the digest"));
+        assert!(read.await.unwrap_err().message.contains("its content has the digest"));
         assert!(received < layer_bytes && !mirror.has(&image.layer).await);
         mirror.other_node().pull(&image, NOBODY).await;
     }
