@@ -32,7 +32,7 @@ const VERSION: u8 = 1;
 /// Error of decoding bytes that are not the canonical form of a body.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BlockDecodeError {
-    #[error("layout version {0} of a block is not known")]
+    #[error("unknown block layout version {0}")]
     Version(u8),
     #[error("not a block body")]
     Cbor(#[source] DecodeError),

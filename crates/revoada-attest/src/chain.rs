@@ -33,7 +33,7 @@ pub struct SealedBlock {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BlockRefused {
     /// The block was made for another cluster.
-    #[error("the block is of cluster {found}, not of {expected}")]
+    #[error("the block belongs to cluster {found}, not to {expected}")]
     OtherCluster {
         /// This chain's cluster.
         expected: Digest,
@@ -65,7 +65,7 @@ pub enum BlockRefused {
         found: u64,
     },
     /// The term is lower than that of the block before.
-    #[error("the block is of term {found}, and the one before it is of term {last}")]
+    #[error("the block has term {found}, but the previous block has term {last}")]
     TermWentBack {
         /// The term of the head.
         last: u64,
@@ -79,7 +79,7 @@ pub enum BlockRefused {
         proposer: NodeId,
     },
     /// The signature is not the proposer's.
-    #[error("the signature under the block is not that of {proposer}")]
+    #[error("the block has no valid signature from {proposer}")]
     BadSignature {
         /// The block's proposer.
         proposer: NodeId,
@@ -124,7 +124,7 @@ pub enum WitnessRefused {
         node: NodeId,
     },
     /// The signature is not the witness'.
-    #[error("the signature under block {index} is not that of {node}")]
+    #[error("block {index} has no valid signature from {node}")]
     BadSignature {
         /// The block's number.
         index: u64,

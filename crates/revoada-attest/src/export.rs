@@ -97,7 +97,7 @@ fn file_digest(bytes: &[u8]) -> Digest {
 /// Error of a file of which nothing can be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoExport {
-    #[error("this is not an export of a chain")]
+    #[error("this is not a chain export")]
     OtherFile,
     #[error("the file ends within its header")]
     Cut,

@@ -148,7 +148,7 @@ fn put_in_order(places: &mut Vec<NumberedRecord<'_>>, problems: &mut ProblemColl
         if twice {
             let digest = |place: &NumberedRecord<'_>| place.block.as_ref().map(|read| read.digest);
             let detail = match (digest(first), digest(later)) {
-                (Some(one), Some(other)) if one != other => "there are two blocks of this number: the history forks",
+                (Some(one), Some(other)) if one != other => "two blocks have this number: the history forks",
                 _ => "the block appears twice",
             };
             problems.add(later.index, ProblemKind::Parent, detail);
@@ -172,7 +172,7 @@ fn root(
     if let (Some(pinned), Some(named)) = (trust.cluster(), named)
         && pinned != named
     {
-        let detail = format!("the file is of cluster {named}, and the trusted keys are of cluster {pinned}");
+        let detail = format!("the file belongs to cluster {named}, but the trusted keys belong to cluster {pinned}");
         problems.add(0, ProblemKind::Parent, detail);
         // One report is enough: the blocks are compared with the file's own cluster.
         return named;
@@ -264,7 +264,7 @@ impl<'a> ChainVerifier<'a> {
         let (index, proposer) = (read.body.index, &read.body.proposer);
         let signed = is_signed_by(proposer, &read.digest, &read.sealed.signature);
         if !signed {
-            let detail = format!("the signature is not that of the proposer {}", self.called(proposer));
+            let detail = format!("the signature does not match the proposer {}", self.called(proposer));
             self.problems.add(index, ProblemKind::Signature, detail);
         }
         let trusted = self.trust.contains(proposer);
@@ -289,7 +289,7 @@ impl<'a> ChainVerifier<'a> {
             ..
         } = &read.body;
         if *cluster != self.root {
-            let detail = format!("the block is of cluster {cluster}");
+            let detail = format!("the block belongs to cluster {cluster}");
             self.problems.add(*index, ProblemKind::Parent, detail);
         } else if let Some(expected) = self.expected_parent()
             && *parent != expected
@@ -300,7 +300,7 @@ impl<'a> ChainVerifier<'a> {
         if let PreviousBlock::Block { term: before, .. } = self.last
             && *term < before
         {
-            let detail = format!("the block is of term {term}, and the one before it of term {before}");
+            let detail = format!("the block has term {term}, but the previous block has term {before}");
             self.problems.add(*index, ProblemKind::Parent, detail);
         }
     }

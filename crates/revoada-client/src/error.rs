@@ -68,7 +68,7 @@ pub enum ClientError {
     },
     /// The request was sent, and no answer arrived in time.
     #[error(
-        "{endpoint} did not answer within {} ms{}",
+        "{endpoint} did not respond within {} ms{}",
         .after.as_millis(),
         if *.mutation { ": the change may or may not have happened" } else { "" }
     )]

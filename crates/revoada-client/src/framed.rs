@@ -387,7 +387,7 @@ async fn run<S: AsyncRead + AsyncWrite>(stream: S, shared: Arc<FramedCallQueue>)
     shared.end(ended, connection.written);
     if let Err(error) = stream.shutdown().await {
         // The node has closed its side, or notices the end by itself.
-        tracing::debug!(%error, "a framed connection was not closed in order");
+        tracing::debug!(%error, "a framed connection was not closed cleanly");
     }
 }
 

@@ -122,7 +122,7 @@ impl ConfiguredAddresses {
         let found = match tokio::time::timeout(limit, tokio::net::lookup_host(name.as_str())).await {
             Ok(Ok(found)) => found.collect(),
             Ok(Err(error)) => return tracing::debug!(%name, %error, "cannot resolve a seed"),
-            Err(_) => return tracing::debug!(%name, "cannot resolve a seed in time"),
+            Err(_) => return tracing::debug!(%name, "timed out resolving a seed"),
         };
         self.resolved.lock().insert(name.clone(), found);
     }
@@ -187,7 +187,7 @@ fn look_among(
     let before = own.get();
     let now = addresses.own(&peers.into_values().chain(addresses.found()).collect(), Some(before));
     own.move_to(now).then(|| {
-        tracing::info!(%before, %now, "this node has another address");
+        tracing::info!(%before, %now, "this node's address has changed");
         before
     })
 }

@@ -43,7 +43,8 @@ pub enum BootError {
         source: GenesisParseError,
     },
     /// The folder belongs to another cluster.
-    #[error("{} belongs to cluster {found}, but the cluster file is that of {expected}: use the original cluster file, or an empty folder", path.display())]
+    #[error("{} belongs to cluster {found}, but the cluster file is for {expected}: use the original cluster file, or \
+             an empty folder", path.display())]
     OtherCluster {
         /// The folder.
         path: PathBuf,

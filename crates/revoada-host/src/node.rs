@@ -167,7 +167,7 @@ impl ClusterNode {
                 if untrusted::is_untrusted(&options) {
                     match Box::pin(untrusted::run(&options, &slot, &stop)).await {
                         Ok(UntrustedOutcome::Trusted) => {
-                            let why = "this node was trusted, and restarts as a member: try again in a moment";
+                            let why = "this node was trusted, and is restarting as a member: try again in a moment";
                             tracing::info!("{why}");
                             *slot.write() = options.faces.unavailable(why, Vec::new());
                         }
@@ -220,7 +220,7 @@ impl ClusterNode {
                         reason = NodeStartReason::Recovered(why);
                     }
                     ServicesOutcome::Redeclared => {
-                        let why = "this node restarts with the changed declaration: try again in a moment";
+                        let why = "this node is restarting with the changed declaration: try again in a moment";
                         *slot.write() = options.faces.unavailable(why, Vec::new());
                         options.backends.close(&options.config.folder).await;
                         // It was closed as in any clean stop, so that no request went unanswered.

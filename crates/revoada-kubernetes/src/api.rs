@@ -39,7 +39,7 @@ pub(super) enum KubernetesClientError {
     #[error("cannot evict Pods that have no controller ({}): delete them if they are not needed", .0.join(", "))]
     Alone(Vec<String>),
     /// No API server answered. The request may have been executed.
-    #[error("the Kubernetes API does not answer: {0}")]
+    #[error("the Kubernetes API is not responding: {0}")]
     Silent(String),
     /// The API server refused the request.
     #[error("the Kubernetes API refused {what}: {status}: {message}")]

@@ -36,7 +36,7 @@ impl ComponentConditions {
     /// Reports that a part does not work, with the reason and the remedy.
     pub fn fails(&self, part: &'static str, why: &str) {
         if self.say(part, ProgramState::Failing, why) {
-            tracing::warn!(part, why, "a part of Kubernetes does not work on this node");
+            tracing::warn!(part, why, "a Kubernetes component is not working on this node");
         }
     }
 

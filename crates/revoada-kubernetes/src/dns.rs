@@ -75,9 +75,7 @@ fn give(address: Ipv4Addr) -> Result<(), String> {
         Ok(done) => String::from_utf8_lossy(&done.stderr).trim().to_owned(),
         Err(error) => error.to_string(),
     };
-    Err(format!(
-        "cannot add the address of the DNS to this machine: ip {words}: {why}"
-    ))
+    Err(format!("cannot add the DNS address to this machine: ip {words}: {why}"))
 }
 
 /// Returns the file with the DNS servers of this machine. With systemd-resolved, the usual file names a server that

@@ -49,7 +49,7 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
     let link = match GuardLink::new(&Path::new(RUN).join(host.me.short()), &host.folder, files) {
         Ok(link) => link,
         Err(error) => {
-            tracing::error!(%error, "cannot read the id of this boot, so no node can be fenced");
+            tracing::error!(%error, "cannot read the boot id, so no node can be fenced");
             return;
         }
     };

@@ -188,7 +188,7 @@ fn whole(answer: &Bytes) -> Response {
         Some((status, kind, body)) => (status, [(header::CONTENT_TYPE, kind)], body).into_response(),
         None => refused(
             ErrorKind::Unavailable,
-            "this node cannot decode the answer of the other one",
+            "this node cannot decode the other node's response",
         ),
     }
 }

@@ -29,7 +29,7 @@ impl ComponentApi for KubernetesApiHealth {
                  kubernetes.quota in the configuration of each node; it accepts writes again when a tenth is free"
             ),
             false => format!(
-                "the objects of Kubernetes use {taken}, above which the API refuses writes: delete some, or set a \
+                "the Kubernetes objects use {taken}, above which the API refuses writes: delete some, or set a \
                  larger kubernetes.quota in the configuration of each node"
             ),
         }

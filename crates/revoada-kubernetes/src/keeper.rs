@@ -47,7 +47,7 @@ const SEALED: &str = "sealed-keys";
 pub(super) enum KeepError {
     #[error(transparent)]
     Keys(#[from] KeysError),
-    #[error("cannot store the keys of Kubernetes")]
+    #[error("cannot store the Kubernetes keys")]
     Replace(#[from] ReplaceValueError),
 }
 
@@ -198,7 +198,7 @@ pub(super) fn complaint<R: Runtime>(consensus: &Consensus<R>, now_ms: u64) -> Op
     let until = humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + Duration::from_millis(until_ms));
     is_late.then(|| {
         format!(
-            "the CA of Kubernetes expires at {until}: check the machine's clock, and replace the CA by `revoada certs \
+            "the Kubernetes CA expires at {until}: check the machine's clock, and replace the CA with `revoada certs \
              rotate`"
         )
     })
@@ -389,7 +389,8 @@ async fn keep_keys(host: &KubernetesHost) -> Result<(), KeepError> {
                 // All nodes that could open them are lost. `recover` has deleted them by now, unless it was
                 // interrupted.
                 Err(error) if raft.voters.len() == 1 && host.has_no_peers() => {
-                    tracing::warn!(%error, "creating new keys for Kubernetes: certificates of the old ones are no longer valid");
+                    tracing::warn!(%error, "creating new Kubernetes keys: certificates signed by the old ones are no \
+                                            longer valid");
                     (revision, None)
                 }
                 Err(error) => return Err(error.into()),
@@ -448,17 +449,17 @@ pub(super) async fn forget_keys<R: Runtime>(consensus: &Consensus<R>) -> Result<
 /// that had them was removed, begins a short one, or shortens the present one.
 fn change(keys: &mut KubernetesKeys, is_exposed: bool, now: SystemTime) -> Result<(), KeysError> {
     if is_exposed {
-        tracing::info!("rotating the CAs of Kubernetes: a node that had them was removed");
+        tracing::info!("rotating the Kubernetes CAs: a node that had them was removed");
         return keys.begin_change(limits::KUBERNETES_OVERLAP_REMOVED, now);
     }
     if keys.change.is_none() {
-        tracing::info!("rotating the CAs of Kubernetes: they expire within a year");
+        tracing::info!("rotating the Kubernetes CAs: they expire within a year");
         return keys.begin_change(limits::KUBERNETES_OVERLAP, now);
     }
     keys.advance_change(now);
     match &keys.change {
-        Some(_) => tracing::info!("the next CAs of Kubernetes sign from now on"),
-        None => tracing::info!("the former CAs of Kubernetes are no longer trusted"),
+        Some(_) => tracing::info!("the new Kubernetes CAs now sign certificates"),
+        None => tracing::info!("the previous Kubernetes CAs are no longer trusted"),
     }
     Ok(())
 }
@@ -504,7 +505,7 @@ async fn keep_version(host: &KubernetesHost) -> Result<(), KeepError> {
     let Some(lowest) = lowest.filter(|lowest| *lowest > programs.reached()) else {
         return Ok(());
     };
-    tracing::info!(version = %lowest, "all API servers of Kubernetes have reached a newer version");
+    tracing::info!(version = %lowest, "all Kubernetes API servers have reached a newer version");
     let before = read_stored::<String, _>(&host.consensus, space::KUBERNETES_VERSION);
     let revision = before.map_or(0, |before| before.revision);
     let version = lowest.to_string();

@@ -45,16 +45,16 @@ pub(crate) enum KeysError {
     #[error("cannot create a certificate")]
     Certificate(#[from] rcgen::Error),
     /// Nothing can be sealed to the key of this node.
-    #[error("cannot encrypt the keys of Kubernetes for {}", node.short())]
+    #[error("cannot encrypt the Kubernetes keys for {}", node.short())]
     Unsealable {
         /// The node.
         node: NodeId,
     },
     /// No leader has created them yet.
-    #[error("the keys of Kubernetes do not exist yet: the first leader creates them")]
+    #[error("the Kubernetes keys do not exist yet: the first leader creates them")]
     NotMade,
     /// They are sealed to other nodes only.
-    #[error("this node cannot read the keys of Kubernetes: ask a voter or a standby")]
+    #[error("this node cannot read the Kubernetes keys: ask a voter or a standby")]
     NotForMe,
     /// A rotation is in progress already.
     #[error(
@@ -62,7 +62,7 @@ pub(crate) enum KeysError {
     )]
     Changing,
     /// They are sealed to this node, and cannot be decrypted.
-    #[error("cannot decrypt the keys of Kubernetes: they are damaged")]
+    #[error("cannot decrypt the Kubernetes keys: they are damaged")]
     Damaged,
 }
 

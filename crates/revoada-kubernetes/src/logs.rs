@@ -75,7 +75,7 @@ async fn log(
     let initial = host.genesis.initial_members().iter();
     let mut initial = initial.filter(|(id, member)| member.name == node || id.to_string() == node);
     let Some(node) = named.or_else(|| initial.next().map(|(id, _)| *id)) else {
-        return refused(ErrorKind::NotFound, &format!("no node is called {node}"));
+        return refused(ErrorKind::NotFound, &format!("no node is named {node}"));
     };
     let begin = LogPartQuery {
         tail: wanted.tail,
@@ -175,7 +175,7 @@ impl KubernetesHost {
         }
         let body = to_bytes(answer.into_body(), limits::LINK_FRAME_BYTES_MAX).await;
         let part = body.ok().and_then(|body| read_part(&body));
-        part.ok_or_else(|| refused(ErrorKind::Unavailable, "the answer of the node is not a log"))
+        part.ok_or_else(|| refused(ErrorKind::Unavailable, "the node's response is not a log"))
     }
 
     async fn part_here(&self, program: String, asked: LogPartQuery) -> Result<LogPart, Response> {
@@ -225,7 +225,7 @@ fn is_name(program: &str) -> bool {
 
 fn no_log(program: &str, there: &[String]) -> Response {
     let has = match there {
-        [] => "it has run no component of Kubernetes".to_owned(),
+        [] => "it has not run any Kubernetes component".to_owned(),
         there => format!("it has run {}", there.join(", ")),
     };
     refused(ErrorKind::NotFound, &format!("the node has no log of {program}: {has}"))

@@ -253,7 +253,7 @@ fn kubelet(host: &KubernetesHost, runtime: &Path) -> SupervisedComponent {
     let find = move || {
         fencing.check_may_start()?;
         let greeted = greet(&runtime);
-        greeted.map_err(|error| format!("no container runtime answers at {}: {error}", runtime.display()))?;
+        greeted.map_err(|error| format!("no container runtime responds at {}: {error}", runtime.display()))?;
         own.find()
     };
     let reads = ["kubelet.json", "ca.crt"].map(|name| folder.join(name));
@@ -272,7 +272,7 @@ fn greet(socket: &Path) -> io::Result<()> {
     exchanged.map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => io::Error::new(
             io::ErrorKind::TimedOut,
-            "it accepts connections and does not answer: restart it",
+            "it accepts connections but does not respond: restart it",
         ),
         _ => error,
     })

@@ -69,7 +69,7 @@ pub(super) async fn keep(host: Arc<KubernetesHost>) {
             Ok(()) => host.conditions.works(NODE_OBJECTS),
             Err(error) => {
                 updater = None;
-                let why = format!("the leader cannot update the nodes of Kubernetes: {}", in_full(&error));
+                let why = format!("the leader cannot update the Kubernetes nodes: {}", in_full(&error));
                 host.conditions.fails_if_lasting(NODE_OBJECTS, &why);
             }
         }

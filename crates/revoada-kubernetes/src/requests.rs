@@ -50,7 +50,12 @@ pub(super) async fn answer(
         let approval = format!("{PATH}/{name}/approval");
         if !foreign.is_empty() {
             let why = format!("This node may not use the names {}.", foreign.join(", "));
-            tracing::warn!(subject.user, request = name, why, "a kubelet was refused a certificate");
+            tracing::warn!(
+                subject.user,
+                request = name,
+                why,
+                "denied a kubelet's certificate request"
+            );
             api.patch(&approval, &condition("Denied", "ForeignNames", &why)).await?;
             continue;
         }
@@ -59,7 +64,7 @@ pub(super) async fn answer(
         api.patch(&approval, &approved).await?;
         let given = json!({"status": {"certificate": encoded(cert.as_bytes())}});
         api.patch(&format!("{PATH}/{name}/status"), &given).await?;
-        tracing::info!(subject.user, request = name, "a kubelet was given a certificate");
+        tracing::info!(subject.user, request = name, "approved a kubelet's certificate request");
         answered += 1;
     }
     Ok(answered)

@@ -125,7 +125,7 @@ mod armed {
             .name("revoada-failpoints".to_owned())
             .spawn(watch);
         if let Err(error) = started {
-            tracing::error!(%error, "cannot watch the file of failpoints");
+            tracing::error!(%error, "cannot watch the failpoints file");
         }
     }
 

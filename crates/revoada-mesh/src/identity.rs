@@ -26,7 +26,8 @@ pub enum KeyFileError {
         source: io::Error,
     },
     /// Others than its owner may read or write the file.
-    #[error("the key file {} may be read by others (mode {mode:04o}): run `chmod 600 {}`", path.display(), path.display())]
+    #[error("the key file {} is readable by others (mode {mode:04o}): run `chmod 600 \
+             {}`", path.display(), path.display())]
     Exposed {
         /// The file.
         path: PathBuf,

@@ -127,7 +127,7 @@ impl<R: Runtime> RaftKeyspace<R> {
             self.freshness.report(outcome.revision);
             return Ok((outcome.revision, answer));
         }
-        Err(OutcomeUnknown::new("a transaction got the answer of another operation").into())
+        Err(OutcomeUnknown::new("a transaction got the response to another operation").into())
     }
 
     /// Records a change of a resource in another backend. Needs [`FeatureLevel::USERS`].
@@ -254,7 +254,7 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
                 Ok(*outcome)
             }
             other => {
-                let what = format_args!("the state machine returned another kind of answer: {other:?}");
+                let what = format_args!("the state machine returned an unexpected response: {other:?}");
                 Err(OutcomeUnknown::new(what).into())
             }
         }
@@ -334,7 +334,7 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
                     true if view.leads => (
                         false,
                         format!(
-                            "{name} leads in term {}, but a majority of the voters does not answer it",
+                            "{name} leads in term {}, but cannot reach a majority of the voters",
                             view.term
                         ),
                     ),

@@ -35,7 +35,7 @@ const SK_P256: &str = "sk-ecdsa-sha2-nistp256@openssh.com";
 #[derive(Debug, thiserror::Error)]
 pub enum SshError {
     /// Bytes or a text do not have the format of SSH.
-    #[error("it is not in the format of SSH")]
+    #[error("it is not in SSH format")]
     Format,
     /// A key or a signature has an algorithm that is not supported.
     #[error("{0:?} is not supported: use Ed25519, ECDSA with 256 or 384 bits, or RSA with SHA-2")]
@@ -53,7 +53,7 @@ pub enum SshError {
     #[error("the security key was not touched")]
     NotTouched,
     /// A file is not a private key in the format of OpenSSH.
-    #[error("it is not a private key in the format of OpenSSH")]
+    #[error("it is not a private key in OpenSSH format")]
     KeyFile(#[source] ssh_key::Error),
     /// A passphrase does not decrypt a key file.
     #[error("the passphrase is wrong")]

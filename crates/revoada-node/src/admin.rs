@@ -263,7 +263,7 @@ async fn grant<R: Runtime>(
     if !driver.consensus.view().leads {
         return RoleRequestAnswer::Refused {
             kind: RefusalKind::Unavailable,
-            why: "this node no longer leads".to_owned(),
+            why: "this node is no longer the leader".to_owned(),
         };
     }
     let refused = |kind, why| RoleRequestAnswer::Refused { kind, why };

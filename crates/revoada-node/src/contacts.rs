@@ -85,7 +85,7 @@ async fn call<R: Runtime>(peers: &PeerLinks<R>, seed: SocketAddr) {
     let limit = Duration::from_millis(limits::CONNECT_MS_MAX);
     let called = peers.transport().connect(seed, None, NodeProtocol::Forward, limit);
     if let Err(error) = called.await {
-        tracing::debug!(%seed, %error, "a seed was not reached");
+        tracing::debug!(%seed, %error, "cannot reach a seed");
     }
 }
 

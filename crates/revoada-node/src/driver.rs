@@ -194,10 +194,10 @@ pub(crate) enum StepError {
     #[error("{0}")]
     Refused(String),
     /// Another node leads now.
-    #[error("this node no longer leads")]
+    #[error("this node is no longer the leader")]
     Deposed,
     /// The membership change did not finish in time.
-    #[error("the membership change is still under way")]
+    #[error("the membership change is still in progress")]
     Slow,
 }
 
@@ -695,7 +695,7 @@ impl<R: Runtime> Driver<R> {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::debug!(%error, "cannot compact the history or expire leases; the next tick tries again");
+                    tracing::debug!(%error, "cannot compact the history or expire leases; retrying on the next tick");
                 }
             }
         }

@@ -134,7 +134,7 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
             }
             TrustState::Removed(_) => Some(Err(NodeRefusal {
                 kind: NodeRefusalKind::Evicted,
-                reason: format!("{} was removed from this cluster for good", peer.short()),
+                reason: format!("{} was removed from this cluster permanently", peer.short()),
             })),
         }
     }
@@ -239,7 +239,7 @@ impl<R: Runtime> NodeGate<R> {
             (false, false) if self.acquaintances.contains(peer) && self.is_arriving() => Ok(()),
             (false, true) => Err(NodeRefusal {
                 kind: NodeRefusalKind::Evicted,
-                reason: format!("{them} was removed from this cluster for good"),
+                reason: format!("{them} was removed from this cluster permanently"),
             }),
             (false, false) => Err(NodeRefusal {
                 kind: NodeRefusalKind::UnknownKey,
@@ -311,8 +311,9 @@ impl<R: Runtime> NodeGate<R> {
             return refuse(
                 NodeRefusalKind::LogWentBack,
                 format!(
-                    "{them} is a voter whose log went back: it reports term {} and index {}, but {me} has seen term {} \
-                     and index {}; its disk was restored or wiped, and it can vote again only after it was replaced",
+                    "{them} is a voter whose log was rolled back: it reports term {} and index {}, but {me} has seen \
+                     term {} and index {}; its disk was restored or wiped, and it can vote again only after it was \
+                     replaced",
                     claimed.term, claimed.index, remembered.term, remembered.index
                 ),
             );

@@ -35,7 +35,7 @@ pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) ->
     let raft = driver.consensus.view();
     let log = driver.consensus.log_stats();
     gauge("revoada_raft_term", "The Raft term", raft.term);
-    gauge("revoada_raft_leads", "1 on the node that leads", u64::from(raft.leads));
+    gauge("revoada_raft_leads", "1 on the leader", u64::from(raft.leads));
     gauge(
         "revoada_raft_last_index",
         "The index of the newest log entry",

@@ -173,7 +173,7 @@ impl<R: Runtime> Driver<R> {
 
     async fn hand_over_to(&self, heir: NodeId) {
         if let Err(error) = self.consensus.hand_over(heir).await {
-            tracing::debug!(%error, "cannot hand over before this node restarts");
+            tracing::debug!(%error, "cannot transfer leadership before this node restarts");
         }
     }
 

@@ -51,7 +51,7 @@ pub async fn ask<R: Runtime>(access: &RosterAccess<R>, ask: RosterChangeRequest)
     let limit = Duration::from_millis(limits::ROLE_REQUEST_MS_MAX);
     let answer = consensus.ask_leader(ROSTER, Bytes::from(body), limit).await?;
     let answer: RosterChangeResult = serde_json::from_slice(&answer)
-        .map_err(|error| GroupChangeError::OutcomeUnknown(format!("the leader's answer cannot be read: {error}")))?;
+        .map_err(|error| GroupChangeError::OutcomeUnknown(format!("the leader's response cannot be read: {error}")))?;
     let id = answer?;
     consensus
         .newest()
@@ -66,7 +66,9 @@ pub(crate) async fn decide<R: Runtime>(driver: &Driver<R>, ask: RosterChangeRequ
         return Err(GroupChangeError::NotByClients);
     }
     if !driver.consensus.view().leads {
-        return Err(GroupChangeError::Unavailable("this node no longer leads".to_owned()));
+        return Err(GroupChangeError::Unavailable(
+            "this node is no longer the leader".to_owned(),
+        ));
     }
     let roles = driver.consensus.read(|state| state.roles().clone());
     let roster = &roles.roster;
@@ -91,7 +93,7 @@ pub(crate) async fn decide<R: Runtime>(driver: &Driver<R>, ask: RosterChangeRequ
         | RosterChange::Promote { id } => *id,
         other => {
             return Err(GroupChangeError::Invalid(format!(
-                "{other:?} is not a change of members"
+                "{other:?} is not a membership change"
             )));
         }
     };

@@ -103,7 +103,7 @@ pub(crate) async fn announce<R: Runtime>(driver: Driver<R>, mine: watch::Receive
         }
         let change = ClusterCommand::Keyspace(KeyspaceOperation::Txn(Txn::always(changes)));
         if let Err(error) = driver.consensus.propose(change).await {
-            tracing::debug!(%error, "feature levels are not committed yet; the next tick tries again");
+            tracing::debug!(%error, "feature levels are not committed yet; retrying on the next tick");
         }
     }
 }

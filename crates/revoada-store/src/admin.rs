@@ -388,7 +388,7 @@ pub struct ContactedNode {
 #[non_exhaustive]
 pub enum AdminError {
     /// No node has this name or key.
-    #[error("no node is called {node}")]
+    #[error("no node is named {node}")]
     UnknownNode {
         /// Name or key that the caller gave.
         node: String,
@@ -573,7 +573,7 @@ pub trait ClusterAdmin: Send + Sync {
     /// seed leads to one of them. Both learn the other's address, and gossip tells them those of the other nodes.
     async fn contact(&self, address: SocketAddr) -> Result<ContactedNode, AdminError> {
         Err(AdminError::Unsupported {
-            what: format!("this node cannot call {address}"),
+            what: format!("this node cannot connect to {address}"),
         })
     }
 

@@ -271,7 +271,7 @@ pub trait Keyspace: Send + Sync {
         match outcome.answer {
             OperationAnswer::Txn(answer) => Ok((outcome.revision, answer)),
             other => {
-                let what = format_args!("a transaction got the answer of another operation: {other:?}");
+                let what = format_args!("a transaction got the response to another operation: {other:?}");
                 Err(OutcomeUnknown::new(what).into())
             }
         }

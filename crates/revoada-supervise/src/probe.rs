@@ -54,7 +54,7 @@ impl ReadinessProbe {
         let failed = |error: &dyn std::fmt::Display| format!("it does not answer: {error}");
         let stream = TcpStream::connect(self.address)
             .await
-            .map_err(|_| "it does not listen yet".to_owned())?;
+            .map_err(|_| "it is not listening yet".to_owned())?;
         let request = Request::builder()
             .uri(self.path)
             .header(HOST, self.address.to_string())

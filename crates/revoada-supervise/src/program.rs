@@ -404,7 +404,7 @@ impl ComponentSupervisor {
                         ProbeFailure::Silent => {
                             // Clients that are sent there now would wait as well.
                             (is_ready, silent) = (false, silent.or_else(|| Some(Instant::now())));
-                            "it does not answer in time".to_owned()
+                            "it did not respond in time".to_owned()
                         }
                         ProbeFailure::Because(why) => {
                             silent = None;
@@ -414,7 +414,7 @@ impl ComponentSupervisor {
                     if silent.is_some_and(|since| since.elapsed() >= limits::PROGRAM_SILENT_MAX) {
                         let long = humantime::format_duration(limits::PROGRAM_SILENT_MAX);
                         return format!(
-                            "it has not answered for {long}, and was killed (see `{}`)",
+                            "it has not responded for {long}, and was killed (see `{}`)",
                             self.launch.see
                         );
                     }

@@ -34,8 +34,11 @@ impl PageCalls {
     /// Returns the answer to a request, whatever its status.
     pub async fn exchange(&self, method: Method, path: &str, limit: Duration) -> Result<Response<Bytes>, Failure> {
         let lost = match method {
-            Method::GET => Failure::new(ErrorKind::Unavailable, "the cluster does not answer in time"),
-            _ => Failure::new(ErrorKind::OutcomeUnknown, "no answer came, so the outcome is unknown"),
+            Method::GET => Failure::new(ErrorKind::Unavailable, "the cluster did not respond in time"),
+            _ => Failure::new(
+                ErrorKind::OutcomeUnknown,
+                "no response was received, so the outcome is unknown",
+            ),
         };
         let body = if method == Method::PUT { "{}" } else { "" };
         let request = Request::builder()
@@ -89,7 +92,7 @@ pub async fn parse<T: DeserializeOwned + Send + 'static>(body: Bytes) -> Result<
     let is_large = body.len() > INLINE_BYTES_MAX;
     let parse = move || {
         serde_json::from_slice(&body)
-            .map_err(|error| Failure::because(ErrorKind::Unavailable, "the answer cannot be read", &error))
+            .map_err(|error| Failure::because(ErrorKind::Unavailable, "the response cannot be read", &error))
     };
     if is_large { off_thread(parse).await? } else { parse() }
 }

@@ -242,7 +242,7 @@ fn check_references(
     let users = match object {
         AccessObject::Binding(binding) if binding.ready_role().is_none() && !after.contains_key(&binding.role) => {
             return invalid(format!(
-                "there is no {}; the ready-made ClusterRoles are view, edit, admin and metrics",
+                "there is no {}; the built-in ClusterRoles are view, edit, admin and metrics",
                 binding.role
             ));
         }

@@ -238,7 +238,7 @@ impl AccessObject {
             }
             AccessKind::Role | AccessKind::ClusterRole => {
                 if kind == AccessKind::ClusterRole && ReadyRole::parse(&reference.name).is_some() {
-                    return Err("a ready-made role has this name; choose another one".to_owned());
+                    return Err("a built-in role has this name; choose another one".to_owned());
                 }
                 only_fields(content, &["rules"])?;
                 read_rules(content).map(Self::Role)

@@ -193,7 +193,7 @@ fn a_document_that_names_nothing_is_refused_with_the_remedy() {
             "without a version",
         ),
         ("ClusterRole a", rule(json!([GROUP]), pods(), get()), "has only users"),
-        ("ClusterRole view", rule(core(), pods(), get()), "ready-made"),
+        ("ClusterRole view", rule(core(), pods(), get()), "built-in"),
         ("Role a", rule(core(), pods(), get()), "needs a namespace"),
         ("ClusterRoleBinding a", bound("Group", view()), "only User"),
         (

@@ -176,7 +176,7 @@ pub fn refusals(differences: &[DeclaredDifference]) -> Vec<String> {
     let refused = differences.iter().filter_map(|difference| match difference.effect() {
         Some(FieldChange::Followed | FieldChange::Restarts) => None,
         Some(FieldChange::Refused(why)) => Some(format!("{difference}: {why}")),
-        None => Some(format!("{difference}: this version does not know how to change it")),
+        None => Some(format!("{difference}: this version does not support changing it")),
     });
     refused.collect()
 }

@@ -82,7 +82,7 @@ impl JsonSchema for DurationText {
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         json_schema!({
             "type": "string",
-            "description": "A length of time: a number and a unit (ns, us, ms, s, m, h, d), e.g. `150ms`, `2s`, `7d`.",
+            "description": "A duration: a number and a unit (ns, us, ms, s, m, h, d), e.g. `150ms`, `2s`, `7d`.",
             "pattern": r"^\s*(0|[0-9]+(\.[0-9]+)?\s*[a-zA-Zµ]+(\s*[0-9]+(\.[0-9]+)?\s*[a-zA-Zµ]+)*)\s*$",
             "examples": ["150ms", "2s", "7d"],
         })

@@ -177,7 +177,7 @@ codes! {
          a string that is not a version.";
     TopologyUnsound = "topology-unsound", Error,
         "A custom topology breaks a rule of every topology: at least one voter, never more voters than nodes, and a \
-         name of its own. The policy relies on these rules.";
+         unique name. The policy relies on these rules.";
     ProgramMissing = "program-missing", Error,
         "The API runs components of Kubernetes, and the binary of one is missing: in the folder of face.programs or, \
          without one, on the search path. `check` looks only in that folder, and `up` on the search path too. \

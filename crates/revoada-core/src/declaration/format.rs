@@ -264,7 +264,7 @@ fn literal(expression: Expression) -> Result<DocumentTree, String> {
                     _ => return Err("an object with a key that is not a string".to_owned()),
                 };
                 if !keys.insert(key.clone()) {
-                    return Err(format!("an object with the key {} twice", quoted(&key)));
+                    return Err(format!("an object with the duplicate key {}", quoted(&key)));
                 }
                 fields.push((key, literal(value)?));
             }

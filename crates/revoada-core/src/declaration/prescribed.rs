@@ -17,7 +17,7 @@ pub enum PrescribeError {
         nearest: &'static str,
     },
     /// The topology requires more nodes.
-    #[error("{topology} takes at least {nodes_min} nodes, not {nodes}")]
+    #[error("{topology} requires at least {nodes_min} nodes, not {nodes}")]
     TooFewNodes {
         /// Name of the topology.
         topology: String,

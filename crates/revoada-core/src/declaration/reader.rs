@@ -346,7 +346,7 @@ impl DeclarationReader {
         match number.filter(|_| finite).and_then(|number| T::try_from(number).ok()) {
             Some(value) => value,
             None => {
-                let message = format!("it is {}, which is not from 0 to {max}", tree.describe());
+                let message = format!("it is {}, which is not between 0 and {max}", tree.describe());
                 let remedy = format!("write a whole number from 0 to {max}, e.g. {default}");
                 self.refuse(FindingCode::NumberOutOfRange, object.at(key), message, remedy);
                 default
@@ -384,7 +384,7 @@ impl DeclarationReader {
         let path = object.at(key);
         let remedy = format!("write a number and a unit, e.g. {example}");
         let (code, why) = match refused {
-            InvalidDuration::Negative => (FindingCode::NumberOutOfRange, "which is below zero"),
+            InvalidDuration::Negative => (FindingCode::NumberOutOfRange, "which is negative"),
             InvalidDuration::TooLong => (
                 FindingCode::NumberOutOfRange,
                 "which is not finite, or longer than a hundred years",

@@ -140,7 +140,7 @@ impl<'de> Visitor<'de> for DocumentTreeSeed {
                 return number(&entries.next_value::<String>()?);
             }
             if !keys.insert(key.clone()) {
-                return Err(A::Error::custom(format_args!("the key {} occurs twice", quoted(&key))));
+                return Err(A::Error::custom(format_args!("duplicate key {}", quoted(&key))));
             }
             fields.push((key, entries.next_value_seed(seed)?));
         }

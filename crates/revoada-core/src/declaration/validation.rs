@@ -192,7 +192,7 @@ impl<'a> DeclarationValidator<'a> {
             );
         }
         if !(1.0..=16.0).contains(&phi) {
-            let message = format!("{phi} is not from 1 to 16");
+            let message = format!("{phi} is not between 1 and 16");
             self.say(
                 FindingCode::PhiOutOfRange,
                 PHI,
@@ -396,7 +396,7 @@ impl<'a> DeclarationValidator<'a> {
             }
             _ => return true,
         };
-        let remedy = "give it at least one voter, at most as many as nodes, and a name of its own";
+        let remedy = "give it at least one voter, at most as many as nodes, and a unique name";
         self.say(FindingCode::TopologyUnsound, "topology.kind", wrong, remedy);
         false
     }
@@ -411,7 +411,7 @@ impl<'a> DeclarationValidator<'a> {
                 self.say(
                     FindingCode::ConsensusSizeTooSmall,
                     SIZE,
-                    format!("{name} starts from at least {size_min} voters, not from {size}"),
+                    format!("{name} requires at least {size_min} initial voters, not {size}"),
                     format!("write {size_min}"),
                 );
             }

@@ -9,7 +9,7 @@ use crate::error::ErrorKind;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GenesisError {
     /// Two initial members have the same name.
-    #[error("two initial members are named {name}: give each one a name of its own")]
+    #[error("two initial members are named {name}: give each one a unique name")]
     DuplicateName {
         /// That name.
         name: String,

@@ -106,7 +106,7 @@ fn what_is_no_genesis_is_refused_by_name() {
     twice[3].1.name = "node-1".to_owned();
     assert_eq!(
         refused(twice),
-        "two initial members are named node-1: give each one a name of its own"
+        "two initial members are named node-1: give each one a unique name"
     );
     let mut twice = initial_members(4);
     twice[3].0 = twice[0].0;
@@ -238,7 +238,7 @@ fn a_file_that_is_no_genesis_says_where() {
         (
             "\"size\": 3",
             "\"size\": 3, \"size\": 3",
-            "the cluster file cannot be parsed: it is not valid JSON: the key \"size\"",
+            "the cluster file cannot be parsed: it is not valid JSON: duplicate key \"size\"",
         ),
     ];
     for (from, to, expected) in cases {

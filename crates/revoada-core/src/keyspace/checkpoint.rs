@@ -37,7 +37,7 @@ const ENDS: u8 = 2;
 #[derive(Debug, thiserror::Error)]
 pub enum KeyspaceCheckpointError {
     /// The file does not begin as a checkpoint does.
-    #[error("this is not a checkpoint of a keyspace")]
+    #[error("this is not a keyspace checkpoint")]
     NotACheckpoint,
     /// A newer version of revoada wrote it.
     #[error("the checkpoint has format {found}, and this version of revoada reads up to {known}: use a newer one")]

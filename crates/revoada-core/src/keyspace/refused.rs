@@ -72,7 +72,7 @@ pub enum OperationRefused {
     #[error("a lease cannot have the id 0")]
     LeaseIdZero,
     /// The TTL of a lease is out of bounds.
-    #[error("a lease lives for 1 to {max} ms, not {ttl_ms}")]
+    #[error("a lease's TTL must be 1 to {max} ms, not {ttl_ms}")]
     LeaseTime {
         /// The given TTL.
         ttl_ms: u64,

@@ -101,7 +101,7 @@ impl ReplicatedState {
         let length = u64::from_le_bytes(length);
         if length > limits::CHECKPOINT_ROLES_BYTES_MAX {
             return Err(invalid(format!(
-                "the roles and the chain have {length} bytes, which is too much"
+                "the roles and the chain have {length} bytes, which exceeds the limit"
             )));
         }
         let mut bytes = Vec::new();

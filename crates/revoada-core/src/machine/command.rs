@@ -161,7 +161,7 @@ pub type CommandReply = Result<CommandResult, CommandRefused>;
 
 /// A log entry that is not a batch of commands: a newer version wrote it, or it is damaged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("an entry of the log cannot be read; if a newer version of revoada wrote it, start that version: {0}")]
+#[error("a log entry cannot be read; if a newer version of revoada wrote it, start that version: {0}")]
 pub struct DecodeError(String);
 
 impl ClusterCommand {

@@ -29,7 +29,7 @@ impl ReplicatedState {
         if self.https_authority.as_ref().map_or(0, |record| record.index) != replaces {
             return Err(CommandRefused::because(
                 ErrorKind::Conflict,
-                "the CA of the HTTPS API was changed meanwhile: run the command again",
+                "the CA of the HTTPS API was changed concurrently: run the command again",
             ));
         }
         self.https_authority = Some(Arc::new(CommittedHttpsAuthority { index: at.index, text }));

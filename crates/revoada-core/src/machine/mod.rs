@@ -218,7 +218,8 @@ impl ReplicatedState {
         if !is_same && change.replaces != in_force && !is_planted(Bug::DeclaresBlindly) {
             return Err(CommandRefused::because(
                 ErrorKind::Conflict,
-                "the declaration was changed meanwhile: run the command again to see the difference from the present one",
+                "the declaration was changed concurrently: run the command again to see the difference from the \
+                 current one",
             ));
         }
         self.declared = Some(Arc::new(CommittedDeclaration {

@@ -49,7 +49,7 @@ impl<'a> PlanDraft<'a> {
         self.confirm_moves();
         self.evict_leaving_nodes();
         if self.observed.membership_change_in_flight {
-            self.because("a change of the Raft membership is under way");
+            self.because("a Raft membership change is in progress");
             return self.into_plan();
         }
         if self.roles.members().next().is_some() {

@@ -20,7 +20,7 @@ impl PlanDraft<'_> {
             self.admit_members();
             self.confirm_moves();
             if self.observed.membership_change_in_flight {
-                self.because("a change of the Raft membership is under way");
+                self.because("a Raft membership change is in progress");
             } else {
                 self.follow_members();
             }

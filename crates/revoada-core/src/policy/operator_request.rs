@@ -100,7 +100,7 @@ pub enum OperatorRequestRefused {
         declared: usize,
     },
     /// A node that could replace it has been silent for a moment: it will be heard from again, or be declared dead.
-    #[error("{other}, which could replace {name}, has been unreachable for a moment")]
+    #[error("{other}, which could replace {name}, is temporarily unreachable")]
     ReplacementSilent {
         /// Its name.
         name: String,

@@ -224,7 +224,7 @@ pub fn render_contents(contents: &[Value], format: ResourceFormat) -> Result<Byt
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RenderError {
     /// The content is a list or a scalar.
-    #[error("the content of a resource is an object, not {found}")]
+    #[error("the content of a resource must be an object, not {found}")]
     NotAnObject {
         /// The actual type.
         found: &'static str,

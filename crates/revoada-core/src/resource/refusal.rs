@@ -136,7 +136,7 @@ pub enum ManifestRefusal {
     #[error("an alias refers to the value that contains it; write the value out")]
     AliasCycle,
     /// An object has the same key twice.
-    #[error("the key {key:?} occurs twice in one object; remove one")]
+    #[error("duplicate key {key:?} in one object; remove one")]
     DuplicateKey {
         /// The key.
         key: String,
@@ -216,7 +216,7 @@ pub enum ManifestRefusal {
         text: String,
     },
     /// Bytes follow the end of the only document.
-    #[error("there is something after the end of the document; remove it")]
+    #[error("there is trailing data after the document; remove it")]
     TrailingBytes,
     /// The labels of an HCL block contradict its body.
     #[error("the label is {label:?}, but {field} is {value:?}; leave one out")]

@@ -214,7 +214,7 @@ impl<'a> SelectorParser<'a> {
         let (prefix, name) = key.rsplit_once('/').unwrap_or(("", key));
         if name.is_empty() || prefix.contains('/') || key.starts_with('/') {
             self.at = start;
-            return Err(self.error("the key of a label is expected"));
+            return Err(self.error("a label key is expected"));
         }
         Ok(key.to_owned())
     }

@@ -188,7 +188,7 @@ pub enum SnapshotError {
         bytes: u64,
     },
     /// The content was altered: at least one bit differs.
-    #[error("the snapshot is damaged: its digest is {actual}, and {expected} is expected")]
+    #[error("the snapshot is damaged: its digest is {actual}, expected {expected}")]
     Damaged {
         /// The digest in the trailer, or the one behind the resource section.
         expected: Digest,

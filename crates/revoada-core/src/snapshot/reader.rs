@@ -384,13 +384,13 @@ impl<R: Read> SnapshotInput<R> {
         let size = usize::from(u16::from_le_bytes(self.array()?));
         self.bounded(what, size, NAME_BYTES_MAX)?;
         let bytes = self.exactly(size)?;
-        String::from_utf8(bytes).map_err(|_| self.malformed("a text that is not UTF-8"))
+        String::from_utf8(bytes).map_err(|_| self.malformed("a string that is not UTF-8"))
     }
 
     /// Reads a string that follows its length in 32 bits.
     fn text(&mut self, what: &'static str) -> Result<String, SnapshotError> {
         let bytes = self.sized(what, SNAPSHOT_TEXT_BYTES_MAX)?;
-        String::from_utf8(bytes).map_err(|_| self.malformed("a text that is not UTF-8"))
+        String::from_utf8(bytes).map_err(|_| self.malformed("a string that is not UTF-8"))
     }
 
     fn malformed(&self, what: &'static str) -> SnapshotError {

@@ -27,7 +27,7 @@ pub const fn losses_survived(voters: usize) -> usize {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ShapeError {
     /// The topology requires more nodes.
-    #[error("{topology} takes at least {nodes_min} nodes, and there are {nodes}")]
+    #[error("{topology} requires at least {nodes_min} nodes, and there are {nodes}")]
     TooFewNodes {
         /// Name of the topology.
         topology: String,

@@ -55,7 +55,7 @@ fn a_shape_says_what_is_wrong_with_it() {
             .validate(ClusterShape { nodes: 2, voters: 1 })
             .expect_err("too few")
             .to_string(),
-        "quorum-3m takes at least 3 nodes, and there are 2"
+        "quorum-3m requires at least 3 nodes, and there are 2"
     );
     let wrong = quorum
         .validate(ClusterShape { nodes: 5, voters: 2 })

@@ -137,15 +137,13 @@ pub enum UntrustedRefused {
     #[error(transparent)]
     Permit(#[from] JoinRefused),
     /// The number of uses or of ranges is out of bounds.
-    #[error(
-        "a join token admits 1 to {UNTRUSTED_NODES_MAX} machines, from at most {JOIN_RANGES_MAX} ranges of addresses"
-    )]
+    #[error("a join token admits 1 to {UNTRUSTED_NODES_MAX} machines, from at most {JOIN_RANGES_MAX} address ranges")]
     OutOfBounds,
     /// Several machines would have one name.
     #[error("several machines cannot have the name {0:?}: put {{}} where their number belongs, as in 'rack4-{{}}'")]
     OneName(String),
     /// All uses are taken.
-    #[error("all {0} uses of this join token are taken: create a new one with `revoada join-token create`")]
+    #[error("all {0} uses of this join token are spent: create a new one with `revoada join-token create`")]
     UsedUp(u32),
     /// The machine calls from elsewhere.
     #[error("this join token does not admit machines from {0}: `revoada join-token list -o json` shows its ranges")]

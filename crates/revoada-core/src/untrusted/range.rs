@@ -16,7 +16,7 @@ pub struct SourceRange {
 
 /// A string is not a range of addresses.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a range of addresses such as 10.4.0.0/16 or fd00:4::/64")]
+#[error("{0:?} is not an address range such as 10.4.0.0/16 or fd00:4::/64")]
 pub struct InvalidSourceRange(String);
 
 impl SourceRange {

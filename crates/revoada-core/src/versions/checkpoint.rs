@@ -70,7 +70,7 @@ impl VersionTrails {
             }
             let earlier = (count > 0).then(|| Arc::new(earlier));
             if read.trails.insert(key, VersionTrail { last, earlier }).is_some() {
-                return Err(damaged("a resource is there twice"));
+                return Err(damaged("a resource appears twice"));
             }
         }
         Ok(read)

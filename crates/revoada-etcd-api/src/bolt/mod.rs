@@ -171,7 +171,7 @@ impl<'a> BoltDatabase<'a> {
                 return Ok(());
             }
             if flags & BUCKET_FLAG == 0 || pair.value.len() < BUCKET_BYTES {
-                let what = "what has the name of a bucket is none";
+                let what = "an entry with a bucket's name is not a bucket";
                 return Err(BoltError::Malformed { what, at: pair.at });
             }
             let page = u64_at(pair.value, 0);

@@ -174,7 +174,7 @@ impl EtcdFace {
         };
         self.change_record(&self.alarm_record, || Ok(Alarms::default()), end)
             .await?;
-        tracing::info!("the keyspace has room again: disarmed the alarm NOSPACE");
+        tracing::info!("the keyspace has free space again: disarmed the NOSPACE alarm");
         Ok(())
     }
 

@@ -239,7 +239,7 @@ impl Maintenance for EtcdFace {
         let pieces = match request.metadata().get(SNAPSHOT_FORMAT) {
             // Users who ask for the format leave revoada with the file, which must not lack the newest writes.
             Some(format) if format == "etcd" => self.database_pieces(&caller, Consistency::Linearizable).await?,
-            Some(_) => return Err(Status::invalid_argument("there is no such format of snapshots")),
+            Some(_) => return Err(Status::invalid_argument("unknown snapshot format")),
             None if self.options.etcd_snapshots => self.database_pieces(&caller, Consistency::Stale).await?,
             None => self.snapshot_pieces(&caller).await?,
         };

@@ -253,6 +253,6 @@ fn version_of(key: Bytes, version: KeyVersion) -> mvccpb::KeyValue {
 
 /// Reports an answer of another kind than its operation, which would be a bug of the keyspace.
 fn mismatched(answer: &OperationAnswer) -> Status {
-    tracing::error!(?answer, "the keyspace returned another kind of answer");
-    Status::internal("the keyspace returned another kind of answer")
+    tracing::error!(?answer, "the keyspace returned an unexpected response");
+    Status::internal("the keyspace returned an unexpected response")
 }

@@ -419,7 +419,7 @@ fn response(after: Revision, result: OpResult, shape: &ResponseShape) -> Option<
         }
         (OpResult::Txn(nested), shape) => Response::ResponseTxn(answered(header(after), after, nested, shape)),
         (result, _) => {
-            tracing::error!(?result, "the keyspace returned another kind of answer");
+            tracing::error!(?result, "the keyspace returned an unexpected response");
             return None;
         }
     })

@@ -38,7 +38,7 @@ pub async fn request_role(
         "restore" => RoleRequest::Restore,
         "remove" => RoleRequest::Remove,
         "trust" => {
-            tracing::info!(?caller, node, "an operator trusts a node");
+            tracing::info!(?caller, node, "an operator requested to trust a node");
             return Ok(Json(face.cluster.trust_node(caller.user(), &node).await?).into_response());
         }
         "excuse" => {

@@ -181,7 +181,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Failure> +
         // The work may have finished, so its outcome is unknown.
         Failure::because(
             ErrorKind::OutcomeUnknown,
-            "the task of this snapshot failed before it was complete",
+            "the snapshot task failed before it was complete",
             &error,
         )
     })?

@@ -54,7 +54,10 @@ impl KubeletRuntime {
             Ok(foreign) => {
                 for path in foreign {
                     let path = path.display();
-                    tracing::warn!("{path} is not revoada's, and stays: add the host http://localhost:{port} to it");
+                    tracing::warn!(
+                        "{path} is not managed by revoada, and was left unchanged: add the host \
+                         http://localhost:{port} to it"
+                    );
                 }
             }
             Err(error) => tracing::warn!(%error, "cannot write /etc/containerd/certs.d, so Pods do not use the mirror"),

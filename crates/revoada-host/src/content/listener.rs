@@ -39,7 +39,7 @@ pub(super) async fn serve(
     stop: CancellationToken,
 ) {
     let waits = |error: &io::Error| {
-        tracing::info!(%error, "this node serves the registry on {address} once that is free");
+        tracing::info!(%error, "this node will serve the registry on {address} once the address is free");
     };
     let Some(listener) = stop.run_until_cancelled(take_over(address, waits)).await else {
         return;

@@ -24,7 +24,7 @@ const PROOF_PATH: &str = "/revoada/proof/";
 pub(super) fn routes(logins: EngineLogins, port: Option<u16>) -> Router {
     let issue = move |Extension(caller): Extension<AuthenticatedCaller>| async move {
         let Some(port) = port else {
-            return error_response(ErrorKind::Unsupported, "this node serves no registry");
+            return error_response(ErrorKind::Unsupported, "this node does not serve a registry");
         };
         match Box::pin(logins.issue(&caller, port)).await {
             Ok(issued) => ([(header::CACHE_CONTROL, "no-store")], Json(issued)).into_response(),

@@ -75,7 +75,7 @@ async fn search(
 }
 
 fn unknown(why: &str) -> ContentError {
-    let message = format!("cannot find out which images are in use: {why}");
+    let message = format!("cannot determine which images are in use: {why}");
     ContentError::new(ErrorKind::Unavailable, message)
 }
 

@@ -71,11 +71,11 @@ impl HttpsAuthorityChange {
             Self::Share => return None,
             Self::Create => "created the CA of the HTTPS API",
             Self::Lost => {
-                "created a new CA for the HTTPS API: no voter had the former one, and users must log in again"
+                "created a new CA for the HTTPS API: no voter had the previous one, and users must log in again"
             }
             Self::Exposed => "replaced the CA of the HTTPS API: a node that had its key was removed",
             Self::Expiring => "replaced the CA of the HTTPS API: it expires soon",
-            Self::Requested => "replaced the CA of the HTTPS API, as an operator has requested",
+            Self::Requested => "replaced the CA of the HTTPS API, at an operator's request",
         })
     }
 }

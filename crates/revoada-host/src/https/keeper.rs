@@ -88,8 +88,8 @@ impl HttpsRequestFailure {
     }
 
     fn unsupported() -> Self {
-        let message = "the cluster has no CA for the HTTPS API before all nodes run 0.5.0 or newer: upgrade them, and run \
-                       `revoada upgrade finish`";
+        let message = "the cluster has no CA for the HTTPS API until all nodes run 0.5.0 or newer: upgrade them, and \
+                       run `revoada upgrade finish`";
         Self::new(ErrorKind::Unsupported, message)
     }
 }

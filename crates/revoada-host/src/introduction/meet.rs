@@ -282,7 +282,7 @@ async fn ask_any<Q: Serialize + Sync, A: DeserializeOwned>(
     let mut failed = AskError::Unreachable("it has no URL".to_owned());
     for url in urls {
         let answer = tokio::time::timeout(limit, ask(tls, url, path, question)).await;
-        match answer.unwrap_or_else(|_| Err(AskError::Unreachable(format!("{url} does not answer in time")))) {
+        match answer.unwrap_or_else(|_| Err(AskError::Unreachable(format!("{url} timed out")))) {
             Err(error) => match (&failed, &error) {
                 (AskError::Refused(_), AskError::Unreachable(_)) => {}
                 _ => failed = error,
@@ -321,7 +321,7 @@ async fn ask<Q: Serialize + Sync, A: DeserializeOwned>(
     let config = tls
         .client
         .clone()
-        .ok_or_else(|| failed(&"this member has no certificates for peers"))?;
+        .ok_or_else(|| failed(&"this member has no peer certificates"))?;
     let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host).map_err(|error| failed(&error))?;
@@ -348,7 +348,7 @@ where
     let answer = answer.map_err(|error| AskError::Unreachable(ErrorChain(&*error).to_string()))?;
     let (status, body) = (answer.status(), answer.into_body());
     let garbage = |error: serde_json::Error| {
-        AskError::Unreachable(format!("it does not answer as a member of revoada ({status}: {error})"))
+        AskError::Unreachable(format!("it does not respond as a revoada member ({status}: {error})"))
     };
     if status == StatusCode::OK {
         return serde_json::from_slice(&body).map_err(garbage);

@@ -343,7 +343,7 @@ impl PeerPortListener {
             let door = self.clone();
             tasks.spawn_boxed(async move {
                 if over.run_until_cancelled(door.answer(tcp, address)).await.is_none() {
-                    tracing::debug!(%address, "closed a connection, because others were waiting for its place");
+                    tracing::debug!(%address, "closed a connection, because others were waiting for its slot");
                 }
                 over.cancel();
                 drop(place);

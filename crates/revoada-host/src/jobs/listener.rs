@@ -97,7 +97,8 @@ impl NomadListeners {
             let address = entrance.address;
             let waits = |error: &std::io::Error| {
                 if !has_own {
-                    tracing::warn!(%error, "this node serves Nomad's API on {address} once that is free; `jobs.listen` names another address");
+                    tracing::warn!(%error, "this node will serve Nomad's API on {address} once the address is free; \
+                                            `jobs.listen` sets another address");
                 }
             };
             if let Some(listener) = stop.run_until_cancelled(take_over(address, waits)).await {

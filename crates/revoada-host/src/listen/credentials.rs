@@ -101,7 +101,9 @@ impl ConnectionCredentials {
         }
         *signed = None;
         let Some(exported) = &self.exported else {
-            return Err(StoreError::unauthenticated("a login by an SSH key needs TLS 1.3"));
+            return Err(StoreError::unauthenticated(
+                "logging in with an SSH key requires TLS 1.3",
+            ));
         };
         let key = ssh::verify(signature, SSH_NAMESPACE, &login_message(self.cluster, exported));
         let key = key.map_err(|error| match error {

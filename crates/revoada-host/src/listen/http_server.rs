@@ -353,7 +353,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for RequestStream<I> {
         let turn = this.requests.turn();
         if let Some((_, time)) = this.header.as_mut().filter(|(header, _)| *header == turn) {
             ready!(time.as_mut().poll(context));
-            let why = "the client did not send the header of its request in time";
+            let why = "timed out reading the client's request headers";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)));
         }
         Poll::Pending

@@ -220,7 +220,7 @@ impl ListenerOrigins {
         if cors.is_some() || page.is_some_and(|page| self.is_own(&page)) {
             return Ok(cors);
         }
-        let why = "requests of web pages from other origins are refused: name this origin in `cors` (etcd: `--cors`)";
+        let why = "cross-origin requests are refused: add this origin to `cors` (etcd: `--cors`)";
         Err(refused(&StoreError::denied(why)))
     }
 

@@ -77,8 +77,8 @@ pub fn is_node_entry(name: &OsStr) -> bool {
             .any(|entry| name == *entry || is_part && Path::new(entry).file_stem() == path.file_stem())
 }
 
-pub(super) const REMOVED: &str =
-    "this node was removed from its cluster, and stops: `revoada join` lets the machine join again, with a new key";
+pub(super) const REMOVED: &str = "this node was removed from its cluster, and is stopping: `revoada join` lets the \
+                                  machine join again, with a new key";
 
 /// Records that the node was removed, so that it does not start again.
 pub(super) fn note_removal(folder: &Path) {
@@ -191,13 +191,13 @@ pub(super) fn check_key(
             .find(|(_, initial_member)| initial_member.name == config.name)
         {
             Some((id, _)) => format!(
-                ": {0} has the key {id}; restore the file node.key in its folder, or let a new machine replace it by \
+                ": {0} has the key {id}; restore the file node.key in its folder, or let a new machine replace it with \
                  `revoada join-token create --replace {0}`",
                 config.name
             ),
             None => format!(
-                ", and the list of members that it got when it joined is lost: run `revoada join` on this machine, with a \
-                 token of `revoada join-token create --replace {}` if the file node.key is lost too",
+                ", and the list of members that it got when it joined is lost: run `revoada join` on this machine, \
+                 with a token from `revoada join-token create --replace {}` if the file node.key is lost too",
                 config.name
             ),
         },

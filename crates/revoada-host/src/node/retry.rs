@@ -90,7 +90,7 @@ impl<'a> NodeRetry<'a> {
     /// The node has started.
     pub fn succeeded(&mut self) {
         if self.reported.take().is_some() {
-            tracing::warn!("this node can start again, and returns to its cluster");
+            tracing::warn!("this node can start again, and is rejoining its cluster");
         }
     }
 

@@ -128,10 +128,7 @@ pub(super) async fn run(
         node: node.clone(),
         transport: transport.clone(),
     });
-    tracing::info!(
-        name = config.name,
-        "this node is untrusted: it runs work, and nothing else"
-    );
+    tracing::info!(name = config.name, "this node is untrusted: it only runs workloads");
     let evicted = transport.evicted();
     let ended = tokio::select! {
         () = stop.cancelled() => UntrustedOutcome::Asked,

@@ -91,7 +91,7 @@ impl RolloutFollower {
                     follower.obey(order).await;
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "cannot report to the leader of rollouts");
+                    tracing::debug!(%error, "cannot report rollout status to the leader");
                     follower.served_until = None;
                     backoff.wait().await;
                 }
@@ -164,7 +164,7 @@ impl RolloutFollower {
             }
         };
         if let Err(error) = taken {
-            let why = format!("cannot write into the node's folder: {error}");
+            let why = format!("cannot write to the node's folder: {error}");
             match &mut self.offered {
                 Some(offered) => offered.state = refusal(why),
                 None => tracing::warn!("{why}"),
@@ -293,6 +293,6 @@ impl RolloutFollower {
 }
 
 fn refusal(why: String) -> RolloutNodeState {
-    tracing::warn!(why, "this node refuses the program of a rollout");
+    tracing::warn!(why, "this node rejected the rollout's binary");
     RolloutNodeState::Failed { why }
 }

@@ -150,7 +150,7 @@ impl RolloutLeader {
             return Ok(None);
         };
         let record = serde_json::from_slice(&stored.value).map_err(|error| {
-            let message = format!("this version cannot read the record of the rollout: {error}");
+            let message = format!("this version cannot read the rollout record: {error}");
             ContentError::new(ErrorKind::Unsupported, message)
         })?;
         let revision = stored.revision;
@@ -324,7 +324,7 @@ impl RolloutLeader {
     pub async fn start(&self, request: RolloutRequest) -> Result<(), ContentError> {
         self.content.require_level().await?;
         if !(TRIAL_MIN..=TRIAL_MAX).contains(&Duration::from_millis(request.trial_ms)) {
-            let message = "the trial has to last from a second to an hour";
+            let message = "the trial must last between one second and one hour";
             return Err(ContentError::new(ErrorKind::Invalid, message));
         }
         if request.signature.len() > SIGNATURE_BYTES_MAX {
@@ -335,7 +335,7 @@ impl RolloutLeader {
         let before = self.read().await?;
         if let Some(StoredRollout { record, .. }) = before.as_ref().filter(|one| !one.record.phase.has_ended()) {
             let is_same = record.release.program.address == request.address && !record.phase.is_backward();
-            let message = "another rollout has not ended: `revoada upgrade status` shows it";
+            let message = "another rollout is in progress: `revoada upgrade status` shows it";
             let refusal = || ContentError::new(ErrorKind::Conflict, message);
             return is_same.then_some(()).ok_or_else(refusal);
         }
@@ -375,7 +375,7 @@ impl RolloutLeader {
             return Ok(());
         }
         if self.feature_level() > record.feature_level {
-            let message = "the upgrade is finished: the former program cannot read the cluster's data any more";
+            let message = "the upgrade is finished: the previous binary cannot read the cluster's data any more";
             return Err(ContentError::new(ErrorKind::Conflict, message));
         }
         let why = "an operator has rolled it back".to_owned();

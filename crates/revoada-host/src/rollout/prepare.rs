@@ -60,7 +60,7 @@ impl ProgramPreparation {
         });
         verified.await.map_err(|error| failed("accept the program", error))?;
         let described = timeout(PROBE_WAIT_MAX, self.probe()).await;
-        let late = || format!("the program has not answered within {} s", PROBE_WAIT_MAX.as_secs());
+        let late = || format!("the program did not respond within {} s", PROBE_WAIT_MAX.as_secs());
         let program = described.map_err(|_| late())?;
         let program = program.map_err(|error| failed("run the program", error))?;
         check_version(&program, VERSION, self.feature_level, self.release.allow_older)?;
@@ -120,7 +120,7 @@ impl ProgramPreparation {
         let (stdout, stderr) = (beginning(child.stdout.take()), beginning(child.stderr.take()));
         let (stdout, stderr, status) = tokio::try_join!(stdout, stderr, child.wait())?;
         if !status.success() {
-            let why = format!("`revoada node --check` ended with {status}: {}", complaint(&stderr));
+            let why = format!("`revoada node --check` exited with {status}: {}", complaint(&stderr));
             return Err(io::Error::other(why));
         }
         serde_json::from_slice(&stdout).map_err(|_| io::Error::other("it is not revoada 0.7.0 or later"))
@@ -161,8 +161,8 @@ fn check_processor(program: &Path) -> io::Result<()> {
     };
     match (processor(program), processor(Path::new("/proc/self/exe"))) {
         (Some(its), Some(own)) if its != own => Err(io::Error::other(format!(
-            "it is built for {}, and this machine has {}: take the right file, or upgrade by hand if the nodes have mixed \
-             processors",
+            "it is built for {}, and this machine has {}: use the right file, or upgrade by hand if the nodes have \
+             mixed processors",
             processor_name(its),
             processor_name(own)
         ))),
@@ -195,12 +195,12 @@ fn check_version(program: &ProgramDescription, running: &str, level: u32, allow_
     let ProgramDescription { version, feature_level } = program;
     if *feature_level < level {
         return Err(format!(
-            "{version} supports feature levels up to {feature_level}, and the cluster has {level}: take a newer version"
+            "{version} supports feature levels up to {feature_level}, and the cluster has {level}: use a newer version"
         ));
     }
     if version_order(version) < version_order(running) && !allow_older {
         return Err(format!(
-            "{version} is older than {running}, which the node runs: pass --allow-older if you mean that"
+            "{version} is older than {running}, which the node runs: pass --allow-older if this is intended"
         ));
     }
     Ok(())

@@ -103,7 +103,7 @@ impl NodeRollout {
         match service.call_leader(RolloutCall::Status).await {
             Ok(RolloutAnswer::Status(Some(status))) if status.is_unsettled() => Err(refused(
                 ErrorKind::Conflict,
-                "a rollout is running, and its nodes may have to go back: `revoada upgrade status` shows it",
+                "a rollout is running, and its nodes may have to roll back: `revoada upgrade status` shows it",
             )),
             Err(error) if has_rollouts && error.kind != ErrorKind::Unsupported => {
                 Err(refused(error.kind, &error.message))
@@ -270,7 +270,7 @@ impl RolloutSource for RolloutService {
             }
             self.forward(me, report).await
         };
-        let late = |_| ContentError::new(ErrorKind::Unavailable, "the leader has not answered in time");
+        let late = |_| ContentError::new(ErrorKind::Unavailable, "the leader did not respond in time");
         timeout(REQUEST_WAIT_MAX, reported).await.map_err(late)?
     }
 

@@ -19,7 +19,7 @@ pub enum ReleaseSignatureError {
     #[error("the signature is not in minisign format")]
     Malformed,
     /// It covers the file itself instead of its hash.
-    #[error("the signature has the legacy format of minisign")]
+    #[error("the signature uses the legacy minisign format")]
     Legacy,
     /// None of the keys has made it.
     #[error("the signature was made with a key that is not in strategy.content.releaseKeys")]

@@ -121,10 +121,7 @@ async fn create(
     }
     let body = to_bytes(answer.into_body(), limits::LINK_FRAME_BYTES_MAX).await;
     let Ok(signed) = serde_json::from_slice::<SignedKubeconfigToken>(&body.unwrap_or_default()) else {
-        return refused(
-            ErrorKind::Unavailable,
-            "this node cannot decode the answer of the leader",
-        );
+        return refused(ErrorKind::Unavailable, "this node cannot decode the leader's response");
     };
     let credentials = KubeconfigCredentials::User {
         authority: &signed.authorities,

@@ -206,9 +206,7 @@ async fn authorize(host: &KubernetesHost, spec: &Value) -> Result<(), StoreError
         // The node that forwards the connection may have seen a revocation already, and would not close it for that again.
         let newest = timeout(limits::KUBERNETES_REVIEW_MAX, Box::pin(credentials.access().newest())).await;
         if !matches!(newest, Ok(Ok(_))) {
-            return Err(StoreError::unavailable(
-                "the node of this API server reaches no majority",
-            ));
+            return Err(StoreError::unavailable("this API server's node cannot reach a quorum"));
         }
     }
     let caller = match spec["extra"][LABEL][0].as_str() {

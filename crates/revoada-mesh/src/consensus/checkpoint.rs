@@ -177,7 +177,7 @@ impl CheckpointFolder {
         };
         files
             .make_folder(folder)
-            .map_err(failed("make the folder of", folder))?;
+            .map_err(failed("create the folder of", folder))?;
         let mut whole = Vec::new();
         for name in files.names(folder).map_err(failed("list", folder))? {
             let path = folder.join(name);
@@ -420,7 +420,7 @@ impl IncomingCheckpoint {
             .checked_sub(piece.len() as u64)
             .ok_or_else(|| CheckpointFileError::Damaged {
                 path: self.part.path().to_owned(),
-                what: "more came than was announced".to_owned(),
+                what: "received more bytes than announced".to_owned(),
             })?;
         self.file.write_all(piece).map_err(|source| CheckpointFileError::Io {
             verb: "write",

@@ -196,7 +196,7 @@ async fn propose<R: Runtime>(raft: &Raft<R>, uptime: Uptime<R>, batch: Bytes) ->
         Ok(commands) => commands,
         Err(error) => {
             return AppendAttempt::Failed(ProposeError::Unavailable(format!(
-                "the leader did not take it: {error}"
+                "the leader did not accept it: {error}"
             )));
         }
     };
@@ -235,7 +235,7 @@ fn sendable(answer: Bytes) -> Bytes {
     }
     let bytes = answer.len();
     encode(&AppendAttempt::Failed(ProposeError::OutcomeUnknown(format!(
-        "the leader's answer of {bytes} bytes is too large to be sent to this node"
+        "the leader's response of {bytes} bytes is too large to be sent to this node"
     ))))
 }
 

@@ -155,7 +155,7 @@ pub enum ConsensusOpenError {
         what: String,
     },
     /// The folder.
-    #[error("cannot make the folder {}", path.display())]
+    #[error("cannot create the folder {}", path.display())]
     Folder {
         /// Which.
         path: PathBuf,

@@ -87,7 +87,10 @@ pub(super) fn encode_with<R: Runtime, T: Serialize>(value: &T, entry_bytes: usiz
 /// Decodes an answer.
 pub(super) fn decode<R: Runtime, T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RpcError<R>> {
     cbor4ii::serde::from_slice(bytes).map_err(|error| {
-        let error = io::Error::new(io::ErrorKind::InvalidData, format!("an answer cannot be read: {error}"));
+        let error = io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("a response cannot be read: {error}"),
+        );
         RpcError::Network(NetworkError::new(&error))
     })
 }
@@ -530,7 +533,7 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
                         .await
                         .map(|receiving| incoming = Some((vote, meta, receiving)))
                 }
-                None => Err("a piece of a checkpoint that was never begun".to_owned()),
+                None => Err("a chunk of a checkpoint that was never started".to_owned()),
             },
             verb::SNAPSHOT_END => {
                 let installed = match incoming.take() {
@@ -542,7 +545,7 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
                             .map_err(|error| ErrorChain(&error).to_string()),
                         Err(error) => Err(error),
                     },
-                    None => Err("the end of a checkpoint that was never begun".to_owned()),
+                    None => Err("the end of a checkpoint that was never started".to_owned()),
                 };
                 reply(&answers, verb, call, &installed).await;
                 continue;
@@ -596,7 +599,7 @@ async fn reply<T: Serialize>(answers: &mpsc::Sender<LinkMessage>, verb: u8, call
             .await
             .is_ok(),
         Err(error) => {
-            tracing::error!(%error, verb, "an answer cannot be encoded");
+            tracing::error!(%error, verb, "a response cannot be encoded");
             false
         }
     }

@@ -347,7 +347,7 @@ impl<R: Runtime> BatchSender<R> {
         };
         match answer {
             Ok(answer) => cbor4ii::serde::from_slice(&answer).unwrap_or_else(|error| {
-                let why = format!("the leader sent an invalid answer: {error}");
+                let why = format!("the leader sent an invalid response: {error}");
                 AppendAttempt::Failed(ProposeError::OutcomeUnknown(why))
             }),
             Err(LinkCallError::NotSent | LinkCallError::Full) => {
@@ -459,9 +459,9 @@ pub(super) async fn append<R: Runtime>(raft: &Raft<R>, batch: Bytes) -> AppendAt
         Ok(written) => AppendAttempt::Done(written.data.0),
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
             let why = match to.reason {
-                ForwardReason::NotLeader => "this node does not lead",
+                ForwardReason::NotLeader => "this node is not the leader",
                 ForwardReason::LeadershipTransfer => "the leader is handing over to another node",
-                ForwardReason::LeaseExpired => "a majority of the voters does not answer the leader",
+                ForwardReason::LeaseExpired => "the leader cannot reach a majority of the voters",
             };
             AppendAttempt::Again(why.to_owned())
         }

@@ -264,7 +264,7 @@ impl<R: Runtime> ReadConfirmer<R> {
             LinearizableReadError::Unavailable(format!("the leader did not confirm the read: {error}"))
         })?;
         cbor4ii::serde::from_slice::<ReadConfirmation>(&answer).map_err(|error| {
-            LinearizableReadError::Unavailable(format!("the leader sent an invalid answer: {error}"))
+            LinearizableReadError::Unavailable(format!("the leader sent an invalid response: {error}"))
         })?
     }
 

@@ -173,7 +173,7 @@ fn read_run(
             .and_then(|bytes| RecordHeader::decode(salt, bytes))
             .ok_or_else(|| rot("an entry's header cannot be read"))?;
         if header.kind != RecordKind::Entry || header.index != *index || header.length != position.length {
-            return Err(rot("another record is where an entry was"));
+            return Err(rot("found a different record at an entry's position"));
         }
         let payload = chunk.slice(payload_at..payload_at + position.length as usize);
         if !header.is_payload(salt, &payload) {

@@ -240,7 +240,7 @@ impl ReplayedLog {
             return Err(LogCorruption {
                 file,
                 offset: 0,
-                what: "the segment's number is not that of its name",
+                what: "the segment's number does not match its name",
             }
             .into());
         }

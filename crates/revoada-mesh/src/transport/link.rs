@@ -79,7 +79,7 @@ pub enum LinkCallError {
     #[error("the link is closed; nothing was sent")]
     NotSent,
     /// The call was sent, and the link closed before the answer arrived: the outcome is unknown.
-    #[error("the connection broke before the answer arrived")]
+    #[error("the connection was lost before the response arrived")]
     Broken,
     /// The call timed out and may have been sent: the outcome is unknown.
     #[error("no answer in time")]

@@ -221,7 +221,7 @@ pub type ConnectionHandler<R = Tokio> =
     Arc<dyn Fn(NodeConnection<R>) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
 /// The remedy for two machines with one key.
-const ONE_KEY: &str = "stop one of the two machines, and let it join with a key of its own";
+const ONE_KEY: &str = "stop one of the two machines, and let it join with its own key";
 
 /// Opens and accepts connections for one node.
 pub struct NodeTransport<R: Runtime = Tokio> {
@@ -493,7 +493,7 @@ impl<R: Runtime> NodeTransport<R> {
             }
             None => Err(failed(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "the answer to the hello is invalid",
+                "the response to the hello is invalid",
             ))),
         }
     }

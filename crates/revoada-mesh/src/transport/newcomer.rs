@@ -100,8 +100,8 @@ impl<R: Runtime> NodeTransport<R> {
         };
         match R::timeout(Duration::from_millis(limits::JOIN_ANSWER_MS_MAX), answer).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%address, %error, "a machine that asked to join did not read the answer"),
-            Err(_) => tracing::debug!(%address, "a machine that asked to join was not answered in time"),
+            Ok(Err(error)) => tracing::debug!(%address, %error, "a joining machine did not read the response"),
+            Err(_) => tracing::debug!(%address, "a join request timed out"),
         }
     }
 

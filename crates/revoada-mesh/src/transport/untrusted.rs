@@ -17,7 +17,7 @@ impl<R: Runtime> NodeTransport<R> {
         }
         Err(NodeRefusal {
             kind: NodeRefusalKind::UnknownKey,
-            reason: format!("{} is an untrusted node, which only runs work", peer.short()),
+            reason: format!("{} is an untrusted node, which only runs workloads", peer.short()),
         })
     }
 

@@ -37,7 +37,7 @@ impl<T: Clone> ReloadingValue<T> {
                     let error = &error as &dyn Error;
                     tracing::warn!(
                         error,
-                        "cannot use a changed file for TLS: its former content stays in use"
+                        "cannot use a changed file for TLS: its previous content stays in use"
                     );
                 }
             }

@@ -26,7 +26,7 @@ type DeclarationAnswer = Result<PlannedDeclaration, LeaderRefusal>;
 /// Returns the reason why the declaration of this cluster cannot change, if there is one.
 fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
     if driver.declaration().topology_ref().has_roster() {
-        let why = "clients of etcd manage the members of this cluster: use `etcdctl member`";
+        let why = "etcd clients manage the members of this cluster: use `etcdctl member`";
         return Some(LeaderRefusal::new(ErrorKind::Unsupported, why));
     }
     let level = driver.consensus.read(ReplicatedState::feature_level);
@@ -54,7 +54,7 @@ fn compare(
             "topology.witness: a pair and its witness are {PAIR_AND_WITNESS} nodes, and the cluster has {nodes}"
         )),
         Some(witness) if !has_node(witness) => refused.push(format!(
-            "topology.witness: no node is called {witness}; `revoada status` lists the nodes"
+            "topology.witness: no node is named {witness}; `revoada status` lists the nodes"
         )),
         _ => {}
     }
@@ -154,7 +154,7 @@ async fn decide<R: Runtime>(driver: &Driver<R>, request: DeclarationRequest) -> 
     let planned = prepare(driver, &next, &request.nodes, at_ms)?;
     if request.dry_run || planned.differences.is_empty() {
         if !request.dry_run && driver.retry_refused().await {
-            tracing::info!("an operator lets a node try the declaration again");
+            tracing::info!("an operator asked a node to retry the declaration");
         }
         return Ok(planned);
     }

@@ -20,7 +20,7 @@ enum FinishUpgradeAnswer {
 async fn finish_here<R: Runtime>(driver: &Driver<R>) -> FinishUpgradeAnswer {
     let refused = |kind, why| FinishUpgradeAnswer::Refused { kind, why };
     if !driver.consensus.view().leads {
-        return refused(RefusalKind::Unavailable, "this node no longer leads".to_owned());
+        return refused(RefusalKind::Unavailable, "this node is no longer the leader".to_owned());
     }
     match upgrade::raise(driver).await {
         Ok(finished) => FinishUpgradeAnswer::Finished(finished),

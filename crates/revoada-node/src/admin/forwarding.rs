@@ -32,7 +32,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let Some(answer) = self.forward(verb, body).await? else {
             return Ok(None);
         };
-        let unread = |error| OutcomeUnknown::because("the leader's answer cannot be decoded", error);
+        let unread = |error| OutcomeUnknown::because("the leader's response cannot be decoded", error);
         Ok(Some(serde_json::from_slice(&answer).map_err(unread)?))
     }
 

@@ -31,8 +31,8 @@ impl<R: Runtime> NodeAdmin<R> {
         let refused = (!refused.is_empty()).then(|| wrong("refused", refused.join("; ")));
         let split = single_node_backend(&self.driver).filter(|_| nodes.len() > 1).map(|backend| {
             format!(
-                "with the backend {backend}, each of the {} nodes has other resources: copy them to one node with `revoada \
-                 migrate`, and remove the other nodes",
+                "with the backend {backend}, each of the {} nodes has different resources: copy them to one node with \
+                 `revoada migrate`, and remove the other nodes",
                 nodes.len()
             )
         });
@@ -129,8 +129,8 @@ fn disks(nodes: &[NodeStatus]) -> Option<String> {
 /// Describes the size of the keyspace, if it nears its quota or accepts no writes.
 fn quota_warning(room: &KeyspaceRoom, api: Option<&dyn ComponentApi>) -> Option<String> {
     if room.is_corrupt {
-        let message = "the alarm CORRUPT is active, and the etcd API refuses all changes";
-        return Some(format!("{message}: clear it by `etcdctl alarm disarm`"));
+        let message = "the CORRUPT alarm is active, and the etcd API refuses all changes";
+        return Some(format!("{message}: clear it with `etcdctl alarm disarm`"));
     }
     let quota = room.quota_bytes?;
     let percent = room.taken_bytes.saturating_mul(100) / quota.max(1);
@@ -248,7 +248,8 @@ fn declaration(node: &NodeStatus) -> Option<HealthCheck> {
         .as_ref()
         .filter(|_| node.membership != MemberLiveness::Dead)?;
     let detail = format!(
-        "{} runs with the former declaration, and no other node restarts: {why}; correct that, and apply the same file again",
+        "{} runs with the previous declaration, and no other node restarts: {why}; correct that, and apply the same \
+         file again",
         node.name
     );
     Some(wrong("declaration", detail))

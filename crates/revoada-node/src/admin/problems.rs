@@ -42,31 +42,37 @@ pub(super) fn outage(
     let remedy = match facts.is_some_and(|facts| facts.by_operator && !facts.restarted_itself) {
         true => format!("`revoada start {name}` starts it"),
         false if disk_free.is_some_and(|free| free < limits::DISK_FREE_BYTES_MIN) => {
-            "its disk was almost full: free space there, and start its machine if the node does not return by itself".to_owned()
+            "its disk was almost full: free space there, and start its machine if the node does not return by itself"
+                .to_owned()
         }
         false if has_roster && reaches_nobody => {
-            "this machine reaches no other member: start them, or check its network. If they are lost for good, restart this \
-             member with --force-new-cluster".to_owned()
+            "this machine cannot reach any other member: start them, or check its network. If they are lost \
+             permanently, restart this member with --force-new-cluster"
+                .to_owned()
         }
         false if has_roster && needed => {
-            "start its member. If too many members are lost for good, restart a surviving one with --force-new-cluster".to_owned()
+            "start its member. If too many members are lost permanently, restart a surviving one with \
+             --force-new-cluster"
+                .to_owned()
         }
         false if has_roster => {
-            "start its member. If it is lost for good, replace it with `etcdctl member remove` and `member add`".to_owned()
+            "start its member. If it is lost permanently, replace it with `etcdctl member remove` and `member \
+             add`"
+                .to_owned()
         }
         false if reaches_nobody => {
-            "this machine reaches no other node: start them, or check its network. If they have new addresses, `revoada \
-             join --to ADDRESS` finds them; if they are lost for good, see `revoada recover --help`"
+            "this machine cannot reach any other node: start them, or check its network. If they have new addresses, \
+             `revoada join --to ADDRESS` finds them; if they are lost permanently, see `revoada recover --help`"
                 .to_owned()
         }
         false if needed => {
-            "start its machine or its service. If too many voters are lost for good, see `revoada recover \
+            "start its machine or its service. If too many voters are lost permanently, see `revoada recover \
                             --help`"
                 .to_owned()
         }
         false => format!(
-            "start its machine or its service. If it is lost for good, `revoada join-token create --replace {name}` lets \
-             another machine replace it"
+            "start its machine or its service. If it is lost permanently, `revoada join-token create --replace {name}` \
+             lets another machine replace it"
         ),
     };
     NodeOutage {
@@ -125,7 +131,7 @@ async fn lacks_quorum_now<R: Runtime>(driver: &Driver<R>) -> Option<String> {
     let names: Vec<String> = missing.iter().map(|id| driver.consensus.name_of(id)).collect();
     let (count, names) = (voters.len(), names.join(", "));
     Some(format!(
-        "the cluster has no quorum: of {count} voters, these do not answer: {names}. Start them first"
+        "the cluster has no quorum: of {count} voters, these are not responding: {names}. Start them first"
     ))
 }
 

@@ -25,7 +25,7 @@ impl<R: Runtime> NodeAdmin<R> {
         };
         let Some(status) = self.status_of(ahead.id).await else {
             return Some(format!(
-                "{} has applied more: recover from that node, or stop it first",
+                "{} has applied more entries: recover from that node, or stop it first",
                 ahead.name
             ));
         };
@@ -43,7 +43,7 @@ impl<R: Runtime> NodeAdmin<R> {
             .max_by_key(|node| (node.applied, node.voter))
             .map_or(&ahead.name, |node| &node.name);
         Some(format!(
-            "it has old data or none: recover from {best}, which has applied most"
+            "it has old data or none: recover from {best}, which has applied the most entries"
         ))
     }
 }

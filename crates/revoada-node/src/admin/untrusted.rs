@@ -21,7 +21,7 @@ pub(crate) async fn remove_member<R: Runtime>(driver: &Driver<R>, node: NodeId, 
 }
 
 fn other_answer() -> AdminError {
-    OutcomeUnknown::new("the leader answered another request").into()
+    OutcomeUnknown::new("the leader sent an unexpected response").into()
 }
 
 impl<R: Runtime> NodeAdmin<R> {

@@ -36,7 +36,7 @@ pub(super) struct LeaderMemory {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FenceChangeError {
     /// This node does not lead.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NoLeader,
     /// The records do not allow it.
     #[error(transparent)]
@@ -98,7 +98,7 @@ impl<R: Runtime> Fencing<R> {
         }
         let mut memory = self.memory.lock();
         let term = term.filter(|term| self.leading_term() == Some(*term));
-        let term = term.ok_or("this node does not lead")?;
+        let term = term.ok_or("this node is not the leader")?;
         let records = self.records().map(|(_, records)| records).unwrap_or_default();
         if records.term != term {
             return Err("this leader has not written its term yet".to_owned());
@@ -110,7 +110,7 @@ impl<R: Runtime> Fencing<R> {
                 let hold_ms = record.hold_ms;
                 Ok(FenceAnswer::Lease { session, hold_ms })
             }
-            _ => Err("this session is over".to_owned()),
+            _ => Err("this session has ended".to_owned()),
         }
     }
 
@@ -143,7 +143,7 @@ impl<R: Runtime> Fencing<R> {
             .records()
             .and_then(|(_, records)| records.nodes.get(&node).cloned());
         let record = record.filter(|record| record.in_service() == Some(session));
-        let record = record.ok_or("this session is over")?;
+        let record = record.ok_or("this session has ended")?;
         let (Some(work), Some(name)) = (self.work.get(), self.name_of(&node)) else {
             return Err("the leader cannot give it work yet".to_owned());
         };

@@ -174,7 +174,7 @@ impl<R: Runtime> Fencing<R> {
                     own.unwanted_since.get_or_insert_with(InstantOf::<R>::now);
                 }
                 Err(why) => {
-                    tracing::debug!(why, "cannot find out which work has to be fenced");
+                    tracing::debug!(why, "cannot determine which work has to be fenced");
                     own.unwanted_since = None;
                 }
             }
@@ -391,7 +391,7 @@ impl<R: Runtime> Fencing<R> {
         let body = serde_json::to_vec(request).map_err(|error| error.to_string())?;
         let answer = self.options.consensus.ask(node, FENCE, body.into(), limit).await;
         let answer: FenceAnswer = serde_json::from_slice(&answer.map_err(|error| error.to_string())?)
-            .map_err(|error| format!("the answer cannot be read: {error}"))?;
+            .map_err(|error| format!("the response cannot be read: {error}"))?;
         answer.granted()
     }
 

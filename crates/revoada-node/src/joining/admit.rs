@@ -61,12 +61,12 @@ pub(crate) struct AdmittedNode {
     pub untrusted: Option<MemberContacts>,
 }
 
-pub(crate) const NOT_LEADING: &str = "this node no longer leads: try again";
+pub(crate) const NOT_LEADING: &str = "this node is no longer the leader: try again";
 
 /// Returns the reason why no machine can join this cluster, if there is one.
 pub(crate) fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
     if driver.declaration().topology_ref().has_roster() {
-        let why = "clients of etcd manage the members of this cluster: use `etcdctl member add`";
+        let why = "etcd clients manage the members of this cluster: use `etcdctl member add`";
         return Some(LeaderRefusal::new(ErrorKind::Unsupported, why));
     }
     if let Some(backend) = single_node_backend(driver) {
@@ -96,7 +96,7 @@ pub(crate) fn single_node_backend<R: Runtime>(driver: &Driver<R>) -> Option<Back
 pub(crate) fn find<'a>(roles: &'a Roles, node: &str) -> Result<&'a NodeRecord, LeaderRefusal> {
     let by_key = || node.parse().ok().and_then(|id| roles.get(&id));
     let found = roles.by_name(node).or_else(by_key).filter(|record| record.is_member());
-    found.ok_or_else(|| LeaderRefusal::new(ErrorKind::NotFound, format!("no node is called {node}")))
+    found.ok_or_else(|| LeaderRefusal::new(ErrorKind::NotFound, format!("no node is named {node}")))
 }
 
 /// Refuses to replace a node that is not known to be dead. A new leader does not know it of nodes that it has not heard.
@@ -188,7 +188,7 @@ pub(crate) async fn permit<R: Runtime>(
         ));
     }
     if !request.from.is_empty() {
-        let why = "only a token for untrusted nodes has ranges of addresses: pass --uses as well";
+        let why = "only a token for untrusted nodes can have address ranges: pass --uses as well";
         return Err(LeaderRefusal::new(ErrorKind::Invalid, why));
     }
     let is_untrusted = |name: &&str| {
@@ -248,7 +248,7 @@ pub(crate) fn permit_by_id(state: &ReplicatedState, id: &str) -> Result<NodeId, 
             Err(LeaderRefusal::new(ErrorKind::NotFound, why))
         }
         _ => {
-            let why = format!("several join tokens begin with {id:?}: give more of the id");
+            let why = format!("several join tokens begin with {id:?}: specify more of the id");
             Err(LeaderRefusal::new(ErrorKind::Invalid, why))
         }
     }

@@ -626,7 +626,7 @@ mod tests {
     fn a_node_starts_with_the_last_declaration_that_worked_until_it_is_its_turn() {
         let mut node = TestNode::new();
         node.declare(1, 0);
-        assert!(!node.directory.is_trying(), "it still runs with the former one");
+        assert!(!node.directory.is_trying(), "it still runs with the previous one");
         assert_eq!(node.start(), 0, "another reason for a restart is no trial");
         assert_eq!((node.restart(), node.directory.is_trying()), (1, true));
         assert_eq!(node.directory.ready_before(), ["a"]);

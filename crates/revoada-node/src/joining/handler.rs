@@ -89,8 +89,8 @@ async fn join<R: Runtime>(
         let seen = newcomer.address.ip().to_canonical();
         if address.is_ipv4() && seen.is_ipv6() {
             let why = format!(
-                "this machine listens on IPv4 only ({address}), and calls from {seen}: pass --listen '[::]:{}', or the IPv4 \
-                 address of a node by --to",
+                "this machine listens on IPv4 only ({address}), but connects from {seen}: pass --listen '[::]:{}', or \
+                 the IPv4 address of a node with --to",
                 address.port()
             );
             return Err(JoinRefusal::new(JoinRefusalKind::Unreachable, why));
@@ -160,7 +160,7 @@ fn unreachable<R: Runtime>(driver: &Driver<R>, address: SocketAddr, error: &Node
     let port = address.port();
     let why = format!(
         "{me} cannot reach this machine at {address} ({error}): open port {port} (TCP) in its firewall for the other nodes, or \
-         pass --advertise IP:PORT with the address under which they reach it"
+         pass --advertise IP:PORT with the address at which they reach it"
     );
     JoinRefusal::new(JoinRefusalKind::Unreachable, why)
 }
@@ -178,7 +178,7 @@ async fn ask_leader<R: Runtime>(
     let answer = driver.consensus.ask_leader(JOIN, body.into(), limit).await;
     let answer = answer.map_err(|error| later(format!("the cluster has no leader at the moment ({error})")))?;
     let answer: Result<Option<AdmittedNode>, JoinRefusal> = serde_json::from_slice(&answer)
-        .map_err(|error| later(format!("the leader's answer cannot be read: {error}")))?;
+        .map_err(|error| later(format!("the leader's response cannot be read: {error}")))?;
     answer
 }
 

@@ -66,7 +66,7 @@ pub enum JoinClusterError {
     #[error("this machine cannot listen for other nodes")]
     Listen(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// No member can be reached.
-    #[error("this machine reaches no member of the cluster")]
+    #[error("this machine cannot reach any member of the cluster")]
     Silence {
         /// The error for each address.
         tried: BTreeMap<SocketAddr, String>,
@@ -144,7 +144,7 @@ pub async fn ask_to_join<R: Runtime>(
                 }
                 Ok(JoinAnswer::Refused(refusal)) => refusal,
                 Err(_) => {
-                    let why = format!("the node at {member} runs another version of revoada than this machine");
+                    let why = format!("the node at {member} runs a different version of revoada than this machine");
                     return Err(JoinClusterError::Refused { why });
                 }
             };
@@ -171,7 +171,7 @@ pub async fn ask_to_join<R: Runtime>(
             Some(JoinProgress::NotAdmitted) => {}
             Some(waiting) => progress(waiting),
             None if awaits_operator => progress(JoinProgress::Waiting {
-                why: "no node of the cluster answers at the moment".to_owned(),
+                why: "no node of the cluster is responding at the moment".to_owned(),
             }),
             None => return Err(JoinClusterError::Silence { tried }),
         }
@@ -184,8 +184,8 @@ fn unreached(error: &NodeConnectError) -> String {
     match error {
         NodeConnectError::Unreachable { source, .. } => source.to_string(),
         NodeConnectError::RefusedHere { source, .. } if source.kind == NodeRefusalKind::OtherNode => {
-            "the node at that address has changed since the token was created: pass the address of a node of the cluster by \
-             --to, or create a new token"
+            "the node at that address has changed since the token was created: pass the address of a node of the \
+             cluster with --to, or create a new token"
                 .to_owned()
         }
         other if other.is_without_protocol() => {

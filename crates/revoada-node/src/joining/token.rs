@@ -36,7 +36,7 @@ pub enum JoinTokenError {
     #[error("a newer version of revoada created this join token: install that version on this machine")]
     Newer,
     /// Characters are missing or changed.
-    #[error("this join token is not complete: copy it again, from {PREFIX} to its end")]
+    #[error("this join token is incomplete: copy it again, from {PREFIX} to its end")]
     Damaged,
 }
 

@@ -84,7 +84,7 @@ pub(crate) async fn ask_leader<R: Runtime>(
     let unread = |error| {
         LeaderRefusal::new(
             ErrorKind::OutcomeUnknown,
-            format!("the leader's answer is invalid: {error}"),
+            format!("the leader's response is invalid: {error}"),
         )
     };
     serde_json::from_slice(&answer).map_err(unread)?
@@ -140,7 +140,7 @@ fn removal<R: Runtime>(driver: &Driver<R>, reason: &str, user: Option<&str>) -> 
 fn find<R: Runtime>(driver: &Driver<R>, node: &str) -> Result<UntrustedRecord, LeaderRefusal> {
     let untrusted = driver.consensus.read(|state| state.untrusted().clone());
     let found = untrusted.by_name(node).or_else(|| untrusted.get(&node.parse().ok()?));
-    let unknown = || LeaderRefusal::new(ErrorKind::NotFound, format!("no node is called {node}"));
+    let unknown = || LeaderRefusal::new(ErrorKind::NotFound, format!("no node is named {node}"));
     found.cloned().ok_or_else(unknown)
 }
 
@@ -268,7 +268,7 @@ pub(crate) async fn permit<R: Runtime>(
         return Err(refusal);
     }
     if request.replace.is_some() {
-        let why = "an untrusted node replaces no other node: pass either --uses or --replace";
+        let why = "an untrusted node cannot replace another node: pass either --uses or --replace";
         return Err(LeaderRefusal::new(ErrorKind::Invalid, why));
     }
     let now_ms = (driver.clock_ms)();

@@ -132,7 +132,7 @@ impl UntrustedNode {
                 Err(why) => {
                     let before = std::mem::replace(&mut *self.contact.lock(), Err(why.clone()));
                     if before.is_ok() {
-                        tracing::warn!(why, "no member of the cluster answers");
+                        tracing::warn!(why, "no member of the cluster is responding");
                     }
                 }
             }
@@ -201,7 +201,7 @@ impl UntrustedNode {
                 Err(why) => drop(first_error.get_or_insert(why)),
             }
         }
-        Err(first_error.unwrap_or_else(|| "this node has no address of a member".to_owned()))
+        Err(first_error.unwrap_or_else(|| "this node does not have any member's address".to_owned()))
     }
 
     /// Asks at one address. Only the answer of a member counts, and only if that member is not behind.
@@ -220,7 +220,7 @@ impl UntrustedNode {
         let name = name.ok_or_else(|| format!("the node at {address} is not in this node's list of members"))?;
         let known = self.known.read().directory.version();
         match serde_json::from_slice(&answer) {
-            Err(_) => Err(format!("{name} runs another version of revoada")),
+            Err(_) => Err(format!("{name} runs a different version of revoada")),
             Ok(StandingAnswer::Later(why)) => Err(format!("{name} answers: {why}")),
             Ok(StandingAnswer::Untrusted(received)) if received.directory.version() < known => {
                 Err(format!("{name} is behind"))

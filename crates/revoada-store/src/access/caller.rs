@@ -127,7 +127,7 @@ impl AccessControl {
             )),
             Credential::Token(digest) => match (policy.token(digest), self.node().now_ms()) {
                 (Some(token), now_ms) if token.expires_ms.is_some_and(|end| end <= now_ms) => Err(format!(
-                    "this token has expired: by this node's clock it is {}; `revoada token create` makes a new one",
+                    "this token has expired: by this node's clock it is {}; `revoada token create` creates a new one",
                     humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + Duration::from_millis(now_ms))
                 )),
                 (Some(token), _) => Ok(token.user.as_str()),
@@ -303,7 +303,7 @@ impl AuthenticatedCaller {
             let standing = self.standing_in(state)?;
             if needs_majority && state.has_users() && !access.has_majority() {
                 return Err(StoreError::unavailable(format_args!(
-                    "this node has reached no majority for {} s, and cannot verify your permissions: \
+                    "this node has not reached a quorum for {} s, and cannot verify your permissions: \
                      use another node, or run the command as root on this one",
                     ACCESS_UNCONFIRMED_MAX.as_secs()
                 )));

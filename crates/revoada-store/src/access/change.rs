@@ -135,7 +135,7 @@ impl AccessControl {
         }
         if state.generation.objects == 0 && self.node().feature_level() < FeatureLevel::USERS {
             return Err(StoreError::invalid(
-                "this cluster cannot have users before its upgrade is finished, because older nodes would ignore them: \
+                "this cluster cannot have users until its upgrade is finished, because older nodes would ignore them: \
                  run `revoada upgrade finish`; if that is done, send this command to a voter",
             ));
         }

@@ -76,7 +76,7 @@ impl AccessControl {
     pub fn new(keyspace: Arc<dyn Keyspace>, node: Arc<dyn AccessSurroundings>, remembered: Option<&[u8]>) -> Self {
         let records = remembered.and_then(|bytes| {
             let read = cbor4ii::serde::from_slice(bytes);
-            read.inspect_err(|error| tracing::warn!(%error, "cannot read the remembered users"))
+            read.inspect_err(|error| tracing::warn!(%error, "cannot read the cached users"))
                 .ok()
         });
         let state = AccessState::read(records.unwrap_or_default(), &AccessState::default());

@@ -104,7 +104,7 @@ impl AccessControl {
         let user = reference_of_user(name)?;
         let unwanted = NamedRoles::parse(&removal.roles, removal.namespace.as_deref())?;
         if removal.keys.is_empty() && unwanted.roles.is_empty() {
-            return Err(StoreError::invalid("the request names no key and no role"));
+            return Err(StoreError::invalid("the request specifies neither a key nor a role"));
         }
         let allowed = |standing: &CallerStanding| {
             if !removal.keys.is_empty() {
@@ -258,7 +258,7 @@ impl<'a> NamedRoles<'a> {
                 "both a Role and a ClusterRole are named {name:?}: write Role/ or ClusterRole/ before the name"
             ))),
             (false, false) => Err(StoreError::invalid(format_args!(
-                "there is no role {name:?} for {}: the ready-made roles are view, edit, admin and metrics, and a Role \
+                "there is no role {name:?} for {}: the built-in roles are view, edit, admin and metrics, and a Role \
                  needs -n with its namespace",
                 self.describe_scope()
             ))),
@@ -395,8 +395,8 @@ fn check_name(what: &str, name: &str) -> Result<(), StoreError> {
     AccessKind::User.reference("", name).check().map_err(|_| {
         let shown: String = name.chars().take(NAME_BYTES_MAX).collect();
         StoreError::invalid(format_args!(
-            "{shown:?} cannot be the name of {what}: a name has 1 to {NAME_BYTES_MAX} bytes, and no '/', '..' or control \
-             character"
+            "{shown:?} is not a valid name for {what}: a name has 1 to {NAME_BYTES_MAX} bytes, and no '/', '..' or \
+             control character"
         ))
     })
 }

@@ -34,7 +34,7 @@ pub enum OpenAuditError {
         path: PathBuf,
     },
     /// Its last line is not a line of an audit log, so no further line can be chained to it.
-    #[error("the audit log {} does not end in a line of an audit log", path.display())]
+    #[error("the audit log {} does not end in a valid audit line", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,

@@ -60,7 +60,7 @@ pub(super) fn digest(line: &[u8]) -> Digest {
 #[derive(Debug, thiserror::Error)]
 pub enum AuditProblem {
     /// The line is not a line of an audit log.
-    #[error("line {line} is not a line of an audit log")]
+    #[error("line {line} is not a valid audit line")]
     Format {
         /// Number of the line.
         line: u64,

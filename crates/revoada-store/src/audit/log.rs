@@ -190,7 +190,7 @@ impl AuditLog {
     fn queue(&self) -> Option<&mpsc::Sender<PendingAuditRecords>> {
         if self.0.thread.get().is_none() {
             let started = AuditThread::start(Arc::clone(&self.0.state), None);
-            let started = started.inspect_err(|error| tracing::warn!(%error, "cannot start to write the audit log"));
+            let started = started.inspect_err(|error| tracing::warn!(%error, "cannot start writing the audit log"));
             // Of two threads that were started at the same moment, one ends here without a line.
             drop(self.0.thread.set(started.ok()?));
         }

@@ -41,7 +41,7 @@ pub enum OpenFolderError {
         user: u32,
     },
     /// The folder contains other files.
-    #[error("{} is not empty and holds no resources of revoada; give an empty folder, or a new one", path.display())]
+    #[error("{} is not empty and holds no revoada resources; use an empty folder, or a new one", path.display())]
     NotOurs {
         /// The folder.
         path: PathBuf,

@@ -60,12 +60,12 @@ impl ResourceFile {
                     "it has format {newer}, and this version of revoada reads {VERSION}"
                 ));
             }
-            _ => return Err("its first line names no format".to_owned()),
+            _ => return Err("its first line has no format".to_owned()),
         }
         let format = words
             .next()
             .and_then(format_named)
-            .ok_or("its first line names no format of a document")?;
+            .ok_or("its first line has no document format")?;
         let mut number = |name: &str| {
             let value = words.next().and_then(|word| word.strip_prefix(name)?.strip_prefix('='));
             value

@@ -163,7 +163,7 @@ fn read_state(root: &FolderHandle, path: &Path) -> Result<FolderState, OpenFolde
         .map_err(|error| not_plain_or(&file, error))?;
     let damaged = |source: serde_json::Error| OpenFolderError::Damaged {
         path: file.clone(),
-        what: "it does not describe a folder of revoada".to_owned(),
+        what: "it does not describe a revoada folder".to_owned(),
         source: Some(source.into()),
     };
     // The format is read alone first: a newer one may have more fields.
@@ -254,7 +254,7 @@ fn read_one(folder: &FolderHandle, place: &ResourceFilePath, path: &Path) -> Res
         .map_err(|error| damaged("its document cannot be read", Some(error.into())))?;
     if ResourceFilePath::of(&resource.reference) != *place {
         return Err(damaged(
-            &format!("it holds {}, which belongs into another file", resource.reference),
+            &format!("it holds {}, which belongs in another file", resource.reference),
             None,
         ));
     }

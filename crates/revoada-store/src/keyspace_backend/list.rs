@@ -37,7 +37,7 @@ pub(super) async fn page(
     let limit = request.limit.unwrap_or(LIST_PAGE_ITEMS_MAX).min(LIST_PAGE_ITEMS_MAX);
     if limit == 0 {
         return Err(StoreError::invalid(
-            "the limit of a page is at least 1; leave it out for the largest page",
+            "the page limit must be at least 1; leave it out for the largest page",
         ));
     }
 
@@ -232,7 +232,7 @@ impl ContinueToken {
         }
         let revision = part()?.parse().map_err(|_| invalid("malformed"))?;
         if part()? != fingerprint {
-            return Err(invalid("of a list with other filters"));
+            return Err(invalid("from a list with different filters"));
         }
         let digits = part()?.as_bytes();
         if digits.len() % 2 != 0 {

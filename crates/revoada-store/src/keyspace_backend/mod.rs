@@ -361,7 +361,7 @@ impl<K: Keyspace + ?Sized + 'static> StoreBackend for KeyspaceBackend<K> {
         check(reference)?;
         if if_revision == Some(0) {
             return Err(StoreError::invalid(
-                "revision 0 means that the resource does not exist; give its present revision to delete it",
+                "revision 0 means that the resource does not exist; specify its current revision to delete it",
             ));
         }
         let txn = Txn {

@@ -513,7 +513,7 @@ pub(super) async fn restore<K: Keyspace + ?Sized>(
         // It has ended meanwhile.
         Ok(_) | Err(KeyspaceError::Refused(_)) => {}
         Err(error) => {
-            tracing::warn!(id, error = %ErrorChain(&error), "cannot end a lease whose keys a restore has deleted")
+            tracing::warn!(id, error = %ErrorChain(&error), "cannot revoke a lease whose keys a restore has deleted")
         }
     };
     for some in emptied.chunks(REVOCATIONS_IN_FLIGHT) {
@@ -525,7 +525,7 @@ pub(super) async fn restore<K: Keyspace + ?Sized>(
             entries: inspection.entries,
         }),
         other => Err(StoreError::outcome_unknown(format_args!(
-            "a restore got the answer of another operation: {other:?}"
+            "a restore got the response to another operation: {other:?}"
         ))),
     }
 }

@@ -136,7 +136,7 @@ impl<K: Keyspace + ?Sized + 'static> ResourceWatch<K> {
             }
             Err(error @ RevisionReadError::Future { .. }) => {
                 return Err(StoreError::unavailable_because(
-                    "the state of this node went back to an earlier revision",
+                    "the state of this node was rolled back to an earlier revision",
                     error,
                 ));
             }

@@ -109,7 +109,7 @@ impl GuardLink {
             if !process.has_ended() {
                 if since.elapsed() > limits::GUARD_PROOF_MAX * 2 {
                     process.kill();
-                    return "the guard hangs, and is replaced".to_owned();
+                    return "the guard is hung; replacing it".to_owned();
                 }
                 return "the guard is starting".to_owned();
             }

@@ -73,14 +73,14 @@ pub fn run(mut setup: GuardSetup) -> Result<(), GuardStartError> {
         let task = task.to_owned();
         move |source| GuardStartError { task, source }
     };
-    let folder = GuardFolder::open(&setup.folder).map_err(failed("read the id of this boot"))?;
+    let folder = GuardFolder::open(&setup.folder).map_err(failed("read the boot id"))?;
     // The name in lists of processes, where it would be `exe`.
     let _ = rustix::thread::set_name(c"revoada-guard");
     // One that it cannot read would never run out.
     folder.lease().map_err(failed("read the lease"))?;
     let ended = folder.report().ok().flatten().and_then(|report| report.ended());
     let unprotected = protection::prefer_this_process();
-    let own = protection::move_to_own_groups(&setup.cgroups).map_err(failed("move to a cgroup of its own"))?;
+    let own = protection::move_to_own_groups(&setup.cgroups).map_err(failed("move to its own cgroup"))?;
     proof::prove(&own, &mut setup.target).map_err(failed("kill a process in a cgroup"))?;
     let mut guard = GuardProcess {
         folder,

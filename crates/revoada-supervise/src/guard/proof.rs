@@ -32,7 +32,7 @@ pub fn prove(own: &[PathBuf], target: &mut Command) -> io::Result<()> {
         let _ = fs::remove_dir(&pods).and_then(|()| fs::remove_dir(&place));
         let status = proved?;
         if status.signal() != Some(Signal::KILL.as_raw()) {
-            let text = format!("the process that it should kill has ended by itself ({status})");
+            let text = format!("the process that it should kill exited on its own ({status})");
             return Err(io::Error::other(text));
         }
     }

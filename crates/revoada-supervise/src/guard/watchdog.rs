@@ -74,7 +74,7 @@ impl WatchdogDevice {
     /// As [`Self::open`], for a user that ends while the machine runs on: refuses a device whose timer cannot be stopped.
     pub fn open_for_a_while(path: &Path) -> io::Result<Self> {
         if has_no_way_out(Path::new(DEVICE_CLASS), &path.canonicalize()?) {
-            let text = "it has `nowayout`, so it would reset the machine after the task's end: name another device";
+            let text = "it has `nowayout`, so it would reset the machine after the task exits: name another device";
             return Err(io::Error::new(ErrorKind::Unsupported, text));
         }
         Self::open(path)

@@ -118,7 +118,7 @@ async fn evict_pods(calls: &PageCalls, node: &str) -> Result<(), Failure> {
         }
         if Instant::now() >= deadline {
             let message = format!(
-                "{node} is not drained yet: drain it again, or restore it. It waits for {}",
+                "{node} is not drained yet: drain it again, or restore it. It is waiting for {}",
                 listed(&pods)
             );
             return Err(Failure::new(ErrorKind::Unavailable, message));

@@ -113,8 +113,10 @@ impl PageAction {
                 ("Quarantine", "Keeps it out of the voters until it is restored.")
             }
             Self::Node(RoleRequest::Restore, _) => ("Restore", "Ends its drain or its quarantine."),
-            Self::Node(RoleRequest::Remove, _) => ("Remove", "Removes it for good; its key is refused from then on."),
-            Self::StopJob(_) => ("Stop", "Stops all its tasks; its volumes stay."),
+            Self::Node(RoleRequest::Remove, _) => {
+                ("Remove", "Removes it permanently; its key is refused from then on.")
+            }
+            Self::StopJob(_) => ("Stop", "Stops all its tasks; its volumes are kept."),
             Self::RestartJob(_) | Self::RestartAllocation(..) => ("Restart", "Restarts its running tasks in place."),
             Self::Undo(..) => ("Undo", "Reverts it to its previous version."),
             Self::Delete(..) => ("Delete", "Deletes it from the cluster."),

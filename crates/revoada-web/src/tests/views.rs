@@ -112,7 +112,7 @@ async fn the_switches_are_answered_by_the_policy() {
     );
     assert_has(
         &forecast("dies=node-5&dies=node1").await,
-        &["No forecast", "no node is called node1"],
+        &["No forecast", "no node is named node1"],
     );
 
     // It starts from the cluster's state, not from its declaration.
@@ -214,7 +214,7 @@ async fn without_a_quorum_views_are_marked_and_none_hangs() {
     );
     assert_has(between(&resource, "id=\"history\"", "</section>"), &["id=\"revision-"]);
     let unanswered = session.read(StatusCode::SERVICE_UNAVAILABLE, "/ui/chain").await;
-    assert_has(&unanswered, &["does not answer in time"]);
+    assert_has(&unanswered, &["did not respond in time"]);
 }
 
 #[tokio::test(start_paused = true)]

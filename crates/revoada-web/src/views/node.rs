@@ -48,7 +48,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
             ];
             (NodeRow::of_untrusted(node), facts, node.state)
         }
-        (None, None) => return Err(Failure::new(ErrorKind::NotFound, format!("no node is called {name}"))),
+        (None, None) => return Err(Failure::new(ErrorKind::NotFound, format!("no node is named {name}"))),
     };
     let is_dead = trusted.is_some_and(|node| node.membership == MemberLiveness::Dead);
     let requests = match (state, trusted.map(|node| node.voter)) {

@@ -116,7 +116,7 @@ fn require_known(status: &ClusterStatus, dying: &BTreeSet<&str>) -> Result<(), F
     let untrusted = status.untrusted.iter().map(|node| node.name.as_str());
     let known: BTreeSet<&str> = trusted.chain(untrusted).collect();
     match dying.difference(&known).next() {
-        Some(name) => Err(Failure::new(ErrorKind::NotFound, format!("no node is called {name}"))),
+        Some(name) => Err(Failure::new(ErrorKind::NotFound, format!("no node is named {name}"))),
         None => Ok(()),
     }
 }
@@ -127,8 +127,8 @@ impl OutagePanel {
         let Some(survives) = forecast.survives else {
             (self.tone, self.verdict) = (PageTone::Bad, "The quorum is lost".to_owned());
             let remark = format!(
-                "{} of {voters} voters would be left, and a quorum needs {}. Nothing is written and nobody is promoted \
-                 until a voter returns, or you run `revoada recover`.",
+                "{} of {voters} voters would be left, and a quorum needs {}. Nothing is written and no node is \
+                 promoted until a voter returns, or you run `revoada recover`.",
                 forecast.voters_alive.len(),
                 voters / 2 + 1
             );

@@ -148,7 +148,7 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
         (QuorumState::Formed, 0) => (PageTone::Good, "The cluster is healthy".to_owned()),
         (QuorumState::Formed, count) => (
             PageTone::Warn,
-            format!("The cluster works, with {}", counted(count, "problem")),
+            format!("The cluster is available, with {}", counted(count, "problem")),
         ),
     };
     let mut nodes = rows(visit);

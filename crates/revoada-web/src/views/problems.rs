@@ -92,7 +92,8 @@ pub fn of_cluster(visit: &PageVisit, health: Option<Result<&HealthReport, &Failu
         PageProblem::new(&format!("{} is down", node.name), &remedy)
     }));
     if status.cluster.upgrade.is_some() {
-        let remedy = "`revoada upgrade status` shows what it waits for, and `revoada upgrade finish` ends it.";
+        let remedy =
+            "`revoada upgrade status` shows what it is waiting for, and `revoada upgrade finish` completes it.";
         problems.push(PageProblem::new("An upgrade is not finished", remedy));
     }
     ProblemList::of(problems)
@@ -109,11 +110,11 @@ fn quorum(visit: &PageVisit) -> Option<PageProblem> {
         QuorumState::Formed => None,
         QuorumState::Forming => Some(PageProblem::new(
             "The cluster is not bootstrapped yet",
-            "Start the initial members, and check that they reach each other.",
+            "Start the initial members, and check that they can reach each other.",
         )),
         QuorumState::NoQuorum => Some(PageProblem::new(
             "Nothing can be written",
-            &format!("Start {down}. If a majority of the voters is lost for good, see `revoada recover --help`."),
+            &format!("Start {down}. If a majority of the voters is lost permanently, see `revoada recover --help`."),
         )),
     }
 }
@@ -130,10 +131,10 @@ fn of_check(visit: &PageVisit, check: &HealthCheck) -> Option<PageProblem> {
         }),
         "nodes" => nodes.iter().any(is_unexplained).then(|| {
             let remedy = format!("{detail}. Check their machines and the network.");
-            PageProblem::new("Nodes do not answer", &remedy)
+            PageProblem::new("Nodes are not responding", &remedy)
         }),
         "shape" => Some(PageProblem::new("The cluster lacks its declared topology", detail)),
         name if detail.starts_with("since ") && nodes.iter().any(|node| node.name == name) => None,
-        name => Some(PageProblem::new(&format!("The check “{name}” fails"), detail)),
+        name => Some(PageProblem::new(&format!("The check “{name}” is failing"), detail)),
     }
 }

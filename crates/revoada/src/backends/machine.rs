@@ -151,7 +151,7 @@ enum MachineLockAttempt {
 
 /// The lock of the machine cannot be created, taken or written.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot lock {}, which decides the node that serves this machine", path.display())]
+#[error("cannot lock {}, which decides which node serves this machine", path.display())]
 struct LockError {
     path: PathBuf,
     #[source]

@@ -648,7 +648,11 @@ fn an_up_that_cannot_be_meant_leaves_no_folder_behind() {
         assert!(!folder.path("no-cluster").exists(), "{arguments:?}");
     }
     let ran = folder.run(&["up", "--topology", "phalanx", "--nodes", "4"]);
-    assert!(ran.stderr.contains("phalanx takes at least 5 nodes"), "{}", ran.stderr);
+    assert!(
+        ran.stderr.contains("phalanx requires at least 5 nodes"),
+        "{}",
+        ran.stderr
+    );
     assert!(ran.stderr.contains("hint: --topology"), "{}", ran.stderr);
 }
 
@@ -711,7 +715,7 @@ fn the_log_of_a_node_that_runs_as_a_service_comes_from_the_journal() {
     install("#!/bin/sh\n");
     let empty = logs(&[]);
     assert_eq!(empty.code, 1, "{}", empty.stderr);
-    assert!(empty.stderr.contains("no entries of the service"), "{}", empty.stderr);
+    assert!(empty.stderr.contains("no entries for the service"), "{}", empty.stderr);
 }
 
 #[test]

@@ -31,7 +31,7 @@ async fn a_running_cluster_gets_another_topology() {
     assert_eq!(second.does(&["apply", "-f", "-"], &before), "Cluster lab unchanged\n");
     let pair = with_topology(&before, "pair\n  witness: nobody");
     let refusal = second.refuses(&["apply", "-f", "-", "--yes"], &pair);
-    assert!(refusal.contains("no node is called nobody"), "{refusal}");
+    assert!(refusal.contains("no node is named nobody"), "{refusal}");
     let solo = with_topology(&before, "solo").replacen("size: 3", "size: 1", 1);
     let tried = second.does(&["apply", "-f", "-", "--dry-run"], &solo);
     assert!(
@@ -118,7 +118,7 @@ async fn a_node_that_cannot_start_with_a_change_keeps_the_others_from_restarting
     let health = third.run(&["health"], "");
     let reported = String::from_utf8(health.stdout).unwrap();
     assert!(
-        health.status.code() == Some(1) && reported.contains(&format!("{refuser} runs with the former declaration")),
+        health.status.code() == Some(1) && reported.contains(&format!("{refuser} runs with the previous declaration")),
         "{reported}"
     );
     assert!(!first.folder.join("audit.log").exists(), "the leader has not restarted");

@@ -176,6 +176,6 @@ async fn a_key_that_others_may_read_is_refused() {
     let key = cluster.nodes[0].config.folder.join("node.key");
     fs::set_permissions(&key, fs::Permissions::from_mode(0o644)).unwrap();
     cluster.nodes[0].start();
-    let message = cluster.nodes[0].gives_up("may be read by others").await;
+    let message = cluster.nodes[0].gives_up("is readable by others").await;
     assert!(message.contains(&key.display().to_string()), "{message}");
 }

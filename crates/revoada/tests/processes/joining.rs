@@ -195,10 +195,7 @@ async fn each_obstacle_has_a_message_with_its_remedy() {
         }
     };
     let token = first.token(&[]);
-    expect(
-        joins_with(&token[..token.len() / 2]),
-        &["not complete", "copy it again"],
-    );
+    expect(joins_with(&token[..token.len() / 2]), &["incomplete", "copy it again"]);
     expect(joins_with("hello"), &["not a join token", "revoada-join-"]);
     expect(joins_with(""), &["no join token", "revoada join-token create"]);
 
@@ -227,7 +224,7 @@ async fn each_obstacle_has_a_message_with_its_remedy() {
         ],
     );
     let reported = second.refuses(&["join", "--to", &closed], "");
-    expect(reported, &["reaches no node", &closed]);
+    expect(reported, &["cannot reach any node", &closed]);
     // The obstacles have not used the token up.
     second.does(&["join"], &token);
     let third = site.machine("c");

@@ -116,7 +116,7 @@ async fn a_node_without_a_replica_knows_if_the_cluster_has_a_quorum() {
     )
     .await;
     let refusal = cluster.nodes[drained].client().recover("a mistake").await.unwrap_err();
-    assert!(refusal.to_string().contains("has applied most"), "{refusal}");
+    assert!(refusal.to_string().contains("has applied the most"), "{refusal}");
     let refusal = cluster.nodes[drained].client().history().await.unwrap_err();
     assert!(refusal.to_string().contains("standby"), "{refusal}");
 }

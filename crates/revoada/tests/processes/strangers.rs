@@ -104,7 +104,7 @@ async fn a_voter_restored_from_an_older_copy_is_refused_by_name_and_replaced() {
     fs::remove_dir_all(&folder).unwrap();
     copy(&older, &folder);
     cluster.nodes[victim].start();
-    assert_refused_and_replaced(&cluster, victim, "a voter whose log went back").await;
+    assert_refused_and_replaced(&cluster, victim, "a voter whose log was rolled back").await;
     assert_eq!(
         cluster.content(victim, "kept-19", false).await.unwrap(),
         "by the others"

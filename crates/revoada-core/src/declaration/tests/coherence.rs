@@ -411,9 +411,9 @@ fn all_findings_come_at_once_and_in_the_order_of_the_file() {
 error[consensus-size-even] strategy.consensus.size: 2 voters tolerate 0 failures, as many as 1 would
 error[unknown-field] strategy.consensus.quorum: the consensus of a strategy has no field \"quorum\"
 error[cadence-zero] strategy.membership.gossipCadence: it is zero
-error[phi-out-of-range] strategy.membership.phiThreshold: 0 is not from 1 to 16
+error[phi-out-of-range] strategy.membership.phiThreshold: 0 is not between 1 and 16
 error[signature-promise-unmet] face.requiresOperatorSignature: the API guarantees an operator's signature on every attested change, and the strategy requires none
-error[not-served] face.requiresOperatorSignature: this version asks no operator for a signature: the nodes sign each change
+error[not-served] face.requiresOperatorSignature: this version does not ask an operator for a signature: the nodes sign each change
 error[unknown-name] topology.kind: there is no topology \"mesh\"
 error[missing-field] backend.path: `path` is missing"
     );
@@ -629,7 +629,7 @@ fn the_prescribed_declaration_is_adapted_to_topology_and_nodes() {
         ClusterDeclaration::prove(draft).expect("what is prescribed is coherent");
     }
     let error = prescribed_for("phalanx", 4).expect_err("five");
-    assert_eq!(error.to_string(), "phalanx takes at least 5 nodes, not 4");
+    assert_eq!(error.to_string(), "phalanx requires at least 5 nodes, not 4");
     let error = prescribed_for("quorum3m", 4).expect_err("no such name");
     assert_eq!(
         error.to_string(),

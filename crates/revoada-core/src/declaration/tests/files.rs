@@ -100,7 +100,7 @@ fn a_verdict_is_what_the_command_prints() {
         verdict,
         json!({"id": null, "digest": null, "findings": [{
             "code": "consensus-size-too-small", "severity": "error", "path": "strategy.consensus.size",
-            "message": "quorum-3m starts from at least 3 voters, not from 1", "remedy": "write 3",
+            "message": "quorum-3m requires at least 3 initial voters, not 1", "remedy": "write 3",
         }]})
     );
 }

@@ -41,11 +41,7 @@ fn what_is_no_document_is_an_error_and_no_finding() {
             "it is not valid JSON: expected value at line 1 column 7",
         ),
         ("{} {}", Json, "it is not valid JSON: trailing characters"),
-        (
-            r#"{"a": 1, "a": 2}"#,
-            Json,
-            "it is not valid JSON: the key \"a\" occurs twice",
-        ),
+        (r#"{"a": 1, "a": 2}"#, Json, "it is not valid JSON: duplicate key \"a\""),
         (&deep_json, Json, "it is not valid JSON: "),
         ("a: [", Yaml, "it is not valid YAML: "),
         ("a: 1\na: 2\n", Yaml, "it is not valid YAML: "),
@@ -64,7 +60,7 @@ fn what_is_no_document_is_an_error_and_no_finding() {
         (
             "a = { b = 1, \"b\" = 2 }\n",
             Hcl,
-            "it is not valid HCL: the value of `a` is an object with the key \"b\" twice",
+            "it is not valid HCL: the value of `a` is an object with the duplicate key \"b\"",
         ),
         (
             "a = { (b) = 1 }\n",

@@ -26,7 +26,7 @@ impl DeclarationValidator<'_> {
                 Some(true) => continue,
                 Some(false) => (format!("{text:?} is listed twice"), "remove one of the two"),
                 None => (
-                    format!("{text:?} is not the name of a registry"),
+                    format!("{text:?} is not a valid registry name"),
                     "write a host in lower case, without a path: docker.io, or http://registry.lan:5000",
                 ),
             };
@@ -41,7 +41,7 @@ impl DeclarationValidator<'_> {
                 self.say(
                     FindingCode::InvalidValue,
                     &path,
-                    "it is not a public key of minisign",
+                    "it is not a minisign public key",
                     remedy,
                 );
             }

@@ -35,7 +35,7 @@ impl DeclarationValidator<'_> {
         let minor = version.strip_prefix("1.").unwrap_or_default();
         let plain = (1..=3).contains(&minor.len()) && minor.bytes().all(|digit| digit.is_ascii_digit());
         if !plain && self.read(&["face.version"]) {
-            let message = format!("{} is not a version of Kubernetes", quoted(version));
+            let message = format!("{} is not a Kubernetes version", quoted(version));
             let remedy = "write it as \"1.36\", in quotes";
             self.say(FindingCode::InvalidValue, "face.version", message, remedy);
         }
@@ -81,7 +81,7 @@ impl DeclarationValidator<'_> {
         let message = match text.parse::<AddressRange>() {
             Ok(range) if !bits.contains(&range.bits()) => {
                 format!(
-                    "the prefix length of {range} is not from {} to {}",
+                    "the prefix length of {range} is not between {} and {}",
                     bits.start(),
                     bits.end()
                 )
@@ -90,7 +90,7 @@ impl DeclarationValidator<'_> {
                 Some(taken) => format!("{range} overlaps {taken}, which is reserved on every server"),
                 None => return true,
             },
-            Err(_) => format!("{} is not a range of IPv4 addresses", quoted(text)),
+            Err(_) => format!("{} is not an IPv4 address range", quoted(text)),
         };
         let remedy = "write a range such as 10.200.0.0/16: private addresses that no server in the network has";
         self.say(FindingCode::InvalidValue, path, message, remedy);
@@ -116,7 +116,7 @@ impl DeclarationValidator<'_> {
                     let message = format!("the nodes set --{flag} of {program} themselves");
                     self.say(FindingCode::InvalidValue, &path, message, "remove it");
                 } else if flag.starts_with('-') || flag.is_empty() || !flag.chars().all(is_plain) {
-                    let message = format!("{} is not the name of a flag", quoted(flag));
+                    let message = format!("{} is not a valid flag name", quoted(flag));
                     let remedy = "write it without the leading dashes, and its value after a colon";
                     self.say(FindingCode::InvalidValue, &path, message, remedy);
                 } else if value.chars().any(char::is_control) {

@@ -24,11 +24,11 @@ impl DeclarationValidator<'_> {
             (REQUIRES_SIGNATURE, self.parts.face.requires_operator_signature),
         ];
         for (path, _) in signatures.into_iter().filter(|(_, asked)| *asked) {
-            let message = "this version asks no operator for a signature: the nodes sign each change";
+            let message = "this version does not ask an operator for a signature: the nodes sign each change";
             self.is_not_served(path, message, "remove it, or write the default, false");
         }
         if strategy.placement == Placement::LatencyAware {
-            let message = "this version measures no latency, and places voters as with `none`";
+            let message = "this version does not measure latency, and places voters as with `none`";
             self.is_not_served(PLACEMENT, message, "use zone-aware, rack-aware, spread or none");
         }
         let backend = self.parts.backend;

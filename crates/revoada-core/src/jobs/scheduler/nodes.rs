@@ -205,7 +205,7 @@ impl WorkState {
         let mut node = self.node_for(id)?;
         if eligible && (node.drain.is_some() || node.cordoned) {
             let condition = if node.cordoned {
-                "the cluster has it out of service"
+                "the cluster has marked it out of service"
             } else {
                 "it is draining"
             };

@@ -26,7 +26,7 @@ fn validate_variable(path: &str, items: &StringMap) -> Result<(), WorkRefused> {
     let mut parts = path.split('/');
     let is_reserved = parts.next() == Some("nomad") && !matches!(parts.next(), Some("jobs" | "job-templates"));
     let message = if !is_name(path, signs) {
-        format!("invalid path {path:?}: use up to {NAME_BYTES_MAX} letters, digits and the signs - _ ~ /")
+        format!("invalid path {path:?}: use up to {NAME_BYTES_MAX} letters, digits and the characters - _ ~ /")
     } else if is_reserved {
         "only paths at \"nomad/jobs\" or \"nomad/job-templates\" and below are valid paths under the top-level \"nomad\" \
          directory"

@@ -152,8 +152,8 @@ impl<'a> HclReader<'a> {
 
     fn expected(&self, what: &str) -> ManifestFault {
         let detail = match self.text[self.at..].chars().next() {
-            Some(found) => format!("{what} is expected, and {found:?} was found"),
-            None => format!("{what} is expected, and it ends here"),
+            Some(found) => format!("expected {what}, found {found:?}"),
+            None => format!("expected {what}, found the end of the input"),
         };
         syntax(detail).at(self.at)
     }
@@ -475,7 +475,7 @@ impl<'a> HclReader<'a> {
                 break;
             }
             if !line.ends_with('\n') {
-                return Err(syntax(format!("the heredoc has no line {end} that ends it")).at(start));
+                return Err(syntax(format!("the heredoc has no closing line {end}")).at(start));
             }
             lines.push((self.at, line));
             self.at += line.len();

@@ -108,8 +108,8 @@ impl JsonReader<'_> {
 
     fn expected(&self, what: &str) -> ManifestFault {
         let detail = match self.text[self.at..].chars().next() {
-            Some(found) => format!("{what} is expected, and {found:?} was found"),
-            None => format!("{what} is expected, and it ends here"),
+            Some(found) => format!("expected {what}, found {found:?}"),
+            None => format!("expected {what}, found the end of the input"),
         };
         ManifestRefusal::Syntax {
             format: ResourceFormat::Json,
@@ -262,7 +262,7 @@ impl JsonReader<'_> {
             Some(b'u') => return self.unicode(start),
             _ => {
                 self.at = start;
-                return Err(self.expected("an escape of RFC 8259"));
+                return Err(self.expected("an RFC 8259 escape"));
             }
         })
     }

@@ -40,7 +40,7 @@ pub(crate) fn read_prefix(bytes: &[u8]) -> Result<(Value, usize), ManifestFault>
         return Err(if cut_short {
             ManifestRefusal::Truncated.into()
         } else {
-            syntax("the mark of an envelope is missing").at(0)
+            syntax("the envelope marker is missing").at(0)
         });
     }
     let mut decoder = Decoder::new(&bytes[MAGIC.len()..]);

@@ -425,7 +425,7 @@ fn the_second_of_two_documents_is_named_with_its_line() {
     let error = parse_documents(text.as_bytes(), None, "stdin").unwrap_err();
     assert_eq!(
         error.to_string(),
-        "stdin, document 2, line 1, column 47: it is not valid json: a value is expected, and '}' was found"
+        "stdin, document 2, line 1, column 47: it is not valid json: expected a value, found '}'"
     );
     let list = "kind: List\nitems:\n- {kind: A, metadata: {name: a}}\n- {kind: A}\n";
     let error = parse_documents(list.as_bytes(), None, "list.yaml").unwrap_err();

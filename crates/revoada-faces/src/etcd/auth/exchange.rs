@@ -61,5 +61,5 @@ pub fn users_record(
         store.roles.insert(text(role.name)?, permissions);
     }
     cbor4ii::serde::to_vec(Vec::new(), &store)
-        .map_err(|error| StoreError::invalid_because("the users of etcd cannot be stored", error))
+        .map_err(|error| StoreError::invalid_because("the etcd users cannot be stored", error))
 }

@@ -129,7 +129,7 @@ fn metadata(given: &HeaderMap) -> HeaderMap {
 fn json(method: &MethodSchema, message: &[u8]) -> Result<String, Status> {
     let mut json = String::with_capacity(message.len() * 2);
     let written = write::write(message, method.response, &mut json);
-    written.ok_or_else(|| Status::internal(format!("{} returned another message", method.path)))?;
+    written.ok_or_else(|| Status::internal(format!("{} returned an unexpected message", method.path)))?;
     Ok(json)
 }
 

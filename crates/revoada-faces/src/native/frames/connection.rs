@@ -91,8 +91,8 @@ where
     match tokio::time::timeout(FRAME_DURATION_MAX, closing_failure).await {
         Ok(Ok(())) => {}
         // The peer has disconnected or does not read, so it only sees the connection close.
-        Ok(Err(error)) => tracing::debug!(%error, "a framed connection ended before its last answer was taken"),
-        Err(_) => tracing::debug!("the last answer of a framed connection was not taken in time"),
+        Ok(Err(error)) => tracing::debug!(%error, "a framed connection closed before its last response was read"),
+        Err(_) => tracing::debug!("the last response on a framed connection was not read in time"),
     }
     closed
 }
@@ -236,7 +236,7 @@ impl<C: FramedCallHandler> FramedConnection<C> {
                 FrameError::TooLong { .. } => ErrorKind::Exhausted,
                 _ => error.kind(),
             };
-            let failure = Failure::because(kind, "the answer does not fit into a frame", &error);
+            let failure = Failure::because(kind, "the response does not fit in a frame", &error);
             if let Err(error) = self.writer.push(&FrameResponse {
                 id: response.id,
                 answer: Answer::Failed(failure),

@@ -293,7 +293,7 @@ async fn away_if<T: Send + 'static>(
     task::spawn_blocking(work).await.map_err(|error| {
         Failure::because(
             ErrorKind::Unavailable,
-            "nothing was changed: the task of this request failed",
+            "nothing was changed: the request handler failed",
             &error,
         )
     })?

@@ -146,7 +146,7 @@ impl AccessControl {
         };
         replace.await.map_err(|error: StoreError| {
             StoreError::outcome_unknown_because(
-                "the data is restored, but the users may still be the former ones; run the restore again",
+                "the data is restored, but the users may still be the previous ones; run the restore again",
                 error,
             )
         })
@@ -163,7 +163,7 @@ impl AccessControl {
         caller.standing_in(state)?.require(&AccessRequest::EVERYTHING)?;
         if state.generation.objects == 0 && self.node().feature_level() < FeatureLevel::USERS {
             return Err(StoreError::invalid(
-                "this cluster cannot have users before its upgrade is finished: run `revoada upgrade finish`",
+                "this cluster cannot have users until its upgrade is finished: run `revoada upgrade finish`",
             ));
         }
         let may_lock_out = caller.subject() == AccessSubject::Root || self.operator_token(state).is_ok();
@@ -188,7 +188,7 @@ impl AccessControl {
         if ops.len() > TXN_OPS_MAX {
             return Err(StoreError::exhausted(format_args!(
                 "a restore changes fewer than {TXN_OPS_MAX} users, roles, bindings and tokens; delete some of the \
-                 present ones first"
+                 existing ones first"
             )));
         }
         Ok(Txn {

@@ -59,7 +59,7 @@ impl AccessControl {
         let is_sensible = |ttl_ms| (TOKEN_TTL_MS_MIN..=TOKEN_TTL_MS_MAX).contains(&ttl_ms);
         if !creation.ttl_ms.is_none_or(is_sensible) {
             return Err(StoreError::invalid(
-                "the TTL of a token is between one second and ten years, or `never`",
+                "the TTL of a token must be between one second and ten years, or `never`",
             ));
         }
         let allowed = |standing: &CallerStanding| {
@@ -120,7 +120,7 @@ impl AccessControl {
     /// `NotFound`, and those of [`Self::change`].
     pub async fn revoke_tokens(&self, caller: &AuthenticatedCaller, ids: &[String]) -> Result<(), StoreError> {
         if ids.is_empty() {
-            return Err(StoreError::invalid("the request names no token"));
+            return Err(StoreError::invalid("the request does not specify a token"));
         }
         ids.iter().try_for_each(|id| check_name("a token", id))?;
         let has_operator = ids.iter().any(|id| id == OPERATOR);

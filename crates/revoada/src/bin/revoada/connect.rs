@@ -51,7 +51,7 @@ pub const DEFAULT_DIR: &str = "./.revoada";
 /// The hint for a cluster without a leader.
 const WITHOUT_QUORUM: &str = "the cluster has no quorum: start the voters that are down (`revoada status`); until then `status` \
                               and reads with --stale work, the latter only on a node's control socket if \
-                              the cluster has users; if the voters are lost for good, see `revoada recover --help`";
+                              the cluster has users; if the voters are lost permanently, see `revoada recover --help`";
 
 /// The global flags, which every command receives.
 #[derive(Debug, Clone)]
@@ -148,7 +148,7 @@ impl CommandContext {
         }
         let name = self.choice.context.as_deref().unwrap_or_default();
         self.confirm(what, yes).await.map_err(|error| match error.hint {
-            Some(_) => error.hint(format!("pass --yes, or name the cluster by --context {name}")),
+            Some(_) => error.hint(format!("pass --yes, or select the cluster with --context {name}")),
             None => error,
         })
     }
@@ -586,8 +586,8 @@ pub fn knows_levels(status: &ClusterStatus) -> bool {
 
 /// The error if no node answers, with the error of each node.
 fn nobody_answers(failures: &[(String, ClientError)]) -> CliError {
-    let mut error = CliError::new(ErrorKind::Unavailable, "no node of the cluster answers")
-        .hint("`revoada up` starts the nodes that do not run; their logs are DIR/nodes/NAME/node.log");
+    let mut error = CliError::new(ErrorKind::Unavailable, "no node of the cluster is responding")
+        .hint("`revoada up` starts the nodes that are not running; their logs are DIR/nodes/NAME/node.log");
     error.failure.causes = failures
         .iter()
         .map(|(name, failure)| format!("{name}: {}", on_one_line(failure)))
@@ -604,7 +604,7 @@ fn context_fails(name: &str, mut failures: Vec<(String, ClientError)>) -> CliErr
     }
     failures.truncate(FAILURES_SHOWN_MAX);
     let mut error = nobody_answers(&failures);
-    error.failure.message = format!("no node of the context {name} answers");
+    error.failure.message = format!("no node of the context {name} is responding");
     error
         .hint("if its addresses or its CA have changed, run `revoada login URL` again; see also `revoada context list`")
 }

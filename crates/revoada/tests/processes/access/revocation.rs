@@ -154,7 +154,7 @@ async fn a_removed_user_is_refused_everywhere_within_a_second_and_a_minority_ser
         refusal(bo.list(&stale).await, ErrorKind::Unavailable)
     })
     .await;
-    assert!(why.contains("no majority"), "{why}");
+    assert!(why.contains("has not reached a quorum"), "{why}");
     assert!(
         lost.elapsed() > ACCESS_UNCONFIRMED_MAX - Duration::from_secs(2),
         "{:?}",

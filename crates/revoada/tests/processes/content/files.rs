@@ -186,7 +186,7 @@ async fn bad_files_and_callers_are_refused_and_a_pin_outlasts_the_retention_and_
     write(&cluster, "large", (8 << 20) + 1);
     assert!(root(1, "content add large").contains("maxBlobMiB"));
     assert!(from_stdin(1, "content add -", "large").contains("maxBlobMiB"));
-    assert!(root(2, "content add text --name ../text").contains("cannot be the name"));
+    assert!(root(2, "content add text --name ../text").contains("not a valid file name"));
     assert!(root(2, "content add .").contains("folder"));
     let cut = "POST /v1/content/files HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n";
     exchange(&cluster, cut, true);
@@ -291,5 +291,5 @@ async fn a_download_resumes_after_broken_connections_and_a_damaged_one_replaces_
         output
     };
     get("cuts.sock", false, 0);
-    assert!(get("flips.sock", true, 1).contains("are not those"));
+    assert!(get("flips.sock", true, 1).contains("bytes do not match"));
 }

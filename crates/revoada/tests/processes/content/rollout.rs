@@ -167,7 +167,7 @@ async fn a_signed_program_reaches_all_nodes_under_load_and_is_rolled_back() {
     assert_eq!(running(&cluster, &new), [true; 5], "a restart keeps the program");
 
     ends_with(&cluster, &["rollback"], 2, "--yes").await;
-    ends_with(&cluster, &["rollback", "--yes"], 0, "run their former program").await;
+    ends_with(&cluster, &["rollback", "--yes"], 0, "run their previous program").await;
     // A node that seemed to be down goes back after the end.
     rollout_when(&cluster, "all nodes have gone back", |status| {
         let mut nodes = status["nodes"].as_array().unwrap().iter();
@@ -300,7 +300,7 @@ async fn a_program_outlasts_an_older_installed_one_and_is_rolled_back_after_two_
     cluster.apply_patiently(0, "kept", "x").await;
     assert!(runs(&folder, &new) && cluster.nodes[0].log_text().contains("too old for this node's data"));
 
-    ends_with(&cluster, &["rollback", "--yes"], 0, "run their former program").await;
+    ends_with(&cluster, &["rollback", "--yes"], 0, "run their previous program").await;
     assert!(!runs(&folder, &new));
 }
 

@@ -63,7 +63,7 @@ async fn what_is_wrong_with_a_program_is_told_and_the_cluster_goes_on() {
         let all = [
             server.cloned(),
             door.cloned(),
-            of(KUBE_CONTROLLER_MANAGER, "does not listen"),
+            of(KUBE_CONTROLLER_MANAGER, "is not listening"),
             // It was tried several times by then, further apart each time.
             of(KUBE_SCHEDULER, "kube-scheduler`); next attempt in 4s")
                 .filter(|seen| seen.detail.contains("no such flag: --profiling")),

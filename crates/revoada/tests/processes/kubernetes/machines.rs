@@ -366,7 +366,7 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
                 .iter()
                 .map(|seen| seen.detail.as_str())
                 .collect::<String>();
-            (reported.contains("no container runtime answers") == complains)
+            (reported.contains("no container runtime responds") == complains)
                 .then_some(())
                 .ok_or(reported)
         })

@@ -182,7 +182,7 @@ impl ApplyProgress<'_> {
             biased;
             () = self.interruption.received() => {
                 self.is_interrupted = true;
-                return Err(CliError::new(ErrorKind::OutcomeUnknown, "interrupted before the answer came"));
+                return Err(CliError::new(ErrorKind::OutcomeUnknown, "interrupted before the response arrived"));
             }
             submitted = submit::submit(self.context, job, arguments.if_revision, arguments.dry_run) => submitted?,
         };
@@ -205,8 +205,8 @@ impl ApplyProgress<'_> {
             answer = &mut call => answer,
             () = self.interruption.received() => {
                 self.is_interrupted = true;
-                note("waiting for the answer to what was sent; press Ctrl-C again to stop at once");
-                let unknown = || CliError::new(ErrorKind::OutcomeUnknown, "interrupted before the answer came");
+                note("waiting for the response to the last request; press Ctrl-C again to stop at once");
+                let unknown = || CliError::new(ErrorKind::OutcomeUnknown, "interrupted before the response arrived");
                 tokio::select! {
                     answer = &mut call => answer,
                     () = self.interruption.received() => Err(unknown()),

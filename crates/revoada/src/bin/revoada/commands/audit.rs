@@ -225,7 +225,7 @@ async fn show(context: &CommandContext, arguments: AuditArguments) -> CommandOut
             }
             Err(error) if error.kind() == ErrorKind::Unavailable => {
                 if !std::mem::replace(&mut is_alone, true) {
-                    note("no node answers: waiting for one");
+                    note("no node is responding: waiting for one");
                 }
             }
             Err(error) => return Err(error),

@@ -22,7 +22,7 @@ const FINGERPRINT_DIGITS: usize = 16;
 Examples:
   revoada certs status
   revoada certs rotate --https          replaces the CA of the HTTPS API
-  revoada certs rotate                  replaces the CAs of Kubernetes
+  revoada certs rotate                  replaces the Kubernetes CAs
   revoada certs rotate --overlap 1h     if somebody may have their keys
 
 The certificates of nodes and components are renewed automatically. The CAs are
@@ -46,7 +46,7 @@ Examples:
   revoada certs rotate --overlap 1h     if somebody may have the old keys
 
 With --https, all nodes serve certificates of a new CA at once. Saved contexts
-and copies of ca.crt keep working. A node that shows an http.crt of its own
+and copies of ca.crt keep working. A node that serves its own http.crt
 stops doing so, and keeps it as http.former.crt: its clients need ca.crt then.
 
 For Kubernetes, a rotation has two phases, each as long as --overlap. In the
@@ -126,7 +126,7 @@ pub async fn run(context: &CommandContext, arguments: &CertsArguments) -> Comman
             };
             let rotated = context.call(async |client| client.change_certs(wanted).await).await;
             let rotated = if_served(rotated)?.ok_or_else(|| {
-                CliError::new(ErrorKind::Unsupported, "this cluster runs no Kubernetes")
+                CliError::new(ErrorKind::Unsupported, "this cluster does not run Kubernetes")
                     .hint("`revoada certs rotate --https` replaces the CA of the HTTPS API")
             });
             (Some(rotated?), None)
@@ -165,7 +165,7 @@ fn render_nodes(https: &HttpsStatus, colour: bool) -> String {
     let next = if https.ca.is_none() {
         "\nthe HTTPS API has no CA yet: it needs a leader, and `revoada upgrade finish`\n"
     } else if https.nodes.iter().any(|node| node.shows == ShownCertificate::Own) {
-        "\na node shows its own http.crt until `revoada certs rotate --https`\n"
+        "\na node serves its own http.crt until `revoada certs rotate --https`\n"
     } else {
         ""
     };
@@ -248,7 +248,7 @@ mod tests {
                         https  signing  2036-01-01T00:00:00Z  abababababababab\n\n\
                         NODE    HTTPS                  CERTIFICATE\n\
                         node-1  https://10.0.0.1:7200  own\n\n\
-                        a node shows its own http.crt until `revoada certs rotate --https`\n";
+                        a node serves its own http.crt until `revoada certs rotate --https`\n";
         assert_eq!(render(&report.kubernetes, report.https.as_ref(), false), expected);
     }
 

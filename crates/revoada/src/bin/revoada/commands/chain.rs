@@ -110,7 +110,7 @@ fn verify_file(context: &CommandContext, arguments: &ChainVerifyArguments) -> Co
     let chain = files::read(&arguments.file)?;
     let trust_file = &arguments.trust;
     let not_keys = |error: &(dyn std::error::Error + 'static)| {
-        let message = format!("{} is not a file of trusted keys", trust_file.display());
+        let message = format!("{} is not a trusted keys file", trust_file.display());
         CliError::because(revoada_core::error::ErrorKind::Invalid, message, error)
     };
     let text = String::from_utf8(files::read(trust_file)?).map_err(|error| not_keys(&error))?;

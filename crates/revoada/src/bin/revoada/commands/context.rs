@@ -125,7 +125,7 @@ pub fn warn_if_hidden(context: &CommandContext, name: &str) {
     };
     if let Some(first) = first {
         note(format!(
-            "note: {first} comes before the current context; pass --context {name}"
+            "note: {first} takes precedence over the current context; pass --context {name}"
         ));
     }
 }

@@ -24,8 +24,8 @@ use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::{OutputFormat, note};
 
 /// The hint after a node has refused a declaration.
-pub const NEXT_AFTER_REFUSAL: &str = "correct that and run `revoada apply` with the same file again, or apply another declaration; until then the node runs \
-     with the former one";
+pub const NEXT_AFTER_REFUSAL: &str = "correct that and run `revoada apply` with the same file again, or apply another \
+                                      declaration; until then the node runs with the previous one";
 /// Time limit for one node to restart with a changed declaration. It is longer than a node waits for its components before it
 /// goes back.
 const RESTART_LIMIT: Duration = Duration::from_secs(200);
@@ -339,7 +339,7 @@ pub async fn print(context: &CommandContext, name: Option<&str>) -> CommandOutco
     let format = printed_format(context)?;
     let declaration = in_force(context).await?;
     if let Some(name) = name.filter(|name| *name != declaration.name()) {
-        let message = format!("there is no Cluster {name}: this one is called {}", declaration.name());
+        let message = format!("there is no Cluster {name}: this one is named {}", declaration.name());
         return Err(CliError::new(ErrorKind::NotFound, message));
     }
     context.out.text(&declaration.render(format))?;

@@ -67,7 +67,7 @@ pub async fn run(context: &CommandContext, arguments: &EventsArguments) -> Comma
             Ok(newer) => (events, is_alone) = (newer, false),
             Err(error) if error.kind() == ErrorKind::Unavailable => {
                 if !std::mem::replace(&mut is_alone, true) {
-                    note("no node answers: waiting for one");
+                    note("no node is responding: waiting for one");
                 }
             }
             Err(error) => return Err(error),

@@ -137,7 +137,7 @@ fn in_folder(folder: &Path) -> Result<Vec<PathBuf>, CliError> {
     files.sort();
     if files.is_empty() {
         let message = format!(
-            "{} has no files of resources, such as .yaml, .json or .hcl",
+            "{} has no resource files, such as .yaml, .json or .hcl",
             folder.display()
         );
         return Err(CliError::invalid(message));
@@ -350,7 +350,7 @@ mod tests {
         };
         let is_refused = || {
             let error = manifests(&folder, None).unwrap_err();
-            error.code() == 2 && error.failure.message.contains("has no files of resources")
+            error.code() == 2 && error.failure.message.contains("has no resource files")
         };
         assert!(is_refused());
         for skipped in [".hidden.yaml", "notes.txt", "a.conf", "below/a.yaml"] {

@@ -108,14 +108,10 @@ pub async fn run(context: &CommandContext, arguments: GetArguments) -> CommandOu
         return Ok(CommandExit::Done);
     }
     let content: Value = serde_json::from_slice(&got.document)
-        .map_err(|error| CliError::because(ErrorKind::Unavailable, "the answer of the node is not JSON", &error))?;
+        .map_err(|error| CliError::because(ErrorKind::Unavailable, "the node's response is not JSON", &error))?;
     if matches!(format, OutputFormat::Unit | OutputFormat::Job) {
         let resource = Resource::from_content(content, ResourceFormat::Json).map_err(|error| {
-            CliError::because(
-                ErrorKind::Unavailable,
-                "the answer of the node is not a resource",
-                &error,
-            )
+            CliError::because(ErrorKind::Unavailable, "the node's response is not a resource", &error)
         })?;
         context.out.bytes(&as_its_system_writes_it(&resource, format)?)?;
         return Ok(CommandExit::Done);

@@ -198,7 +198,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     folders.write_config(&config)?;
     let boots = folders.start().await?;
     if !folders.is_seen(FIRST_NODE).await? {
-        note("the node does not lead its cluster yet: `revoada status` shows when it does");
+        note("the node is not the leader yet: `revoada status` shows when it is");
     }
     let cluster = genesis.declaration().name();
     note_reboots(&folders, boots);

@@ -76,7 +76,7 @@ fn register_only(context: &CommandContext, arguments: &InstallArguments) -> Comm
     };
     context.out.value(&json!({"registry": registry}), || match &registry {
         Some(registry) => format!("podman and containerd are configured for the registry {registry}\n"),
-        None => "podman and containerd have no registry of revoada\n".to_owned(),
+        None => "podman and containerd are not configured for a revoada registry\n".to_owned(),
     })?;
     Ok(CommandExit::Done)
 }
@@ -92,7 +92,7 @@ fn register(root: &Path) -> Result<Option<String>, CliError> {
     for file in [podman, EngineFile::for_containerd(root, port)] {
         let (written, path) = (file.write(), file.path.display());
         if !written.map_err(|error| CliError::file(format!("cannot write {path}"), &error))? {
-            note(format!("{path} is not revoada's, and stays as it is"));
+            note(format!("{path} is not managed by revoada, and was left unchanged"));
         }
     }
     if let Some(advice) = engine_files::containerd_advice(root) {
@@ -102,8 +102,7 @@ fn register(root: &Path) -> Result<Option<String>, CliError> {
 }
 
 fn unregister(root: &Path) -> Result<(), CliError> {
-    engine_files::delete_all(root)
-        .map_err(|error| CliError::file("cannot delete a file of podman or containerd", &error))
+    engine_files::delete_all(root).map_err(|error| CliError::file("cannot delete a podman or containerd file", &error))
 }
 
 fn stage(context: &CommandContext, root: &Path) -> CommandOutcome {
@@ -125,7 +124,7 @@ fn must_be_possible(is_removal: bool) -> Result<(), CliError> {
         );
     }
     if !service::is_available() {
-        return Err(CliError::new(ErrorKind::Unsupported, "this machine is not run by systemd").hint(
+        return Err(CliError::new(ErrorKind::Unsupported, "this machine does not use systemd").hint(
             "copy the program to /usr/local/bin, and let your supervisor run `revoada node --config /etc/revoada/node.yaml`; \
              --root DIR prepares the image of a machine",
         ));

@@ -40,7 +40,7 @@ runs `revoada admit KEY` on a node.
 
 If the command is interrupted, run it again: the machine joins only once. A
 machine whose data is lost joins again in the same way: as the same node if it
-still has its node.key, else with a token of `join-token create --replace NAME`.
+still has its node.key, else with a `join-token create --replace NAME` token.
 
 If all nodes get new addresses while they are off, run this on one of them, with
 the new address of each other one:
@@ -77,7 +77,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     if token.is_none() && contacts.is_empty() && (is_new || !folders.key().exists()) {
         let question = match is_new {
             true => "paste the join token (`revoada join-token create` prints one on a node of the cluster):",
-            false => "paste the token of `revoada join-token create --replace`, or press Enter to join without one:",
+            false => "paste the token from `revoada join-token create --replace`, or press Enter to join without one:",
         };
         token = input.wait(question).await?;
         if is_new && token.is_none() {
@@ -91,7 +91,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
         if was_removed {
             let next = arguments.machine.or_those_of(config).config(&folders, "");
             note(format!(
-                "this machine was removed from its former cluster: it gets a new key, and listens on {}",
+                "this machine was removed from its previous cluster: it gets a new key, and listens on {}",
                 next.listen
             ));
             folders.delete()?;
@@ -128,12 +128,12 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
             return Err(folders.silence(&[]));
         }
         let message = format!(
-            "{} has joined, but it and the other nodes do not reach each other",
+            "{} has joined, but it and the other nodes cannot reach each other",
             joined.name
         );
         return Err(CliError::new(ErrorKind::Unavailable, message).hint(
-            "`revoada status` shows when they do. Where machines are in several networks, `revoada join --advertise IP:PORT` \
-             sets the address at which the others reach this one",
+            "`revoada status` shows when they can. Where machines are in several networks, `revoada join --advertise \
+             IP:PORT` sets the address at which the others reach this one",
         ));
     }
     print_result(context, &folders, &cluster, &joined.name)
@@ -236,7 +236,7 @@ fn print_result(context: &CommandContext, folders: &MachineFolders, cluster: &st
     context.out.value(&value, || format!("joined as {name}\n"))?;
     if !is_trusted && !context.out.is_json() {
         note(format!(
-            "{name} is untrusted: it runs work, and holds no data of the cluster until `revoada trust {name}`"
+            "{name} is untrusted: it runs workloads, and holds no cluster data until `revoada trust {name}`"
         ));
     }
     Ok(CommandExit::Done)
@@ -281,7 +281,7 @@ async fn resume(
             return Ok(None);
         }
         note(format!(
-            "the other nodes do not reach {} yet: `revoada status` shows when they do",
+            "the other nodes cannot reach {} yet: `revoada status` shows when they can",
             config.name
         ));
     }
@@ -371,10 +371,12 @@ fn refused(error: &JoinClusterError) -> CliError {
         JoinClusterError::Listen(_) => CliError::because(ErrorKind::Unavailable, "this machine cannot join", error)
             .hint("--listen IP:PORT selects another address or port"),
         JoinClusterError::Silence { tried } => {
-            let message = "this machine reaches no node of the cluster";
+            let message = "this machine cannot reach any node of the cluster";
             let mut error = CliError::new(ErrorKind::Unavailable, message);
             error.failure.causes = tried.iter().map(|(at, why)| format!("{at}: {why}")).collect();
-            error.hint("check that the nodes run, and that their firewalls let this machine reach these ports (TCP)")
+            error.hint(
+                "check that the nodes are running, and that their firewalls let this machine reach these ports (TCP)",
+            )
         }
         JoinClusterError::Refused { why } => {
             let mut error = CliError::new(ErrorKind::Denied, "this machine cannot join");

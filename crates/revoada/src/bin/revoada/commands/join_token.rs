@@ -155,7 +155,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinTokenArguments) -> Co
 }
 
 async fn revoke_with_nodes(context: &CommandContext, id: &str, yes: bool) -> CommandOutcome {
-    let what = format!("the join token {id:?} will be revoked, and its nodes removed for good");
+    let what = format!("the join token {id:?} will be revoked, and its nodes removed permanently");
     context.confirm_target(&what, yes).await?;
     let done = context
         .call(async |client| client.revoke_join_permit_and_nodes(id).await)
@@ -193,7 +193,7 @@ async fn create(context: &CommandContext, arguments: &CreateTokenArguments) -> C
     };
     let permitted = context.call(async |client| client.permit_join(&request).await).await?;
     if permitted.nodes.iter().all(|node| node.address.ip().is_loopback()) {
-        note("the nodes of this cluster are reachable from this machine alone: only nodes on this machine can join");
+        note("the nodes of this cluster are reachable only from this machine: only nodes on this machine can join");
     }
     let PermittedJoin {
         permit, digest, nodes, ..
@@ -222,7 +222,7 @@ async fn create(context: &CommandContext, arguments: &CreateTokenArguments) -> C
 
 pub async fn admit(context: &CommandContext, arguments: &AdmitArguments) -> CommandOutcome {
     let key: NodeId = arguments.key.trim().parse().map_err(|error| {
-        CliError::because(ErrorKind::Invalid, "this is not the key of a machine", &error)
+        CliError::because(ErrorKind::Invalid, "this is not a machine's key", &error)
             .hint("`revoada join --to ADDRESS` prints it on the new machine: 64 hex characters")
     })?;
     let request = arguments.terms.request(key);

@@ -123,7 +123,12 @@ impl KindArgument {
 
     /// The same, for a command that needs one resource.
     pub fn needs_name(&self, name: Option<&String>) -> Result<String, CliError> {
-        let missing = || CliError::invalid(format!("{} is taken as a kind, and a name is missing", self.typed));
+        let missing = || {
+            CliError::invalid(format!(
+                "{} is interpreted as a kind, and a name is missing",
+                self.typed
+            ))
+        };
         let usage = "pass KIND NAME or KIND/NAME; `revoada list KIND` shows the names, and `revoada status` the nodes";
         self.name(name)?.ok_or_else(|| missing().hint(usage))
     }

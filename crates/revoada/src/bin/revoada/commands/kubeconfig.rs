@@ -211,7 +211,7 @@ fn problem(made: &KubeconfigMade, certs: &CertsStatus, now: SystemTime) -> Optio
 /// Explains the error of a cluster without a Kubernetes, whose nodes do not have this route.
 pub fn no_kubernetes(error: CliError) -> CliError {
     if error.kind() == ErrorKind::NotFound {
-        return CliError::new(ErrorKind::Unsupported, "this cluster runs no Kubernetes")
+        return CliError::new(ErrorKind::Unsupported, "this cluster does not run Kubernetes")
             .hint("`revoada up --api kubernetes` starts one that does, in another folder");
     }
     error

@@ -57,7 +57,7 @@ pub async fn wait(
                 bytes(left.size_bytes)
             );
             return Err(CliError::new(ErrorKind::Unavailable, message).hint(format!(
-                "the leader's log shows why; to give the data up, stop the node, and run `revoada remove {node}`"
+                "the leader's log shows why; to discard the data, stop the node, and run `revoada remove {node}`"
             )));
         }
         sleep(PAUSE).await;

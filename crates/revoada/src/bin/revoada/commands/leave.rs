@@ -100,7 +100,7 @@ async fn wait_until_removed(folders: &MachineFolders, name: &str) -> Result<(), 
         if Instant::now() >= deadline {
             let message = format!("{name} is being removed, but no other node has replaced it yet");
             return Err(CliError::new(ErrorKind::Unavailable, message)
-                .hint("`revoada status` shows what the cluster waits for; then run this command again"));
+                .hint("`revoada status` shows what the cluster is waiting for; then run this command again"));
         }
         tokio::time::sleep(PAUSE).await;
     }

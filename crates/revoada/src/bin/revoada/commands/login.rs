@@ -96,7 +96,7 @@ pub async fn run(context: &CommandContext, arguments: LoginArguments) -> Command
     };
     if context.is_named_by_flag() {
         return Err(CliError::invalid("`login` accepts neither --endpoint nor --context")
-            .hint("pass the URL as its argument, and name the context by --name"));
+            .hint("pass the URL as its argument, and name the context with --name"));
     }
     let url = match Endpoint::is_url(url) {
         true => Endpoint::login_url(url),
@@ -186,7 +186,7 @@ fn log_engines_out(context: &CommandContext) -> CommandOutcome {
     context
         .out
         .value(&json!({"removed": removed}), || match removed.is_empty() {
-            true => "podman and docker have no login of revoada\n".to_owned(),
+            true => "podman and docker have no revoada login\n".to_owned(),
             false => format!("podman and docker are logged out of {}\n", removed.join(", ")),
         })?;
     Ok(CommandExit::Done)
@@ -282,7 +282,7 @@ async fn trusted_ca(
         return pinned.map(|shown| shown.pem.clone()).ok_or_else(|| {
             let mut error = CliError::new(ErrorKind::Unauthenticated, format!("{url} presents a different CA"));
             error.failure.causes = vec![format!("expected {expected}"), format!("found    {}", top.sha256)];
-            error.hint("the CA was rotated, or somebody intercepts the connection: ask for the current digest")
+            error.hint("the CA was rotated, or someone is intercepting the connection: ask for the current digest")
         });
     }
     if let Some(file) = context.ca_file() {
@@ -312,7 +312,7 @@ async fn trusted_ca(
     ));
     if let Some(name) = earlier {
         note(format!(
-            "warning: the context {name} has another CA for it: somebody may intercept the connection"
+            "warning: the context {name} has another CA for it: someone may be intercepting the connection"
         ));
     }
     let asked = confirm("this CA will be trusted for the cluster", arguments.yes).await;
@@ -375,10 +375,10 @@ impl LoginAttempt {
                 ErrorKind::Unauthenticated,
                 "there is no SSH key in an ssh-agent or in ~/.ssh/id_*",
             )
-            .hint("pass --key FILE or --token FILE; `ssh-keygen -t ed25519` makes a key"),
+            .hint("pass --key FILE or --token FILE; `ssh-keygen -t ed25519` creates a key"),
             false => CliError::new(
                 ErrorKind::Unauthenticated,
-                "none of your SSH keys logs in to this cluster",
+                "none of your SSH keys is accepted by this cluster",
             )
             .hint("pass --key FILE for another key; `ssh-add FILE` unlocks one with a passphrase"),
         };

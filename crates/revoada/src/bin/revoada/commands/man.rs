@@ -28,7 +28,7 @@ pub fn run(context: &CommandContext, arguments: &ManArguments) -> CommandOutcome
         return Ok(CommandExit::Done);
     };
     let written = std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(Arguments::command(), folder));
-    written.map_err(|error| CliError::file(format!("cannot write manual pages into {}", folder.display()), &error))?;
+    written.map_err(|error| CliError::file(format!("cannot write manual pages to {}", folder.display()), &error))?;
     context
         .out
         .line(&format!("the manual pages are in {}", folder.display()))?;

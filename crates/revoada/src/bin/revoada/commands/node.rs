@@ -118,7 +118,7 @@ async fn serve(config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcome {
     if let Ok(script) = std::env::var(FAULTS) {
         let faults = script.parse::<node::ScriptedFaults>();
         let faults =
-            faults.map_err(|error| CliError::invalid(format!("{FAULTS} is not a script of faults: {error}")))?;
+            faults.map_err(|error| CliError::invalid(format!("{FAULTS} is not a valid fault script: {error}")))?;
         log.faults = Some(Arc::new(faults));
     }
     let options = NodeOptions {

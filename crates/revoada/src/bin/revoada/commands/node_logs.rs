@@ -61,7 +61,7 @@ async fn journal(name: &str, wanted: LogOptions) -> CommandOutcome {
     if wanted.follow {
         command.arg("--follow");
     }
-    let elsewhere = || format!("run this on the machine of {name}, with --dir if its node has a folder of its own");
+    let elsewhere = || format!("run this on the machine of {name}, with --dir if its node has its own folder");
     let cannot_run =
         |error| CliError::because(ErrorKind::Unavailable, "cannot run journalctl", &error).hint(elsewhere());
     if !wanted.follow {
@@ -71,7 +71,7 @@ async fn journal(name: &str, wanted: LogOptions) -> CommandOutcome {
             .stdin(Stdio::null());
         let newest = newest.output().await.map_err(cannot_run)?;
         if newest.status.success() && newest.stdout.is_empty() {
-            let message = format!("the journal of this machine has no entries of the service {UNIT}");
+            let message = format!("the journal of this machine has no entries for the service {UNIT}");
             return Err(CliError::new(ErrorKind::NotFound, message).hint(elsewhere()));
         }
     }

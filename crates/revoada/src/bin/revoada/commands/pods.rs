@@ -47,7 +47,7 @@ Examples:
   revoada logs node/node-1 -f -n 20          the node itself, from 20 lines ago
   revoada logs node-1 kube-apiserver -f      a Kubernetes component on node-1
 
-The log of a node that runs as a service is in the journal of its machine. Without the API nomad, only the node on its machine has the log of a Pod: name that node by --endpoint.")]
+The log of a node that runs as a service is in the journal of its machine. Without the API nomad, only the node on its machine has the log of a Pod: name that node with --endpoint.")]
 pub struct LogsArguments {
     #[command(flatten)]
     pub of: OfPod,
@@ -139,7 +139,7 @@ fn of_node(arguments: &LogsArguments, wanted: LogOptions) -> Result<LogOptions, 
         return Ok(wanted);
     };
     let lines = lines.parse();
-    let lines = lines.map_err(|_| CliError::invalid("for the log of a node, -n is the number of its last lines"))?;
+    let lines = lines.map_err(|_| CliError::invalid("for the log of a node, -n is the number of lines to show"))?;
     Ok(LogOptions {
         tail: Some(lines),
         ..wanted
@@ -190,7 +190,7 @@ pub async fn exec(context: &CommandContext, arguments: &ExecArguments) -> Comman
                 }
                 Some(Message::Input(_) | Message::EndOfInput) => {}
                 None => {
-                    let message = "the node ended the connection before the command ended";
+                    let message = "the node closed the connection before the command exited";
                     return Err(CliError::new(ErrorKind::OutcomeUnknown, message));
                 }
             },

@@ -50,7 +50,7 @@ Works only with nodes that `up` started on this machine. A failure that
 `start`, `resume` or `up` ends does not count against the node; after four
 others within ten minutes, the node is quarantined as flapping.
 
-`kill` stands for a power loss: it also kills the tasks of the node's jobs."
+`kill` simulates a power loss: it also kills the tasks of the node's jobs."
     )
 }
 
@@ -133,7 +133,7 @@ pub async fn start(context: &CommandContext, one: &LocalNodeArguments) -> Comman
     let (folder, record) = context.local()?;
     let node = record.node(&one.node)?;
     if let Some(process) = LocalNodeProcess::find(&folder, &node.name) {
-        let message = format!("{} is running already (process {})", one.node, process.pid());
+        let message = format!("{} is already running (process {})", one.node, process.pid());
         let error = CliError::new(ErrorKind::AlreadyExists, message);
         return Err(if process.is_paused() {
             error.hint(format!("it is paused: `revoada resume {}`", one.node))
@@ -159,7 +159,7 @@ pub async fn start_and_wait(
     loop {
         // Distinguishes a process that has exited from a slow one.
         if let Ok(Some(status)) = child.try_wait() {
-            let mut error = CliError::new(ErrorKind::Unavailable, format!("{name} exited at once ({status})"));
+            let mut error = CliError::new(ErrorKind::Unavailable, format!("{name} exited immediately ({status})"));
             error.failure.causes = start::log_tail(&folder.log(name));
             return Err(error.hint(format!("its log is {}", folder.log(name).display())));
         }
@@ -169,7 +169,7 @@ pub async fn start_and_wait(
             Err(error) if Instant::now() >= deadline => {
                 let mut failure = CliError::from(error);
                 failure.failure.message =
-                    format!("{name} is running, but does not answer: {}", failure.failure.message);
+                    format!("{name} is running, but is not responding: {}", failure.failure.message);
                 return Err(failure.hint(format!("its log is {}", folder.log(name).display())));
             }
             Err(error) if has_not_booted(&error) => return Err(error.into()),

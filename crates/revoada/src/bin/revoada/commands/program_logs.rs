@@ -29,7 +29,7 @@ pub async fn run(context: &CommandContext, node: &str, program: &str, wanted: Lo
         io::ErrorKind::NotFound => {
             let there = programs_with_logs(&folder);
             let hint = match there.as_slice() {
-                [] => "it has never run a component of Kubernetes".to_owned(),
+                [] => "it has never run a Kubernetes component".to_owned(),
                 there => format!("it has run {}", there.join(", ")),
             };
             CliError::new(ErrorKind::NotFound, format!("{node} has no log of {program}")).hint(hint)

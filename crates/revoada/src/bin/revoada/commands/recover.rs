@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Restores a cluster that has lost its quorum for good
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Use this only if a majority of the voters is lost for good. Writes that only
+Use this only if a majority of the voters is lost permanently. Writes that only
 they had are lost. Choose the node that has applied most. A node that comes
 back with lost writes stops; remove it and join it again. After many further
 writes it drops them instead, so copy its folder first if you need them.

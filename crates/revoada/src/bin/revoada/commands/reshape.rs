@@ -226,7 +226,7 @@ impl ReshapedCluster<'_> {
         members::store(self.folder, node, &joined)?;
         let child = start::start(self.folder, self.record, node)?;
         self.children.push((node.name.clone(), child));
-        self.until(&format!("{} has joined and is not alive yet", node.name), |status| {
+        self.until(&format!("{} has joined but is not alive yet", node.name), |status| {
             let seen = status.nodes.iter().find(|seen| seen.name == node.name);
             seen.is_some_and(|seen| seen.membership == MemberLiveness::Alive)
         })
@@ -239,7 +239,7 @@ impl ReshapedCluster<'_> {
         self.context
             .call(async |client| client.change_declaration(&request).await)
             .await?;
-        self.until("not all declared voters vote yet", |status| {
+        self.until("not all declared voters have been promoted yet", |status| {
             let redundancy = &status.cluster.redundancy;
             redundancy.voters == redundancy.voters_declared && redundancy.voters_caught_up == redundancy.voters_declared
         })
@@ -310,7 +310,7 @@ impl ReshapedCluster<'_> {
         while !self.status().await.is_ok_and(|status| is_done(&status)) {
             if Instant::now() >= deadline {
                 return Err(CliError::new(ErrorKind::Unavailable, why)
-                    .hint("`revoada status` shows what the cluster waits for; then run the same command again"));
+                    .hint("`revoada status` shows what the cluster is waiting for; then run the same command again"));
             }
             tokio::time::sleep(PAUSE).await;
         }

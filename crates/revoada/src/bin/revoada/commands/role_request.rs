@@ -173,7 +173,7 @@ pub async fn restore(context: &CommandContext, of: &OfNode) -> CommandOutcome {
 /// Removes a node, and returns when the cluster no longer has it. Another node replaces it first, if it votes.
 pub async fn remove(context: &CommandContext, RemovedNode { node, yes }: &RemovedNode) -> CommandOutcome {
     context
-        .confirm_target(&format!("the node {node:?} will be removed for good"), *yes)
+        .confirm_target(&format!("the node {node:?} will be removed permanently"), *yes)
         .await?;
     let ask = async || context.call(async |client| client.last_copies(&[node]).await).await;
     last_copies::wait(&context.out, node, ask)
@@ -220,7 +220,8 @@ async fn warn_of_consequences(context: &CommandContext, voters_before: u64) {
     }
     if client.certs().await.is_ok_and(|certs| !certs.authorities.is_empty()) {
         note(
-            "warning: if the node had the CAs of Kubernetes, all kubeconfigs stop working in two hours: see `revoada certs status`",
+            "warning: if the node had the Kubernetes CAs, all kubeconfigs stop working in two hours: see `revoada \
+             certs status`",
         );
     }
     let files = client.files().await.unwrap_or_default();

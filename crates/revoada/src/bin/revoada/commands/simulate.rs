@@ -37,7 +37,7 @@ Examples:
   revoada simulate cluster.yaml --nodes 7 --zones 3    three racks, or circuits
   revoada simulate cluster.yaml --faults rates.yaml --svg timeline.svg -o json
 
-Rates of failures (--faults):
+Failure rates (--faults):
   homelab      a few machines at home, without spare parts
   datacenter   servers in racks, with an operator on call
   harsh        far too many failures, to see what happens
@@ -192,7 +192,7 @@ fn faults(name: &Path) -> Result<Faults, CliError> {
     }
     let looks_like_a_name = name.components().count() == 1 && name.extension().is_none() && name != Path::new("-");
     if looks_like_a_name && !name.exists() {
-        let message = format!("there is no profile of failures called {}", name.display());
+        let message = format!("there is no failure profile named {}", name.display());
         return Err(CliError::invalid(message).hint(format!("--faults {}, or a file with rates", profiles())));
     }
     let bytes = files::read(name)?;
@@ -205,7 +205,7 @@ fn faults(name: &Path) -> Result<Faults, CliError> {
         )
     })?;
     read_faults(&called, &text)
-        .map_err(|error| CliError::because(error.kind(), "the rates of failures cannot be used", &error))
+        .map_err(|error| CliError::because(error.kind(), "the failure rates cannot be used", &error))
 }
 
 fn subjects(arguments: &SimulateArguments, faults: &Faults) -> Result<Vec<SimulatedCluster>, CliError> {

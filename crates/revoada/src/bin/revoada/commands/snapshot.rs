@@ -38,9 +38,9 @@ Examples:
   revoada snapshot export-etcd etcd.db
 
 A restore replaces only the contents that the file has. It ends all watches
-with a reset. Snapshots of etcd can be inspected and restored too.
+with a reset. etcd snapshots can be inspected and restored too.
 
-The present users, roles and tokens stay, so that a revoked one does not come
+The existing users, roles and tokens stay, so that a revoked one does not come
 back, unless you pass --with-users. The token of operator is in no snapshot.")]
 pub struct SnapshotArguments {
     #[command(subcommand)]
@@ -228,10 +228,9 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
         users,
     } = verified;
     if with_users && users.is_none() {
-        let message = format!("{} holds no users of revoada; nothing was changed", path.display());
-        return Err(
-            CliError::invalid(message).hint("without --with-users, the present ones stay; users of etcd need no flag")
-        );
+        let message = format!("{} holds no revoada users; nothing was changed", path.display());
+        return Err(CliError::invalid(message)
+            .hint("without --with-users, the existing ones are kept; etcd users need no flag"));
     }
     let RespondingNode { client, status } = context.find().await?;
     if keys > 0 && !stores_etcd_keys(context).await {
@@ -260,7 +259,7 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
         return Err(CliError::new(ErrorKind::Unsupported, message).hint("upgrade the node first"));
     }
     if with_users && status.cluster.feature_level < Some(FeatureLevel::USERS.number()) {
-        let message = "this cluster cannot have users before its upgrade is finished; nothing was changed";
+        let message = "this cluster cannot have users until its upgrade is finished; nothing was changed";
         return Err(CliError::invalid(message).hint("upgrade all nodes, and run `revoada upgrade finish`"));
     }
     let held = format!(
@@ -290,7 +289,7 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
     let restored_users = users.filter(|_| with_users);
     if let Some(count) = restored_users {
         what += &format!(
-            "; its {} replace the present ones, and revoked ones come back",
+            "; its {} replace the existing ones, and revoked ones come back",
             held_users(count)
         );
     }
@@ -321,7 +320,7 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
         );
     }
     if users.is_some() && !with_users {
-        note("the present users, roles and tokens stay; --with-users replaces them by those of the snapshot");
+        note("the existing users, roles and tokens are kept; --with-users replaces them with those in the snapshot");
     }
     let also = restored_users
         .map(|count| format!(", and {}", held_users(count)))

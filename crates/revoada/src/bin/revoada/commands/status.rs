@@ -41,7 +41,7 @@ async fn of_untrusted_node(context: &CommandContext) -> Option<LocalUntrustedSta
 fn render_local(local: &LocalUntrustedStatus) -> String {
     let contact = match (&local.member, &local.problem) {
         (Some(member), _) => format!("it reaches {member}"),
-        (None, problem) => format!("it reaches no member: {}", problem.as_deref().unwrap_or_default()),
+        (None, problem) => format!("it cannot reach any member: {}", problem.as_deref().unwrap_or_default()),
     };
     format!(
         "{} is an untrusted node of {}; {contact}\nits key is {}\n`revoada login` gives you access to the cluster\n",
@@ -131,11 +131,11 @@ pub fn upgrade_text(status: &ClusterStatus, colour: bool) -> String {
     };
     if upgrade.waits_for.is_empty() {
         let ready =
-            "every node runs the new version: `revoada upgrade finish` ends the upgrade, until then each can go back";
+            "every node runs the new version: `revoada upgrade finish` ends the upgrade, until then each can roll back";
         return paint(ready, TextStyle::Warn, colour) + "\n";
     }
     let waits = upgrade.waits_for.iter().map(|outdated| {
-        let line = format!("the upgrade waits for {}: {}", outdated.node, outdated.why);
+        let line = format!("the upgrade is waiting for {}: {}", outdated.node, outdated.why);
         paint(&line, TextStyle::Warn, colour) + "\n"
     });
     waits.collect()
@@ -447,7 +447,7 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
         });
         let text = render(&status, false);
         assert!(
-            text.contains("\nthe upgrade waits for node-2: it is down\nNAME"),
+            text.contains("\nthe upgrade is waiting for node-2: it is down\nNAME"),
             "{text}"
         );
         status.cluster.upgrade = Some(UpgradeStatus {

@@ -85,7 +85,7 @@ Examples:
   revoada token rotate operator --to operator.token
 
 This also replaces a revoked token. To rotate any other token, create a new one
-and revoke the former.")]
+and revoke the old one.")]
     Rotate {
         /// The built-in user
         #[arg(value_parser = [OPERATOR])]

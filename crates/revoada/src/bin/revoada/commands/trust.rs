@@ -12,10 +12,10 @@ use crate::failure::{CommandExit, CommandOutcome};
 Example:
   revoada trust rack4-7
 
-A machine that joined with a token of `join-token create --uses N` runs work and
+A machine that joined with a `join-token create --uses N` token runs work and
 nothing else. Once it is trusted, root on it can read every secret and is an
 administrator of the cluster. Its tasks keep running. `revoada history` shows
-who trusted it. Only `revoada remove` takes the trust back.
+who trusted it. Only `revoada remove` revokes the trust.
 
 Anybody who has the token can take a free name. To be sure of the machine, pass
 the key that `revoada status` prints on it.")]

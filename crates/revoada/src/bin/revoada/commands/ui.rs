@@ -47,12 +47,15 @@ pub async fn run(context: &CommandContext, arguments: UiArguments) -> CommandOut
     let status = context.find().await?.status;
     let wanted = arguments.node.as_deref();
     if let Some(name) = wanted.filter(|name| status.untrusted.iter().any(|node| node.name == *name)) {
-        let error = CliError::new(ErrorKind::NotFound, format!("{name} is untrusted, and serves no page"));
+        let error = CliError::new(
+            ErrorKind::NotFound,
+            format!("{name} is untrusted, and does not serve the web page"),
+        );
         return Err(error.hint("leave out --node: the page of every other node shows it"));
     }
     let nodes = status.nodes;
     if let Some(name) = wanted.filter(|name| nodes.iter().all(|node| node.name != *name)) {
-        let error = CliError::new(ErrorKind::NotFound, format!("no node is called {name:?}"));
+        let error = CliError::new(ErrorKind::NotFound, format!("no node is named {name:?}"));
         return Err(error.hint("`revoada status` lists the nodes"));
     }
     let node_of = |candidate: &str| nodes.iter().find(|node| is_candidate(node, candidate));
@@ -72,7 +75,7 @@ pub async fn run(context: &CommandContext, arguments: UiArguments) -> CommandOut
         }
     }
     Err(first_error.unwrap_or_else(|| {
-        let message = format!("this command does not reach {}", wanted.unwrap_or("any node"));
+        let message = format!("this command cannot reach {}", wanted.unwrap_or("any node"));
         CliError::new(ErrorKind::Unavailable, message).hint("run it on that node's machine, or after `revoada login`")
     }))
 }

@@ -87,5 +87,5 @@ fn render_plan(planned: &UndoneChange, colour: bool) -> String {
     let changed = changed_by(planned.changed.as_ref());
     let (undone, restored) = (planned.undone_revision, planned.restored_revision);
     let differences = render_differences(&planned.differences, colour);
-    format!("{resource}, revision {undone}, {changed}\nthe return to revision {restored} changes:\n{differences}")
+    format!("{resource}, revision {undone}, {changed}\nreverting to revision {restored} changes:\n{differences}")
 }

@@ -61,7 +61,7 @@ Examples:
   revoada up --api nomad                runs jobs, Compose files and Pods
 
 Another `up` in the same folder resumes the cluster with all of its data, and
-starts the nodes that do not run. With another --nodes, --topology or
+starts the nodes that are not running. With another --nodes, --topology or
 --declaration it changes the cluster while it runs:
   revoada up --detach --nodes 3 --topology quorum-3m
 
@@ -241,7 +241,7 @@ fn check_programs(face: &FabricFace) -> Result<Option<PathBuf>, CliError> {
     let mut error = declaration_file::invalid(&findings);
     // They mostly have the same remedy, which is the hint.
     error.failure.causes = findings.iter().map(declaration_file::cause).collect();
-    "the components of the declared API are missing or have another version: no cluster can be started"
+    "the components of the declared API are missing or have the wrong version: no cluster can be started"
         .clone_into(&mut error.failure.message);
     Err(error.hint(hint))
 }

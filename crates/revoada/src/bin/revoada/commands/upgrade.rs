@@ -74,7 +74,7 @@ pub enum UpgradeCommand {
 /// The consequences of finishing the upgrade of this cluster, with the versions that are assumed of nodes that are down.
 fn consequences(status: &ClusterStatus) -> String {
     let mut what =
-        "older versions of revoada cannot read the formats that are used from now on, and no node can go back"
+        "older versions of revoada cannot read the formats that are used from now on, and no node can roll back"
             .to_owned();
     let down = status
         .nodes
@@ -98,7 +98,7 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
     };
     let RespondingNode { client, status } = context.find().await?;
     if !knows_levels(&status) {
-        let message = "the upgrade cannot be finished: no node that answers runs a version with feature levels";
+        let message = "the upgrade cannot be finished: no reachable node runs a version with feature levels";
         return Err(CliError::new(ErrorKind::Conflict, message)
             .hint("start the nodes with the new version first; `revoada status` shows which one each runs"));
     }
@@ -107,7 +107,7 @@ pub async fn run(context: &CommandContext, arguments: &UpgradeArguments) -> Comm
         .await?
         .is_some_and(|last| last.is_unsettled())
     {
-        let message = "the upgrade cannot be finished: a rollout is running, and its nodes may have to go back";
+        let message = "the upgrade cannot be finished: a rollout is running, and its nodes may have to roll back";
         return Err(CliError::new(ErrorKind::Conflict, message).hint("`revoada upgrade status` shows it"));
     }
     // A leader of the old version knows nothing of the new one.

@@ -45,7 +45,7 @@ Examples:
 
 The command prints the `revoada login` command to send to the user.
 
-Ready-made roles:
+Built-in roles:
   view     reads everything but Secrets, users, roles, bindings and tokens
   edit     reads and changes every resource but those last four
   admin    does everything
@@ -89,7 +89,7 @@ Every node that reaches a majority refuses the user within a second.")]
 /// Roles of a user, and where they apply.
 #[derive(Debug, Args)]
 pub struct GrantedRoleArguments {
-    /// A ready-made role, a ClusterRole, or with -n a Role; repeatable
+    /// A built-in role, a ClusterRole, or with -n a Role; repeatable
     #[arg(long = "role", value_name = "ROLE")]
     pub roles: Vec<String>,
     /// Namespace in which the roles apply [default: the whole cluster]

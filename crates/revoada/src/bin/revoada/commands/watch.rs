@@ -107,7 +107,7 @@ pub async fn run(context: &CommandContext, arguments: WatchArguments) -> Command
             return Err(CliError::from(failure_of(ended)).hint("start the watch again"));
         };
         note(format!(
-            "the node ended the watch: resuming at another node, after revision {resume}"
+            "the node closed the watch: resuming at another node, after revision {resume}"
         ));
         request.from = Some(resume);
         wait_for_a_node(context).await?;
@@ -117,7 +117,7 @@ pub async fn run(context: &CommandContext, arguments: WatchArguments) -> Command
 fn failure_of(ended: Option<revoada::client::ClientError>) -> revoada::client::Failure {
     match ended {
         Some(error) => error.to_failure(),
-        None => revoada::client::Failure::new(ErrorKind::Unavailable, "the node ended the watch"),
+        None => revoada::client::Failure::new(ErrorKind::Unavailable, "the node closed the watch"),
     }
 }
 

@@ -96,7 +96,7 @@ impl Installation {
         let manual = self.manual();
         create_folder(&manual)?;
         clap_mangen::generate_to(Arguments::command(), &manual)
-            .map_err(|error| CliError::file(format!("cannot write manual pages into {}", manual.display()), &error))
+            .map_err(|error| CliError::file(format!("cannot write manual pages to {}", manual.display()), &error))
     }
 
     /// Copies this program, unless it is the installed one.

@@ -203,7 +203,7 @@ impl MachineFolders {
         let name = &config.name;
         let message = format!("the key of {name} is lost, but its data is in {}", self.data.display());
         Err(CliError::new(ErrorKind::Conflict, message).hint(format!(
-            "restore {}; or move the data to another folder, and join with a token of `revoada join-token create \
+            "restore {}; or move the data to another folder, and join with a token from `revoada join-token create \
              --replace {name}`",
             self.key().display()
         )))
@@ -235,7 +235,7 @@ impl MachineFolders {
     /// The error of a command for the clusters of `up`, with the way to stop and start this node.
     pub fn not_of_up(&self) -> CliError {
         let message = format!(
-            "this command acts on a cluster of `up`, and {} has a node of `init` or `join`",
+            "this command acts on a cluster created by `up`, but {} has a node created by `init` or `join`",
             self.data.display()
         );
         let start = format!("`{}` starts it again", self.command("join"));
@@ -245,7 +245,8 @@ impl MachineFolders {
             Some(process) => format!("`kill {}` stops that node, and {start}", process.pid()),
             None => format!("that node is not running, and {start}"),
         };
-        CliError::new(ErrorKind::Unavailable, message).hint(format!("{remedy}; `--dir DIR` selects a cluster of `up`"))
+        CliError::new(ErrorKind::Unavailable, message)
+            .hint(format!("{remedy}; `--dir DIR` selects a cluster created by `up`"))
     }
 
     /// The error if the node does not answer, with the reason and the remedy.
@@ -264,16 +265,15 @@ impl MachineFolders {
         {
             return CliError::new(ErrorKind::Denied, failure.message.clone());
         }
-        let mut error = CliError::new(ErrorKind::Unavailable, "the node of this machine does not answer").hint(
-            match self.has_unit {
+        let mut error =
+            CliError::new(ErrorKind::Unavailable, "this machine's node is not responding").hint(match self.has_unit {
                 true => format!("`systemctl start {UNIT}` starts it; `journalctl -u {UNIT}` shows its log"),
                 false => format!(
                     "`{}` starts it again; its log is {}",
                     self.command("join"),
                     self.log().display()
                 ),
-            },
-        );
+            });
         let causes = failures.iter().map(|(_, failure)| connect::on_one_line(failure));
         error.failure.causes = causes.collect();
         if failures
@@ -281,7 +281,7 @@ impl MachineFolders {
             .any(|(_, failure)| matches!(failure, ClientError::Refused(_)))
         {
             // It answers, says what is wrong, and tries again by itself.
-            error.failure.message = "the node of this machine does not serve at the moment".to_owned();
+            error.failure.message = "this machine's node is not serving at the moment".to_owned();
             error.hint = None;
         }
         error
@@ -307,7 +307,7 @@ impl MachineFolders {
         taken.sort();
         let mut error = CliError::new(
             ErrorKind::AlreadyExists,
-            "a new node needs the names of these files for its own",
+            "a new node needs these file names for its own files",
         );
         error.failure.causes = taken.iter().map(|path| path.display().to_string()).collect();
         Err(error.hint("move them elsewhere, or choose another folder with --dir"))

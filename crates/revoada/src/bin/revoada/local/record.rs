@@ -122,7 +122,7 @@ impl LocalClusterRecord {
     /// Writes the record.
     pub fn write(&self, path: &std::path::Path) -> Result<(), CliError> {
         let mut text = serde_json::to_vec_pretty(self)
-            .map_err(|error| CliError::because(ErrorKind::Invalid, "cannot write the record of the cluster", &error))?;
+            .map_err(|error| CliError::because(ErrorKind::Invalid, "cannot write the cluster record", &error))?;
         text.push(b'\n');
         durable_file::write(path, &text, FileReaders::Owner)
             .map_err(|error| CliError::file(format!("cannot write {}", path.display()), &error))
@@ -143,7 +143,7 @@ impl LocalClusterRecord {
     pub fn node(&self, name: &str) -> Result<&NodeEntry, CliError> {
         self.nodes.iter().find(|node| node.name == name).ok_or_else(|| {
             let names: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
-            CliError::new(ErrorKind::NotFound, format!("the cluster has no node called {name:?}"))
+            CliError::new(ErrorKind::NotFound, format!("the cluster has no node named {name:?}"))
                 .hint(format!("its nodes are {}", names.join(", ")))
         })
     }

@@ -107,7 +107,7 @@ impl EngineAuthFile {
         let is_valid = |file: &Value| file.is_object() && (file["auths"].is_object() || file["auths"].is_null());
         serde_json::from_slice(text).ok().filter(is_valid).ok_or_else(|| {
             CliError::invalid(format!(
-                "{} is not a file of logins, and stays as it is",
+                "{} is not a registry credentials file, and was left unchanged",
                 self.path.display()
             ))
             .hint("repair or delete it, and run `revoada login` again")

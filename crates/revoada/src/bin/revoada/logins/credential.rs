@@ -147,7 +147,7 @@ fn signer_of(path: &Path) -> Result<SshSigner, CliError> {
                 ErrorKind::Invalid,
                 "`ssh-keygen -p -f FILE` converts a key in an older format",
             ),
-            SshError::Algorithm(_) => (ErrorKind::Invalid, "`ssh-keygen -t ed25519` makes a key"),
+            SshError::Algorithm(_) => (ErrorKind::Invalid, "`ssh-keygen -t ed25519` creates a key"),
             _ => (ErrorKind::Unauthenticated, "`ssh-add FILE` gives the key to the agent"),
         };
         CliError::because(kind, format!("cannot use the SSH key {}", path.display()), &error).hint(hint)

@@ -99,7 +99,7 @@ pub async fn set_up_engines(client: &Client, cluster: Digest) -> Result<EngineSe
         // An older node has no such route.
         Ok(None) | Err(_) => {
             let hint = "it needs version 0.7 or newer, and `registry.enabled` in its configuration";
-            return absent(ErrorKind::Unsupported, "the node serves no registry", hint);
+            return absent(ErrorKind::Unsupported, "the node does not serve a registry", hint);
         }
     };
     if TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.is_err() {
@@ -115,7 +115,7 @@ pub async fn set_up_engines(client: &Client, cluster: Digest) -> Result<EngineSe
         let why =
             format!("localhost:{port} is not a trusted node of this cluster, so podman and docker were not logged in");
         return Err(CliError::new(ErrorKind::Conflict, why).hint(
-            "push on a trusted node; if another program has the port, stop it, or set `registry.port` on all nodes",
+            "push on a trusted node; if another program uses the port, stop it, or set `registry.port` on all nodes",
         ));
     }
     let record = EngineLoginRecord {

@@ -100,7 +100,7 @@ impl ContextFolder {
         if !begins_well || name.len() > NAME_BYTES_MAX || !name.chars().all(is_name_character) {
             let rule =
                 format!("a name begins with a letter or a digit, and has at most {NAME_BYTES_MAX} of them and of -_.@");
-            return Err(CliError::invalid(format!("{name:?} is not the name of a context")).hint(rule));
+            return Err(CliError::invalid(format!("{name:?} is not a valid context name")).hint(rule));
         }
         Ok(self.0.join("contexts").join(format!("{name}.json")))
     }

@@ -176,7 +176,7 @@ pub fn document(value: &Value, format: ResourceFormat) -> Result<Vec<u8>, CliErr
 }
 
 fn unwritable(error: &serde_json::Error) -> CliError {
-    CliError::because(ErrorKind::Invalid, "the answer cannot be written as JSON", error)
+    CliError::because(ErrorKind::Invalid, "the response cannot be written as JSON", error)
 }
 
 /// Returns a count with its noun: `1 watch`, `2 watches`.

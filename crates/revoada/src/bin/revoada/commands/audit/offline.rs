@@ -67,7 +67,7 @@ impl AuditReport {
             Ok(_) if exported.is_some() && exported != head => {
                 Some(format!("it does not end in the line that {HEADS_FILE} names"))
             }
-            Ok(_) if lines == 0 => Some("it has no line of an audit log".to_owned()),
+            Ok(_) if lines == 0 => Some("it has no valid audit line".to_owned()),
             Ok(_) => None,
         };
         self.logs.push(CheckedAuditLog {

@@ -86,7 +86,7 @@ pub async fn run(plan: &BenchPlan, endpoint: &Endpoint) -> Result<BenchReport, C
     let progress = task::spawn(show(progress_bar(plan), plan.total.is_some(), counts.clone(), began));
     for client in clients {
         if let Err(error) = client.await {
-            tracing::warn!(%error, "a client of the benchmark has failed");
+            tracing::warn!(%error, "a benchmark client failed");
         }
     }
     let time = began.elapsed();

@@ -48,7 +48,7 @@ pub(crate) async fn add_file(
     let address = read.map_err(|error| CliError::unreadable(path, &error))?;
     let file = added?;
     if address.is_none_or(|address| *address.to_hex() != *file.address) {
-        let message = format!("the node has stored other bytes than it was sent, as {}", file.address);
+        let message = format!("the node stored different bytes than were sent, as {}", file.address);
         return Err(CliError::new(ErrorKind::Unavailable, message)
             .hint("remove that file with `revoada content remove`, and add yours again")
             .exit(1));

@@ -57,7 +57,7 @@ async fn show(context: &CommandContext, file: &SharedFile) -> Result<(), CliErro
             return context.out.bytes(&content);
         }
     }
-    let message = format!("{} is not a short text, and stdout is a terminal", described(file));
+    let message = format!("{} is binary or large, and stdout is a terminal", described(file));
     Err(CliError::invalid(message).hint("pass --to FILE, or redirect stdout"))
 }
 
@@ -123,7 +123,7 @@ async fn download(context: &CommandContext, file: &SharedFile, sink: ChunkSink<'
         pauses.wait().await;
     }
     if *hasher.finalize().to_hex() != *file.address {
-        let message = format!("the bytes that arrived are not those of {}", described(file));
+        let message = format!("the received bytes do not match {}", described(file));
         return Err(CliError::new(ErrorKind::Unavailable, message)
             .hint("discard them, and try another node with --endpoint")
             .exit(1));

@@ -125,13 +125,16 @@ async fn pin(context: &CommandContext, file: &str, is_pinned: bool) -> Result<()
         .await?;
     context.out.value(&file, || match is_pinned {
         true => format!("pinned {}\n", described(&file)),
-        false => format!("unpinned {}; it is deleted after the retention\n", described(&file)),
+        false => format!(
+            "unpinned {}; it is deleted after the retention period\n",
+            described(&file)
+        ),
     })
 }
 
 fn explain_missing_route(error: CliError) -> CliError {
     match error.kind() == ErrorKind::NotFound && error.failure.message.starts_with("there is no route") {
-        true => CliError::new(ErrorKind::Unsupported, "this node shares no files")
+        true => CliError::new(ErrorKind::Unsupported, "this node does not support file sharing")
             .hint("that needs revoada 0.7.0 or newer, and a node that is not a member of `revoada etcd`"),
         false => error,
     }

@@ -119,7 +119,7 @@ pub async fn run(context: &CommandContext, arguments: &DrillArguments) -> Comman
         drill.is_interrupted.store(true, Ordering::Relaxed);
         note("finishing this round; press Ctrl-C again to stop at once");
         interruption.received().await;
-        CliError::new(ErrorKind::Unavailable, "interrupted").hint("`revoada up` starts the nodes that do not run")
+        CliError::new(ErrorKind::Unavailable, "interrupted").hint("`revoada up` starts the nodes that are not running")
     };
     let outcome = tokio::select! {
         outcome = drill.run(arguments) => outcome,

@@ -81,9 +81,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl DrillWriters {
     /// Starts `count` writers over the control sockets of the nodes.
     pub fn start(nodes: Vec<CandidateNode>, count: u32) -> Result<Self, CliError> {
-        let random = random_hex().map_err(|error| {
-            CliError::because(ErrorKind::Unavailable, "the system provides no random bytes", &error)
-        })?;
+        let random = random_hex()
+            .map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot generate random bytes", &error))?;
         let nodes = nodes.into_iter().map(|node| DrillNode {
             endpoint: node.endpoint,
             connection: Mutex::default(),
@@ -139,7 +138,7 @@ impl DrillWriters {
         let tasks = std::mem::take(&mut *lock(&self.tasks));
         for task in tasks {
             if let Err(error) = task.await {
-                tracing::warn!(%error, "a writer of the drill has failed");
+                tracing::warn!(%error, "a drill writer failed");
             }
         }
         std::mem::take(&mut lock(&self.shared.acknowledged).acknowledged)

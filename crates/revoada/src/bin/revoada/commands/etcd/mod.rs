@@ -200,7 +200,7 @@ fn refuse(error: &FlagError) -> ExitCode {
 fn fail(error: &MemberStartError) -> ExitCode {
     tracing::error!(
         error = error as &dyn std::error::Error,
-        "the member stops with an error"
+        "the member stopped with an error"
     );
     ExitCode::FAILURE
 }

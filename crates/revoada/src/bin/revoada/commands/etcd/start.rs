@@ -53,9 +53,9 @@ pub enum MemberStartError {
     Folder(#[source] std::io::Error),
     /// The data-dir is another program's.
     #[error(
-        "the data-dir {0} belongs to etcd itself, whose files cannot be read: start with an empty one, and load a \
-         snapshot of etcd with `revoada --endpoint DATA-DIR snapshot restore FILE`, or with `migrate --from FILE`, which keeps \
-         revisions but no users"
+        "the data-dir {0} belongs to etcd itself, whose files cannot be read: start with an empty one, and load an \
+         etcd snapshot with `revoada --endpoint DATA-DIR snapshot restore FILE`, or with `migrate --from FILE`, which \
+         keeps revisions but no users"
     )]
     OfEtcd(String),
     /// The log is not where `--wal-dir` says, or cannot be created there.
@@ -334,6 +334,6 @@ async fn announce(settings: EtcdServerSettings, ready: CancellationToken, stop: 
     }
     let socket = std::env::var(NOTIFY_SOCKET).ok();
     if let Err(error) = notify::ready(socket.as_deref()) {
-        tracing::warn!(%error, "cannot tell systemd that this service is ready");
+        tracing::warn!(%error, "cannot notify systemd that this service is ready");
     }
 }

@@ -154,7 +154,8 @@ pub async fn when_ready(
 pub async fn run(context: &CommandContext) -> CommandOutcome {
     if context.is_remote() {
         return Err(CliError::invalid("this command reads the files of a node on this machine").hint(
-            "elsewhere, NOMAD_ADDR is https:// and the `jobs.listen` of a node, and `revoada token create` makes a NOMAD_TOKEN",
+            "elsewhere, NOMAD_ADDR is https:// and the `jobs.listen` of a node, and `revoada token create` creates a \
+             NOMAD_TOKEN",
         ));
     }
     let machine = context.machine()?;
@@ -164,7 +165,7 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
     };
     context.out.value(&environment, || environment.exports())?;
     if environment.nomad_token.is_none() {
-        note("this machine has no token for NOMAD_TOKEN; `revoada token create` makes one");
+        note("this machine has no token for NOMAD_TOKEN; `revoada token create` creates one");
     } else {
         warn_of_refused_token(context).await;
     }

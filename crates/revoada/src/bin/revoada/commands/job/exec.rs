@@ -51,7 +51,7 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
         }
         Err(CliError::new(
             ErrorKind::OutcomeUnknown,
-            "the connection ended before the command did",
+            "the connection closed before the command exited",
         ))
     };
     tokio::select! {
@@ -101,7 +101,7 @@ fn running_task<'v>(chosen: &ChosenTasks<'_>, all: &'v Value) -> Result<(&'v Val
         [one] => Ok(one),
         [] => Err(CliError::new(
             ErrorKind::NotFound,
-            format!("no such task of the job {:?} runs", chosen.named.name),
+            format!("no such task of the job {:?} is running", chosen.named.name),
         )
         .hint(format!(
             "`revoada job status {}` shows why",

@@ -51,7 +51,7 @@ struct LogSession<'a> {
 pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: &LogsArguments) -> CommandOutcome {
     if arguments.timestamps {
         return Err(CliError::invalid(
-            "the logs of jobs have no times, so --timestamps does not work",
+            "job logs have no timestamps, so --timestamps does not work",
         ));
     }
     let request = chosen
@@ -129,7 +129,7 @@ impl LogSession<'_> {
             }
             if readers.len() > STREAMS_MAX {
                 let message = format!("this would follow more than {STREAMS_MAX} streams");
-                return Err(CliError::invalid(message).hint("choose some by --group, -c or --alloc"));
+                return Err(CliError::invalid(message).hint("select some with --group, -c or --alloc"));
             }
             tail = None;
             let mut change = Box::pin(self.next_change(request, answer.index));
@@ -233,7 +233,7 @@ impl<'a> LogReader<'a> {
 
     async fn next(frames: &mut NomadFrames) -> Result<Option<Value>, CliError> {
         let frame = tokio::time::timeout(SILENCE_LIMIT, frames.next()).await;
-        Ok(frame.map_err(|_| CliError::new(ErrorKind::Unavailable, "the node with the log does not answer"))??)
+        Ok(frame.map_err(|_| CliError::new(ErrorKind::Unavailable, "the node with the log is not responding"))??)
     }
 
     fn write(&self, lines: &[Vec<u8>]) -> Result<(), CliError> {

@@ -285,7 +285,7 @@ async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, 
     if running.is_empty() {
         return Err(CliError::new(
             ErrorKind::NotFound,
-            format!("no such allocation of {:?} runs", job.name),
+            format!("no such allocation of {:?} is running", job.name),
         )
         .hint(format!("`revoada job status {}` shows why", job.as_arguments())));
     }
@@ -332,7 +332,7 @@ async fn node_id(context: &CommandContext, node: &str) -> Result<String, CliErro
                 .hint("without --node, the command gives up the data on all nodes"),
         ),
         _ => {
-            let mut error = CliError::invalid(format!("several nodes were called {node:?}: pass the id of one"));
+            let mut error = CliError::invalid(format!("several nodes were named {node:?}: pass the id of one"));
             let described = |one: &&Value| format!("{} is {}", text(&one["ID"]), text(&one["Status"]));
             error.failure.causes = found.iter().map(described).collect();
             Err(error)

@@ -184,9 +184,9 @@ async fn register(
             unused.retain(|path| !prepared.secrets.contains_key(path));
             delete_variables(context, named, &unused).await?;
         }
-        None => write_secrets(context, prepared, &changed)
-            .await
-            .map_err(|error| error.hint("the job is stored, and waits for its secrets: run the same command again"))?,
+        None => write_secrets(context, prepared, &changed).await.map_err(|error| {
+            error.hint("the job is stored, and is waiting for its secrets: run the same command again")
+        })?,
     }
     if former.is_some() && answer["Changed"] == "unchanged" {
         start_failed_services(context, named).await?;

@@ -103,7 +103,7 @@ fn refuse_shared_projects(compose: &[(usize, ComposeDocument)], arguments: &Appl
         let name = document.named(&arguments.compose, None)?.name;
         if !names.insert(name.clone()) {
             let message = format!("several Compose files have the project name {name}, and they are not merged");
-            return Err(CliError::invalid(message).hint(format!("{MERGE}; or give each a `name:` of its own")));
+            return Err(CliError::invalid(message).hint(format!("{MERGE}; or give each its own `name:`")));
         }
     }
     Ok(())

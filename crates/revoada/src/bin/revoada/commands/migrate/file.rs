@@ -119,7 +119,7 @@ fn plan(arguments: &MigrateArguments, summary: &EtcdSnapshotSummary) -> KeyMigra
 }
 
 fn unusable(path: &Path, error: &FileError) -> CliError {
-    let message = format!("{} is not a usable snapshot of etcd", path.display());
+    let message = format!("{} is not a usable etcd snapshot", path.display());
     CliError::because(error.kind(), message, error)
 }
 

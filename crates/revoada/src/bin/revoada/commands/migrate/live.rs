@@ -34,7 +34,7 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, endpoin
         rules: TlsRules::default(),
     });
     let addresses = EtcdAddress::several(endpoints, tls.as_ref())
-        .map_err(|error| CliError::because(ErrorKind::Invalid, "the address of the etcd is invalid", &error))?;
+        .map_err(|error| CliError::because(ErrorKind::Invalid, "the etcd address is invalid", &error))?;
     migrate(context, arguments, &addresses).await
 }
 
@@ -59,9 +59,12 @@ async fn migrate(context: &CommandContext, arguments: &MigrateArguments, address
     must_know(arguments, &plan.left_behind)?;
     note(plan.text().trim_end());
     if conflicts {
-        let message = format!("this cluster already has {} keys with another value", plan.conflicts);
+        let message = format!(
+            "this cluster already has {} keys with a different value",
+            plan.conflicts
+        );
         let mut error = CliError::new(ErrorKind::Conflict, message)
-            .hint("nothing was changed; --overwrite replaces them by etcd's values");
+            .hint("nothing was changed; --overwrite replaces them with etcd's values");
         error.failure.causes = plan.conflicting;
         return Err(error);
     }
@@ -290,7 +293,7 @@ async fn done(
 fn attempt() -> Result<u64, CliError> {
     let mut bytes = [0; 8];
     system::entropy(&mut bytes)
-        .map_err(|error| CliError::because(ErrorKind::Unavailable, "the system provides no random bytes", &error))?;
+        .map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot generate random bytes", &error))?;
     Ok(u64::from_le_bytes(bytes))
 }
 

@@ -210,7 +210,10 @@ impl KeyMigrationPlan {
         }
         if self.conflicts > 0 {
             let some = self.conflicting.join(", ");
-            text.push_str(&format!("  {} exist here with another value: {some}\n", self.conflicts));
+            text.push_str(&format!(
+                "  {} exist here with a different value: {some}\n",
+                self.conflicts
+            ));
         }
         for left in &self.left_behind {
             text.push_str(&format!("  not copied: {left}\n"));

@@ -86,7 +86,7 @@ impl MigrationPlace {
                 };
                 if members.contains('@') {
                     // It is not repeated: a password may be in it.
-                    return Err(CliError::invalid("the address of an etcd must not contain a login")
+                    return Err(CliError::invalid("an etcd address must not contain credentials")
                         .hint("pass --user NAME, with the password in ETCDCTL_PASSWORD"));
                 }
                 let members = members.to_owned();
@@ -206,7 +206,7 @@ impl<'a> MigrationSide<'a> {
                             "the path {path} in {} is relative to the folder of each node",
                             file.display()
                         );
-                        return Err(CliError::invalid(message).hint("name one of these folders by folder:PATH"));
+                        return Err(CliError::invalid(message).hint("name one of these folders with folder:PATH"));
                     }
                     must_be_there(Path::new(path), written)?;
                 }
@@ -472,7 +472,7 @@ async fn snapshot(path: &Path, written: bool) -> Result<MemoryBackend, CliError>
         let message = format!("{} is not a usable snapshot", path.display());
         // Whatever is wrong with it, the argument is not valid.
         let error = CliError::because(error.kind(), message, &error).exit(2);
-        error.hint("a snapshot of etcd can be copied into a cluster, without --to")
+        error.hint("an etcd snapshot can be copied into a cluster, without --to")
     })?;
     Ok(memory)
 }

@@ -43,7 +43,7 @@ pub async fn run(launcher: &NodeLauncher) -> CommandOutcome {
         if choice.stage == ChoiceStage::Due {
             choice.stage = ChoiceStage::Trying;
             if !store(programs, &choice) {
-                choice.fail("cannot write into the node's folder".to_owned());
+                choice.fail("cannot write to the node's folder".to_owned());
             }
         }
         let step = LaunchStep::Enter {
@@ -92,7 +92,10 @@ fn lock(programs: &ProgramFolder) -> io::Result<Option<LockedFile>> {
 fn describe(status: WaitStatus) -> String {
     match (status.exit_status(), status.terminating_signal()) {
         (Some(code), _) => format!("the new program exited with code {code} during its trial"),
-        (_, signal) => format!("signal {} ended the new program during its trial", signal.unwrap_or(0)),
+        (_, signal) => format!(
+            "signal {} terminated the new program during its trial",
+            signal.unwrap_or(0)
+        ),
     }
 }
 

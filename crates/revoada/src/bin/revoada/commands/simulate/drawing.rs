@@ -35,7 +35,7 @@ impl DrawingFile {
     /// folder takes no file.
     pub fn at(named: &Path, inputs: &[&Path]) -> Result<Self, CliError> {
         if named == Path::new("-") || named.is_dir() {
-            return Err(CliError::invalid("--svg needs the name of a file"));
+            return Err(CliError::invalid("--svg needs a file name"));
         }
         let (path, permissions) = match named.canonicalize() {
             Ok(path) => {
@@ -76,7 +76,7 @@ fn replaceable(named: &Path, there: &Metadata, inputs: &[&Path]) -> Result<(), C
     let shown = named.display();
     if !there.is_file() {
         let message = format!("cannot write {shown}: it is not a regular file, and would be replaced by one");
-        return Err(CliError::invalid(message).hint("--svg needs the name of a file"));
+        return Err(CliError::invalid(message).hint("--svg needs a file name"));
     }
     let is_there = |input: &Metadata| (input.dev(), input.ino()) == (there.dev(), there.ino());
     if let Some(input) = inputs.iter().find(|input| metadata(input).as_ref().is_ok_and(is_there)) {
@@ -84,7 +84,7 @@ fn replaceable(named: &Path, there: &Metadata, inputs: &[&Path]) -> Result<(), C
             "--svg {shown} would replace {}, which is an input",
             super::files::name(input)
         );
-        return Err(CliError::invalid(message).hint("--svg needs the name of another file"));
+        return Err(CliError::invalid(message).hint("--svg needs a different file name"));
     }
     Ok(())
 }

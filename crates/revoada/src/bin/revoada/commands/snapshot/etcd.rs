@@ -23,7 +23,7 @@ pub async fn export(context: &CommandContext, path: &Path) -> CommandOutcome {
     let download = etcd_of(context).await?.snapshot().await;
     let mut download = download.map_err(|error| match error.kind() {
         ErrorKind::Unsupported => no_etcd_api(),
-        kind => CliError::because(kind, "the node sends no snapshot", &error),
+        kind => CliError::because(kind, "the node did not send a snapshot", &error),
     })?;
     loop {
         match download.chunk().await {
@@ -36,7 +36,7 @@ pub async fn export(context: &CommandContext, path: &Path) -> CommandOutcome {
     }
     let written = File::open(file.temporary_path()).map_err(|error| unwritten(&error))?;
     let checked = SnapshotFile::open(written, true, &mut |_, _| {}).map_err(|error| match error {
-        FileError::Bolt(_) => CliError::because(ErrorKind::Unsupported, "the node sent no snapshot of etcd", &error)
+        FileError::Bolt(_) => CliError::because(ErrorKind::Unsupported, "the node sent no etcd snapshot", &error)
             .hint("upgrade the node first"),
         error => CliError::because(ErrorKind::Unavailable, "the node sent an incomplete snapshot", &error),
     })?;

@@ -88,7 +88,7 @@ impl UpgradeReadiness {
             (.., true) => {
                 format!("the cluster can be upgraded to {VERSION}: `revoada upgrade status` shows the first node\n")
             }
-            (.., false) => format!("solve this before you upgrade to {VERSION}\n"),
+            (.., false) => format!("fix this before you upgrade to {VERSION}\n"),
         };
         Self {
             version: VERSION,
@@ -143,7 +143,7 @@ fn check(name: &str, problem: Option<String>, good: impl Into<String>) -> Health
 fn feature_level(status: &ClusterStatus) -> HealthCheck {
     let (level, newest) = (status.cluster.feature_level.unwrap_or(0), FeatureLevel::NEWEST.number());
     let problem = (level > newest).then(|| {
-        format!("the cluster has feature level {level}, and {VERSION} supports up to {newest}: take a newer version")
+        format!("the cluster has feature level {level}, and {VERSION} supports up to {newest}: use a newer version")
     });
     check("feature-level", problem, format!("{level} of {newest}"))
 }
@@ -156,7 +156,7 @@ fn former_upgrade(status: &ClusterStatus) -> HealthCheck {
         .upgrade
         .as_ref()
         .filter(|_| !is_mixed)
-        .map(|_| "the upgrade before this one is not finished: run `revoada upgrade finish` first".to_owned());
+        .map(|_| "the previous upgrade is not finished: run `revoada upgrade finish` first".to_owned());
     check("former-upgrade", problem, "finished")
 }
 

@@ -48,12 +48,12 @@ fn headline(status: &RolloutStatus) -> String {
             let all = counted(status.nodes.len() as u64, "node", "nodes");
             format!("{program} runs on {upgraded} of {all}")
         }
-        RolloutPhase::Reverting => "the nodes go back to their former program".to_owned(),
+        RolloutPhase::Reverting => "the nodes roll back to their previous program".to_owned(),
         // The version is set when the first node gets its turn.
         RolloutPhase::Reverted if status.version.is_empty() => {
             "the rollout was stopped before any node restarted".to_owned()
         }
-        RolloutPhase::Reverted => "the rollout was undone, and the nodes run their former program".to_owned(),
+        RolloutPhase::Reverted => "the rollout was undone, and the nodes run their previous program".to_owned(),
     }
 }
 

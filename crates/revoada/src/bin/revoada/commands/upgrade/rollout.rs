@@ -132,7 +132,7 @@ fn has_rollouts(status: &ClusterStatus) -> bool {
 
 fn parse(status: Value) -> Result<Option<RolloutStatus>, CliError> {
     serde_json::from_value(status)
-        .map_err(|error| CliError::because(ErrorKind::Unsupported, "cannot read the status of the rollout", &error))
+        .map_err(|error| CliError::because(ErrorKind::Unsupported, "cannot read the rollout status", &error))
 }
 
 fn sign_hint(program: &Path) -> String {
@@ -163,7 +163,7 @@ async fn verify(client: &Client, program: &Path, signature: &str) -> Result<(), 
     let keys = client.declaration().await?["strategy"]["content"]["releaseKeys"].clone();
     let keys: Vec<String> = serde_json::from_value(keys).unwrap_or_default();
     if keys.is_empty() {
-        let message = "this cluster trusts no key to sign its programs";
+        let message = "this cluster has no trusted release keys";
         return Err(CliError::new(ErrorKind::Denied, message).hint(DECLARE_KEY));
     }
     let refused = |kind, error: &ReleaseSignatureError| {
@@ -229,7 +229,7 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
         print_line(format!(
             "the installed command stays at {VERSION}: only the nodes run the new program"
         ));
-        print_line("`revoada upgrade rollback` undoes this, until the feature level rises".to_owned());
+        print_line("`revoada upgrade rollback` undoes this, until the feature level is raised".to_owned());
     }
     let mut trusted = status.nodes.iter().filter(|node| !node.untrusted);
     let has_failure = trusted.any(|node| matches!(node.state, RolloutNodeState::Failed { .. }));

@@ -175,7 +175,7 @@ pub const FLAGS: &[EtcdFlag] = &[
     switch(
         "experimental-peer-skip-client-san-verification",
         "false",
-        Ignored("names in clients' certificates are not verified"),
+        Ignored("names in client certificates are not verified"),
     ),
     text("experimental-snapshot-catchup-entries", "5000", NO_FILES),
     switch(
@@ -251,7 +251,7 @@ pub const FLAGS: &[EtcdFlag] = &[
     switch(
         "peer-skip-client-san-verification",
         "false",
-        Ignored("names in clients' certificates are not verified"),
+        Ignored("names in client certificates are not verified"),
     ),
     text("peer-trusted-ca-file", "", Honoured),
     switch("pre-vote", "true", Ignored("pre-vote is always enabled")),

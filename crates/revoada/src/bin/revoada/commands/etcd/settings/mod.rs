@@ -191,7 +191,7 @@ impl EtcdServerSettings {
         }
         if self.peer_tls.is_made() && self.listen_peers.iter().any(|url| url.secure) {
             self.warnings.push(
-                "the certificates of peers are self-signed: members cannot verify each other when they exchange their \
+                "the peer certificates are self-signed: members cannot verify each other when they exchange their \
                  keys"
                     .to_owned(),
             );
