@@ -128,7 +128,7 @@ impl KubernetesBinaries {
         let reached = self.reached();
         self.find_if(name, |version| match KubernetesMinorVersion::of(version) {
             Some(found) => version_skew(name, found, reached),
-            None => Some("that is not a version of Kubernetes 1".to_owned()),
+            None => Some("that is not a Kubernetes 1.x version".to_owned()),
         })
     }
 
@@ -261,7 +261,7 @@ fn version_skew(name: &str, found: KubernetesMinorVersion, reached: KubernetesMi
 }
 
 /// Stands for the output of a binary that does not answer.
-const SILENT: &str = "nothing within 5 s";
+const SILENT: &str = "no output within 5 s";
 const SILENT_AFTER: Duration = Duration::from_secs(5);
 /// Time after which such a binary is asked again: a busy machine or a cold disk can have delayed it.
 const SILENT_FOR: Duration = Duration::from_secs(30);

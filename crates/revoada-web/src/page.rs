@@ -213,7 +213,7 @@ async fn route(page: Arc<WebPageState>, api: Router, request: Request) -> Respon
 async fn read_form(headers: &HeaderMap, body: Body) -> Result<PageQuery, (StatusCode, &'static str)> {
     // Another port of this host is the same site, and gets the cookie sent.
     if headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin") {
-        return Err((StatusCode::FORBIDDEN, "forms from other sites are refused"));
+        return Err((StatusCode::FORBIDDEN, "forms from other origins are refused"));
     }
     match tokio::time::timeout(FORM_WITHIN, to_bytes(body, FORM_BYTES_MAX)).await {
         Ok(Ok(bytes)) => Ok(PageQuery::parse(&String::from_utf8_lossy(&bytes))),

@@ -121,7 +121,7 @@ impl EngineClient {
             };
             match engine.ask(&["info", "--format={{json .}}"]).await {
                 Ok(info) if engine.read_info(&info) => return Ok(Some(engine)),
-                Ok(_) => reasons.push(format!("{} reaches no engine", engine.program.display())),
+                Ok(_) => reasons.push(format!("{} cannot connect to an engine", engine.program.display())),
                 Err(error) => reasons.push(error.message),
             }
         }

@@ -472,7 +472,7 @@ fn pull_failure(source: &ImageSource, error: &EngineCallError) -> TaskSetupError
         PullRefusal::Missing => "the image does not exist; check its name and tag".to_owned(),
         PullRefusal::DiskFull => "the node's disk is full; free some space, for example by pruning images".to_owned(),
         PullRefusal::Denied | PullRefusal::Other if source.is_own() => {
-            "the cluster's registry denies this node access to it; see `revoada status`".to_owned()
+            "the cluster's registry did not serve it to this node; see `revoada status`".to_owned()
         }
         PullRefusal::Denied => format!(
             "the image does not exist or is private; check its name, and add an auth block or log in to {registry} on the node"

@@ -160,7 +160,7 @@ pub struct BindingSpec {
 }
 
 impl BindingSpec {
-    /// Returns the ready-made role that it names, if it names one.
+    /// Returns the built-in role that it names, if it names one.
     pub fn ready_role(&self) -> Option<ReadyRole> {
         self.role
             .namespace

@@ -66,7 +66,7 @@ pub mod cluster_resource {
 }
 
 /// The resource of the group `revoada.dev` for work that reaches the machine that runs it, such as a privileged container.
-/// `create` in a namespace allows such work there. Of the ready-made roles only `admin` has it.
+/// `create` in a namespace allows such work there. Of the built-in roles only `admin` has it.
 pub const HOST_ACCESS: &str = "hostaccess";
 
 /// The resource of the group `revoada.dev` for the repositories of the registry. `create` pushes, and `delete` deletes. The

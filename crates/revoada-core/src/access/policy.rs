@@ -25,7 +25,7 @@ pub struct RoleGrant {
 pub enum AccessGrant<'a> {
     /// Root and `operator` may do everything.
     Administrator,
-    /// A ready-made role allows it.
+    /// A built-in role allows it.
     Ready(&'a RoleGrant, ReadyRole),
     /// The rule at this position of the role allows it, from 0.
     Rule(&'a RoleGrant, usize),
@@ -69,7 +69,7 @@ impl AccessDecision<'_> {
 struct UserScope {
     user: String,
     namespace: String,
-    /// The widest ready-made role.
+    /// The widest built-in role.
     ready: Option<(ReadyRole, RoleGrant)>,
     /// The other roles, in the order of `rules`.
     grants: Vec<RoleGrant>,

@@ -1,4 +1,4 @@
-//! The ready-made roles.
+//! The built-in roles.
 //!
 //! They are code, not documents: the native API stores any kind, so `edit` has to mean "everything but …", which rules that
 //! only add cannot say.

@@ -101,7 +101,7 @@ impl<'a> ComposeField<'a> {
     /// Reads a scalar.
     pub fn text(&self) -> Option<&'a str> {
         if self.is_set() && !self.value.is_string() {
-            self.refuse("has to be a string");
+            self.refuse("must be a string");
         }
         self.value.as_str()
     }
@@ -159,7 +159,7 @@ impl<'a> ComposeField<'a> {
             Value::Null => Vec::new(),
             Value::Array(items) => items.iter().enumerate().map(item).collect(),
             Value::Object(_) => {
-                self.refuse("has to be a list");
+                self.refuse("must be a list");
                 Vec::new()
             }
             _ => vec![self.clone()],
@@ -174,7 +174,7 @@ impl<'a> ComposeField<'a> {
     /// Reads a mapping whose keys are the user's names.
     pub fn entries(&self) -> Vec<(&'a str, Self)> {
         if self.is_set() && !self.value.is_object() {
-            self.refuse("has to be a mapping");
+            self.refuse("must be a mapping");
         }
         let keys = self.value.as_object().into_iter().flat_map(|fields| fields.keys());
         keys.map(|key| (key.as_str(), self.child(key))).collect()

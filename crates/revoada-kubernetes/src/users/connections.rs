@@ -115,7 +115,7 @@ fn keeps_all(user: &str, former: &AccessPolicy, now: &AccessPolicy) -> bool {
             (Some(AccessObject::Role(before)), Some(AccessObject::Role(after))) => {
                 before == after || before.iter().all(|rule| after.contains(rule))
             }
-            // A ready-made role has no document.
+            // A built-in role has no document.
             (before, _) => before.is_none(),
         };
         keeps_rules && grants.iter().any(is_same)

@@ -334,7 +334,7 @@ impl Faults {
             field: "downtime",
             given: format!("{} s", downtime.as_secs_f64()),
             wanted: format!(
-                "it has to be less than {share} s, since {nodes} nodes are rebooted one after the other in `every`"
+                "it must be less than {share} s, since {nodes} nodes are rebooted one after the other in `every`"
             ),
         })
     }
@@ -356,11 +356,11 @@ impl Faults {
         let long = |duration: Duration| format!("{} s", duration.as_secs_f64());
         let between = |kind, field, given: Duration| {
             let fine = (BETWEEN_MIN..=DURATION_MAX).contains(&given);
-            is(kind, field, fine, long(given), "it has to be from 1m to 100y")
+            is(kind, field, fine, long(given), "it must be from 1m to 100y")
         };
         let away = |kind, field, given: Duration| {
             let fine = (Duration::from_millis(1)..=DURATION_MAX).contains(&given);
-            is(kind, field, fine, long(given), "it has to be from 1ms to 100y")
+            is(kind, field, fine, long(given), "it must be from 1ms to 100y")
         };
         let rate = |kind, field, given: f64| {
             let fine = given > 0.0 && given <= PER_YEAR_MAX;
@@ -369,7 +369,7 @@ impl Faults {
                 field,
                 fine,
                 given.to_string(),
-                "it has to be above 0, and at most 100000; write `null` for a kind that does not happen",
+                "it must be above 0, and at most 100000; write `null` for a kind that does not happen",
             )
         };
         for (kind, failing) in [("crashes", self.crashes), ("machines", self.machines)] {
@@ -385,7 +385,7 @@ impl Faults {
         if let Some(Rolling { every, downtime }) = self.reboots {
             between("reboots", "every", every)?;
             away("reboots", "downtime", downtime)?;
-            let wanted = "it has to be at most half of `every`";
+            let wanted = "it must be at most half of `every`";
             is("reboots", "downtime", downtime * 2 <= every, long(downtime), wanted)?;
         }
         let passing = [

@@ -120,7 +120,7 @@ fn facts(job: &Value, summary: &Value, deployment: &Value) -> Vec<(String, Strin
 /// Returns the reasons why groups wait, or have no node.
 fn problems(summary: &Value, evaluations: &Value) -> Vec<PageProblem> {
     let waiting = fields(&summary["Waiting"]);
-    let waiting = waiting.map(|(group, why)| PageProblem::new(&format!("The group {group} waits"), text(why)));
+    let waiting = waiting.map(|(group, why)| PageProblem::new(&format!("The group {group} is waiting"), text(why)));
     let failed = items(evaluations)
         .iter()
         .filter(|one| fields(&one["FailedTGAllocs"]).next().is_some());
@@ -131,7 +131,7 @@ fn problems(summary: &Value, evaluations: &Value) -> Vec<PageProblem> {
         fields(&newest["FailedTGAllocs"]).filter(|(group, _)| number(&summary["Summary"][group]["Queued"]) > 0);
     let unplaced = queued.map(|(group, metrics)| {
         let reasons = placement_failures(metrics);
-        PageProblem::new(&format!("The group {group} has no node"), &reasons.join("; "))
+        PageProblem::new(&format!("The group {group} cannot be placed"), &reasons.join("; "))
     });
     waiting.chain(unplaced).collect()
 }

@@ -223,7 +223,7 @@ pub struct PermissionAnswer {
     pub reason: String,
     /// The role and the binding that allow it; none for root and `operator`.
     pub role: Option<BoundRole>,
-    /// The position of the deciding rule in that role, from 0; none for a ready-made role.
+    /// The position of the deciding rule in that role, from 0; none for a built-in role.
     pub rule_index: Option<usize>,
     /// The deciding rule.
     pub rule: Option<PolicyRule>,

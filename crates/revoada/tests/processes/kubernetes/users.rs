@@ -22,7 +22,7 @@ use crate::support::{NodeProcess, not_run, patient, peer, program, until};
 const REVOKED: Duration = Duration::from_secs(10);
 const VERBS: [&str; 5] = ["get", "list", "create", "update", "delete"];
 
-/// A ready-made role or `GROUP/RESOURCE/VERBS/NAMES`, the namespace of its binding, and the initials of the [`VERBS`] that it
+/// A built-in role or `GROUP/RESOURCE/VERBS/NAMES`, the namespace of its binding, and the initials of the [`VERBS`] that it
 /// allows on the ConfigMaps of `load`. `get` and `update` are about the name `held`, `delete` is about `absent`.
 const ROLES: [(&str, &str, &str); 20] = [
     ("view", "", "gl---"),
