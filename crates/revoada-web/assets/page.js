@@ -283,7 +283,7 @@ class Reader {
   }
 
   take(count) {
-    if (this.at + count > this.bytes.length) throw new Error('it is cut short');
+    if (this.at + count > this.bytes.length) throw new Error('it is truncated');
     return this.bytes.subarray(this.at, (this.at += count));
   }
 
@@ -358,9 +358,9 @@ async function problemOf(block, position, before, { keys, evicted, cluster }) {
   if (!block.isIntact) return 'its bytes were changed';
   if (!keys.has(block.proposer) || evicted.has(block.proposer)) return 'its signer is not trusted';
   if (!(await isSigned(block.proposer, 'block', block.digest, block.signature))) return 'its signature is wrong';
-  if (block.cluster !== cluster) return 'it is of another cluster';
+  if (block.cluster !== cluster) return 'it belongs to another cluster';
   const follows = before.problem || (block.parent === before.digest && block.term >= before.term);
-  if (block.index !== position || !follows) return 'it does not follow the block before';
+  if (block.index !== position || !follows) return 'it does not follow the previous block';
   for (const [at, { key, signature }] of block.witnesses.entries()) {
     if (at && block.witnesses[at - 1].key >= key) return 'a witness is listed twice or out of order';
     if (!keys.has(key) || key === block.proposer) return 'a witness is not trusted';
@@ -388,7 +388,7 @@ function checkTrailer(file, head) {
   file.tag('TAIL');
   if (hex(file.take(32)) !== head) throw new Error('its last blocks are missing');
   if (deriveKey(FILE_CONTEXT, file.bytes.subarray(0, file.at)) !== hex(file.take(32))) throw new Error('its end was changed');
-  if (file.at !== file.bytes.length) throw new Error('bytes follow its end');
+  if (file.at !== file.bytes.length) throw new Error('it has trailing bytes');
 }
 
 /** Verifies an export against trusted keys. Each block that fails gets a `problem`; other damage throws. */
@@ -426,7 +426,7 @@ const chain = { version: null, trust: null, bytes: null, verified: null, supplie
 
 async function download(path) {
   const response = await fetch(path, { signal: AbortSignal.timeout(2 * SILENCE_MS) });
-  if (!response.ok) throw new Error(`the node answers with status ${response.status}`);
+  if (!response.ok) throw new Error(`the node returned status ${response.status}`);
   return response;
 }
 
@@ -495,9 +495,10 @@ async function markBlocks(view) {
     if (!blocks.length) throw new Error('it has no blocks');
     const head = blocks.at(-1).digest;
     const young = awaiting ? ` No witness has signed the newest ${awaiting} yet.` : '';
-    tell('good', 'Verified by this browser', `Signatures, digests and parents of all ${blocks.length} blocks hold.${young} The head is ${head}.`);
+    tell('good', 'Verified by this browser',
+      `Signatures, digests and parents of all ${blocks.length} blocks are valid.${young} The head is ${head}.`);
   } catch (error) {
-    const why = error.name === 'NotSupportedError' ? 'this browser has no Ed25519' : error.message;
+    const why = error.name === 'NotSupportedError' ? 'this browser does not support Ed25519' : error.message;
     tell('warn', 'Not verified', `The chain cannot be verified: ${why}. Use revoada chain export, and revoada chain verify.`);
     for (const row of rows) setBadge(row, 'plain', 'not verified');
   }

@@ -86,7 +86,7 @@ fn prepare<R: Runtime>(
     if next.face().kind() == FaceKind::Nomad
         && driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::JOBS
     {
-        let why = "the API nomad needs a cluster whose upgrade is finished: run `revoada upgrade finish`";
+        let why = "the Nomad API needs a cluster whose upgrade is finished: run `revoada upgrade finish`";
         return Err(LeaderRefusal::new(ErrorKind::Conflict, why));
     }
     if next.strategy().content != in_force.strategy().content

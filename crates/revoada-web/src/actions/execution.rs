@@ -65,7 +65,7 @@ async fn execute(calls: &PageCalls, action: &PageAction) -> Result<String, Failu
             let path = undo_path(resource, revision).build();
             let undone: UndoneChange = parse(calls.change(Method::POST, &path).await?).await?;
             Ok(format!(
-                "{resource} is as it was at revision {}.",
+                "{resource} was reverted to revision {}.",
                 undone.restored_revision
             ))
         }

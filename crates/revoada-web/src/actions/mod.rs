@@ -106,11 +106,12 @@ impl PageAction {
         match self {
             Self::Node(RoleRequest::Promote, _) => ("Promote", "Makes it a voter; another voter steps down for it."),
             Self::Node(RoleRequest::Demote, _) => ("Demote", "Makes it a worker; another node replaces it as a voter."),
-            Self::Node(RoleRequest::Drain | RoleRequest::MayDrain, _) => {
-                ("Drain", "Moves its work to other nodes and keeps it out of the voters.")
-            }
+            Self::Node(RoleRequest::Drain | RoleRequest::MayDrain, _) => (
+                "Drain",
+                "Moves its workloads to other nodes and keeps it from being a voter.",
+            ),
             Self::Node(RoleRequest::Quarantine, _) => {
-                ("Quarantine", "Keeps it out of the voters until it is restored.")
+                ("Quarantine", "Keeps it from being a voter until it is restored.")
             }
             Self::Node(RoleRequest::Restore, _) => ("Restore", "Ends its drain or its quarantine."),
             Self::Node(RoleRequest::Remove, _) => {

@@ -133,7 +133,7 @@ fn of_check(visit: &PageVisit, check: &HealthCheck) -> Option<PageProblem> {
             let remedy = format!("{detail}. Check their machines and the network.");
             PageProblem::new("Nodes are not responding", &remedy)
         }),
-        "shape" => Some(PageProblem::new("The cluster lacks its declared topology", detail)),
+        "shape" => Some(PageProblem::new("The desired topology is not met", detail)),
         name if detail.starts_with("since ") && nodes.iter().any(|node| node.name == name) => None,
         name => Some(PageProblem::new(&format!("The check “{name}” is failing"), detail)),
     }

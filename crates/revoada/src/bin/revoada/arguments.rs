@@ -24,14 +24,15 @@ Examples:
   revoada get ConfigMap hello -o json
   revoada kill node-1                 kills a node: a worker takes over
 
-`revoada COMMAND --help` has the options of a command, and more examples.
+`revoada COMMAND --help` shows the options of a command, and more examples.
 
-The first of these chooses the cluster: --endpoint, --context, --dir, a cluster
-in ./.revoada, REVOADA_ENDPOINT, REVOADA_CONTEXT, the current context, the node
-of this machine. REVOADA_TOKEN_FILE and REVOADA_CA_FILE replace their options.
+The first of these that is present selects the cluster: --endpoint, --context,
+--dir, a cluster in ./.revoada, REVOADA_ENDPOINT, REVOADA_CONTEXT, the current
+context, the node of this machine. REVOADA_TOKEN_FILE and REVOADA_CA_FILE are
+the defaults of --token and --ca.
 
 Exit codes:
-  0 done, or the answer is yes    1 the answer is no    2 wrong usage or input
+  0 done, or the answer is yes    1 the answer is no    2 invalid usage or input
   3 unavailable    4 outcome unknown    5 denied    6 conflict"
 )]
 pub struct Arguments {
@@ -82,11 +83,11 @@ pub enum CliCommand {
     Up(commands::up::UpArguments),
     /// Stops all nodes of the cluster in DIR
     Down(commands::down::DownArguments),
-    /// Makes this machine a cluster of one that others can join
+    /// Creates a single-node cluster that other machines can join
     Init(commands::init::InitArguments),
     /// Adds this machine to a running cluster
     Join(commands::join::JoinArguments),
-    /// Creates, lists and revokes tokens with which machines join
+    /// Creates, lists and revokes join tokens
     JoinToken(commands::join_token::JoinTokenArguments),
     /// Lets the machine with this key join
     Admit(commands::join_token::AdmitArguments),
@@ -97,7 +98,7 @@ pub enum CliCommand {
     ApiToken(commands::api_token::ApiTokenArguments),
     /// Removes this machine from its cluster, and deletes its node
     Leave(commands::leave::LeaveArguments),
-    /// Removes a node from the cluster for good, dead or alive
+    /// Permanently removes a node, whether it is up or down
     Remove(commands::role_request::RemovedNode),
     /// Runs one node in the foreground
     Node(commands::node::NodeArguments),
@@ -118,7 +119,7 @@ Example:
     /// Resumes a paused node (SIGCONT)
     #[command(after_help = commands::process::help("revoada resume node-1"))]
     Resume(commands::process::LocalNodeArguments),
-    /// Starts a node of `up` that is not running
+    /// Starts a stopped node that `up` created
     #[command(after_help = commands::process::help("revoada start node-1"))]
     Start(commands::process::LocalNodeArguments),
 
@@ -130,7 +131,7 @@ Example:
     List(commands::list::ListArguments),
     /// Deletes resources
     Delete(commands::delete::DeleteArguments),
-    /// Prints every change of a kind as it happens
+    /// Prints changes to the resources of a kind as they happen
     Watch(commands::watch::WatchArguments),
     /// Prints the log of a job, Pod, node or Kubernetes component
     Logs(commands::pods::LogsArguments),
@@ -146,7 +147,7 @@ Examples:
   revoada status -o json
   revoada status --endpoint /var/lib/revoada    asks the node with this folder
 
-Any node that runs answers, also without a quorum. `revoada members` shows the
+Any running node responds, even without a quorum. `revoada members` shows the
 addresses, processes and memory of the nodes.")]
     Status,
     /// Checks the cluster; exits with 1 if it is unhealthy
@@ -155,7 +156,7 @@ Examples:
   revoada health
   revoada health -o json        for monitoring")]
     Health,
-    /// Shows the changes of roles, or the last versions of a resource
+    /// Shows role changes, or the recent versions of a resource
     History(commands::history::HistoryArguments),
     /// Shows what happened to the nodes: failures, leaders, full disks
     Events(commands::events::EventsArguments),
@@ -163,7 +164,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   revoada members
-  revoada members -o json       with the whole id of each node")]
+  revoada members -o json       with the full id of each node")]
     Members,
     /// Shows the nodes, their roles and their replication lag
     #[command(after_help = "\
@@ -173,9 +174,9 @@ Examples:
     Roles,
     /// Shows the status, and keeps it up to date
     Top(commands::top::TopArguments),
-    /// Prints a link to the web page, which logs in once
+    /// Prints a one-time login link for the web UI
     Ui(commands::ui::UiArguments),
-    /// Creates a kubeconfig for the Kubernetes of this cluster
+    /// Creates a kubeconfig for this cluster's Kubernetes API
     Kubeconfig(commands::kubeconfig::KubeconfigArguments),
     /// Shows and rotates the CAs of the HTTPS API and of Kubernetes
     Certs(commands::certs::CertsArguments),
@@ -188,7 +189,7 @@ Examples:
     User(commands::user::UserArguments),
     /// Creates, lists and revokes tokens for programs
     Token(commands::token::TokenArguments),
-    /// Tells whether a user may do something, and by which rule
+    /// Checks whether a user may do something, and shows the rule
     Can(commands::can::CanArguments),
     /// Shows who did what, on all nodes
     Audit(commands::audit::AuditArguments),
@@ -201,7 +202,7 @@ Examples:
     /// Makes a voter a worker
     #[command(after_help = commands::role_request::help("revoada demote node-1 --wait"))]
     Demote(commands::role_request::OfNode),
-    /// Moves work off a node, and keeps the node out of the voters
+    /// Moves workloads off a node, and keeps it from being a voter
     #[command(after_help = commands::role_request::drain_help())]
     Drain(commands::role_request::DrainArguments),
     /// Quarantines a node: it gets no new Pods, and does not vote
@@ -221,13 +222,13 @@ Examples:
     Snapshot(commands::snapshot::SnapshotArguments),
     /// Writes verified snapshots to a folder, once or regularly
     Backup(commands::backup::BackupArguments),
-    /// Copies resources between backends, or the keys of an etcd
+    /// Copies resources between backends, or imports keys from etcd
     Migrate(commands::migrate::MigrateArguments),
     /// Shows, exports and verifies the signed history
     Chain(commands::chain::ChainArguments),
     /// Upgrades the nodes to another version
     Upgrade(commands::upgrade::UpgradeArguments),
-    /// Restores a cluster that has lost its quorum for good
+    /// Recovers a cluster that has permanently lost its quorum
     Recover(commands::recover::RecoverArguments),
 
     /// Kills nodes under load, and measures outages and lost writes

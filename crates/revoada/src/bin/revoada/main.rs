@@ -182,7 +182,7 @@ fn refuse(error: &clap::Error) -> ExitCode {
         let mut lines = rendered.lines().map(str::trim).filter(|line| !line.is_empty());
         let message = lines
             .next()
-            .unwrap_or("wrong usage")
+            .unwrap_or("invalid usage")
             .trim_start_matches("error: ")
             .to_owned();
         let mut failure = CliError::invalid(message);

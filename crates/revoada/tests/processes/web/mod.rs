@@ -107,7 +107,7 @@ async fn undoes_a_change_by_keyboard(rig: &WebRig) {
     browser.shows("dialog ins", "hello").await;
     browser.tab_to("dialog .primary").await;
     browser.press(ENTER).await;
-    browser.shows("#result", "is as it was").await;
+    browser.shows("#result", "was reverted to revision").await;
     assert!(rig.run("get ConfigMap web -n shop").contains("hello"));
 
     browser.shows("#document", "greeting: hello").await;
@@ -293,12 +293,12 @@ async fn verifies_the_chain(rig: &WebRig) {
         "its bytes were changed",
         "its signature is wrong",
         "a witness did not sign it",
-        "it does not follow the block before",
+        "it does not follow the previous block",
     ];
     assert_eq!(found["problems"], json!(problems));
     let errors = [
         "its end was changed",
-        "bytes follow its end",
+        "it has trailing bytes",
         "line 1 of the trusted keys is malformed or repeated",
         "line 1 of the trusted keys is not a usable Ed25519 key",
         "line 1 of the trusted keys is not a usable Ed25519 key",

@@ -28,7 +28,7 @@ pub struct ApiTokenArguments {
 /// The subcommands of `api-token`.
 #[derive(Debug, Subcommand)]
 pub enum ApiTokenCommand {
-    /// Replaces the token; the former one is refused at once
+    /// Replaces the token; the old one stops working immediately
     #[command(after_help = "\
 Examples:
   revoada api-token renew
@@ -38,7 +38,7 @@ The command writes the new token into the file of the former one, which only its
 owner can read. Whoever has it may do everything over HTTPS. After the removal
 of a node that may have the token, the cluster refuses it until it is renewed.")]
     Renew {
-        /// Does not ask if the cluster is that of the current context
+        /// Skips the confirmation prompt, which appears when only the current context selects the cluster
         #[arg(long)]
         yes: bool,
     },

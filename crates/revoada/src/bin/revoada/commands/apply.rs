@@ -58,7 +58,7 @@ pub struct ApplyArguments {
     /// File or folder to read, or - for stdin; repeatable
     #[arg(short = 'f', long = "file", value_name = "FILE", required = true)]
     pub files: Vec<PathBuf>,
-    /// Namespace for resources that name none
+    /// Namespace for resources that do not specify one
     #[arg(short = 'n', long, value_name = "NS")]
     pub namespace: Option<String>,
     /// Only if the resource was last changed at this revision; 0: only if it does not exist
@@ -67,7 +67,7 @@ pub struct ApplyArguments {
     /// Shows what would happen, and changes nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Confirms a change of the cluster's declaration
+    /// Confirms a change to the cluster's declaration
     #[arg(long)]
     pub yes: bool,
     #[command(flatten)]

@@ -41,16 +41,16 @@ Examples:
   revoada audit export logs
   revoada audit verify logs
 
-Each node records changes of users and of the cluster, refusals and, once there
-are users, changes of resources. With `audit: true` in the declaration it also
-records reads, and deletes no line.")]
+Each node records changes to users and to the cluster, denied requests and, once
+there are users, changes to resources. With `audit: true` in the declaration it
+also records reads, and never deletes entries.")]
 pub struct AuditArguments {
     #[command(subcommand)]
     pub what: Option<AuditCommand>,
     /// Shows only the requests of this user
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
-    /// Shows only requests since a duration ago, or a UTC time
+    /// Shows only requests newer than this duration, such as 2h, or this UTC time
     #[arg(long, value_name = "WHEN", value_parser = parse_since)]
     pub since: Option<AuditSince>,
     /// Shows only requests about this kind, such as Secret
@@ -83,8 +83,9 @@ Examples:
   revoada audit verify .revoada/nodes/node-1
   revoada audit verify logs/node-1.changes.log --head $(cat kept-head)
 
-Exits with 1 if a line was changed, removed or moved. Only a head that you kept
-shows that somebody cut off the end of a log, or rewrote it from some line on.")]
+Exits with 1 if a line was changed, removed or moved. Detecting that a log was
+truncated, or rewritten from some line onward, requires a head that you saved
+earlier (--head).")]
     Verify {
         /// A log, the folder of an export, or the folder of a node
         #[arg(required = true, value_name = "PATH")]

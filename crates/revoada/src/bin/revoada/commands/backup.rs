@@ -33,10 +33,10 @@ it named CLUSTER-IDENTITY.WRITER.TIME.rREVISION.snap, and older backups
 of the same writer are deleted, so several machines and nodes may share a
 folder. `revoada snapshot restore FILE` restores a backup.
 
-A node makes backups by itself if its configuration says so:
+To have a node take backups itself, add this to its configuration:
   backup: { every: 6h, keep: 20, to: /srv/backups }")]
 pub struct BackupArguments {
-    /// Folder for the backups; created if only its last part is missing
+    /// Folder for the backups; created if its parent folder exists
     #[arg(long, value_name = "DIR")]
     pub to: PathBuf,
     /// Interval between backups, such as 6h or 30min [default: a single backup]

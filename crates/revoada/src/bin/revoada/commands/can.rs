@@ -16,7 +16,7 @@ use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::note;
 use crate::output::printable;
 
-/// Tells whether a user may do something, and by which rule
+/// Checks whether a user may do something, and shows the rule
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -26,10 +26,11 @@ Examples:
   revoada can alice update nodes.revoada.dev      may promote and drain nodes
   revoada can alice '*' '*'                       is an administrator
 
-The exit code is 0 for yes and 1 for no. `apply` needs create or update,
-whichever happens. A user who may write roles, bindings, users or tokens still
-cannot grant more than it has. Everybody may ask about themselves; a question
-about others needs the permission to list bindings.")]
+The exit code is 0 for yes and 1 for no. `apply` needs create for a new
+resource, and update for an existing one. A user who may write roles, bindings,
+users or tokens still cannot grant permissions that they lack. Any user may
+check their own permissions; checking another user requires permission to list
+bindings.")]
 pub struct CanArguments {
     /// Name of the user
     pub user: String,
@@ -40,7 +41,7 @@ pub struct CanArguments {
     pub kind: KindArgument,
     /// Name of the resource [default: all]
     pub name: Option<String>,
-    /// The namespace; without it, resources that name none, or all at once
+    /// Namespace [default: resources without a namespace, or all namespaces at once]
     #[arg(short = 'n', long, value_name = "NS")]
     pub namespace: Option<String>,
     /// Subresource, such as exec or log

@@ -23,11 +23,11 @@ Examples:
   revoada certs status
   revoada certs rotate --https          replaces the CA of the HTTPS API
   revoada certs rotate                  replaces the Kubernetes CAs
-  revoada certs rotate --overlap 1h     if somebody may have their keys
+  revoada certs rotate --overlap 1h     if their keys may be compromised
 
 The certificates of nodes and components are renewed automatically. The CAs are
 rotated automatically before they expire, and when a node that had their keys
-is removed. Each node has the CA of the HTTPS API in its folder, as ca.crt.")]
+is removed. Each node stores the CA of the HTTPS API in its folder, as ca.crt.")]
 pub struct CertsArguments {
     #[command(subcommand)]
     pub what: Option<CertsCommand>,
@@ -43,18 +43,18 @@ pub enum CertsCommand {
 Examples:
   revoada certs rotate --https
   revoada certs rotate
-  revoada certs rotate --overlap 1h     if somebody may have the old keys
+  revoada certs rotate --overlap 1h     if the old keys may be compromised
 
 With --https, all nodes serve certificates of a new CA at once. Saved contexts
 and copies of ca.crt keep working. A node that serves its own http.crt
-stops doing so, and keeps it as http.former.crt: its clients need ca.crt then.
+stops using it, and keeps it as http.former.crt: its clients then need ca.crt.
 
 For Kubernetes, a rotation has two phases, each as long as --overlap. In the
-first one, the new CAs are trusted beside the old ones, which still sign. In the
-second one, the new CAs sign, and the old ones are still trusted. The components
-of Kubernetes are restarted for that, one node at a time.
+first one, the new CAs are trusted alongside the old ones, which still sign. In
+the second one, the new CAs sign, and the old ones are still trusted. This
+restarts the Kubernetes components, one node at a time.
 
-Every user needs a new kubeconfig, created after `revoada certs status` has said
+Every user needs a new kubeconfig, created after `revoada certs status` reports
 that new kubeconfigs outlast the rotation. Programs that read the CA only when
 they start, as some Pods do, have to be restarted.")]
     Rotate {

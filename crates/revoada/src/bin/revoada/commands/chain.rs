@@ -23,9 +23,9 @@ Examples:
   revoada chain heads
   revoada chain verify chain.bin --trust keys
 
-`export` and `trust` write what somebody outside of the cluster needs to verify
-the history, offline. With `--head HEX`, a head that a node reported, `verify`
-also notices if the end of the chain was cut off.")]
+`export` and `trust` write what a third party needs to verify the history,
+offline. With `--head HEX`, a head that a node reported, `verify` also detects a
+truncated chain.")]
 pub struct ChainArguments {
     #[command(subcommand)]
     pub what: ChainCommand,

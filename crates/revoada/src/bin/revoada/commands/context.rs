@@ -17,8 +17,8 @@ Examples:
   revoada context use --none       commands use the node of this machine again
   revoada context delete lab
 
-`revoada login` saves a context in ~/.config/revoada. `revoada --help` has the
-order in which commands choose their cluster.")]
+`revoada login` saves a context in ~/.config/revoada. `revoada --help` explains
+how commands select the cluster.")]
 pub struct ContextArguments {
     #[command(subcommand)]
     pub what: ContextCommand,
@@ -38,7 +38,7 @@ pub enum ContextCommand {
         #[arg(long, conflicts_with = "name")]
         none: bool,
     },
-    /// Deletes a context, and its login of podman and docker; its credential stays valid
+    /// Deletes a context and its podman and docker login; its credential stays valid
     Delete {
         /// Name of the context
         name: String,

@@ -25,10 +25,10 @@ Examples:
   revoada delete ConfigMap hello
   revoada delete ConfigMap hello -n prod --if-revision 42
   revoada delete -f web.yaml
-  revoada delete job web             stops and deletes it; its volumes stay
+  revoada delete job web             stops and deletes it; keeps its volumes
   revoada delete -f compose.yaml")]
 pub struct DeleteArguments {
-    /// Kind of the resource: KIND or KIND.GROUP, also in the spelling of kubectl
+    /// Kind of the resource: KIND or KIND.GROUP, or a kubectl name such as cm or pods
     #[arg(required_unless_present = "files", conflicts_with = "files")]
     pub kind: Option<KindArgument>,
     /// Name of the resource, unless the kind is KIND/NAME
@@ -36,7 +36,7 @@ pub struct DeleteArguments {
     /// Deletes every resource in a file or folder, or in stdin for -; repeatable
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub files: Vec<PathBuf>,
-    /// Namespace; with -f, for resources that name none
+    /// Namespace; with -f, for resources that do not specify one
     #[arg(short = 'n', long, value_name = "NS")]
     pub namespace: Option<String>,
     /// Only if the resource was last changed at this revision; with 0, nothing is deleted
@@ -45,7 +45,7 @@ pub struct DeleteArguments {
     /// Shows what would happen, and changes nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Does not ask if the cluster is that of the current context
+    /// Skips the confirmation prompt, which appears when only the current context selects the cluster
     #[arg(long)]
     pub yes: bool,
     #[command(flatten)]

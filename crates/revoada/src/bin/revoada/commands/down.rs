@@ -24,8 +24,8 @@ Examples:
   revoada down              stops the nodes; `revoada up` resumes the cluster
   revoada down --purge      also deletes the cluster and all of its data
 
-The tasks of jobs are stopped too, and start again with `revoada up`. Where
-another system stores the resources, they stay there, and units and Pods keep
+The tasks of jobs are stopped too, and start again with `revoada up`. If an
+external backend stores the resources, they stay there, and units and Pods keep
 running: delete them first.")]
 pub struct DownArguments {
     /// Deletes the cluster and all of its data

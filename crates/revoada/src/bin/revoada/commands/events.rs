@@ -26,8 +26,8 @@ Examples:
   revoada events -f -o json         one document per line
 
 Events: node-down, node-back, leader-changed, quarantined, restored, low-disk,
-joined, removed, out-of-service, in-service. `revoada history` has the changes
-of roles.")]
+joined, removed, out-of-service, in-service. `revoada history` shows role
+changes.")]
 pub struct EventsArguments {
     /// Shows only events newer than this duration, such as 30m or 2h
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]

@@ -35,7 +35,7 @@ Examples:
   revoada get ConfigMap hello --stale           also works without a quorum
   revoada get Cluster                           the declaration, for `apply`")]
 pub struct GetArguments {
-    /// Kind of the resource: KIND or KIND.GROUP, also in the spelling of kubectl
+    /// Kind of the resource: KIND or KIND.GROUP, or a kubectl name such as cm or pods
     pub kind: KindArgument,
     /// Name of the resource, unless the kind is KIND/NAME
     pub name: Option<String>,
@@ -44,7 +44,7 @@ pub struct GetArguments {
     /// Reads the resource as it was at this revision
     #[arg(long, value_name = "R")]
     pub revision: Option<u64>,
-    /// Reads the data of the queried node, which may be old; needs no quorum
+    /// Reads the data of the queried node, which may be stale; needs no quorum
     #[arg(long)]
     pub stale: bool,
 }

@@ -18,7 +18,7 @@ use crate::output::{TextStyle, TextTable, paint, printable, render_differences};
 /// The text in place of the author of a change that was not recorded.
 pub const UNKNOWN_AUTHOR: &str = "(unknown)";
 
-/// Shows the changes of roles, or the last versions of a resource
+/// Shows role changes, or the recent versions of a resource
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -27,14 +27,14 @@ Examples:
   revoada history ConfigMap/web         who changed it, when, and what
   revoada history deploy web -n prod -o json
 
-`revoada chain --help` explains how somebody else can verify the changes of
-roles. `revoada undo` reverts a resource to its previous version.")]
+`revoada chain --help` explains how somebody else can verify the role changes.
+`revoada undo` reverts a resource to its previous version.")]
 pub struct HistoryArguments {
-    /// Kind of a resource: KIND or KIND.GROUP, also in the spelling of kubectl
+    /// Kind of a resource: KIND or KIND.GROUP, or a kubectl name such as cm or pods
     pub kind: Option<KindArgument>,
     /// Name of the resource, unless the kind is KIND/NAME
     pub name: Option<String>,
-    /// The namespace; without it, resources that name none
+    /// Namespace [default: resources without a namespace]
     #[arg(short = 'n', long, value_name = "NS", requires = "kind")]
     pub namespace: Option<String>,
 }

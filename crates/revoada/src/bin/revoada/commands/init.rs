@@ -37,10 +37,10 @@ pub struct MachineArguments {
     /// Address and port for other nodes [default: 0.0.0.0:7100]
     #[arg(long, value_name = "IP:PORT")]
     pub listen: Option<SocketAddr>,
-    /// Address under which other nodes reach this machine, if it is behind NAT
+    /// Address at which other nodes reach this machine, if it is behind NAT
     #[arg(long, value_name = "IP:PORT")]
     pub advertise: Option<SocketAddr>,
-    /// Address of the native API over TLS [default: port 7200 beside --listen]
+    /// Address of the native API over TLS [default: the IP of --listen, at its port + 100]
     #[arg(long, value_name = "IP:PORT")]
     pub http: Option<SocketAddr>,
     /// Zone of this machine, for the placement of voters
@@ -114,18 +114,18 @@ impl MachineArguments {
     }
 }
 
-/// Makes this machine a cluster of one that others can join
+/// Creates a single-node cluster that other machines can join
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   revoada init lab                              as root, on the first machine
   revoada --dir ./one init lab --listen 127.0.0.1:7100        to try it
   revoada init lab --api nomad                  a cluster that runs jobs
-  revoada init lab --print > cluster.yaml       a declaration to change
-  revoada init --declaration cluster.yaml       with the changed one
+  revoada init lab --print > cluster.yaml       a declaration to edit
+  revoada init --declaration cluster.yaml       uses the edited file
 
-Then `revoada join-token create` prints a token with which the next machine runs
-`revoada join`. From three machines on, the cluster tolerates a failure.
+Then `revoada join-token create` prints a token for `revoada join` on the next
+machine. With three or more machines, the cluster tolerates a failure.
 
 The configuration is /etc/revoada/node.yaml, the data is in /var/lib/revoada,
 and systemd runs the node. With --dir DIR, all of it is in DIR.")]

@@ -30,14 +30,14 @@ Examples:
   revoada install --remove         leaves the configuration and the data
   revoada install --root ./image   for a package, or the image of a machine
 
-It copies the program to /usr/local/bin, and adds a systemd unit, the system
-user revoada, manual pages, and completions for bash, zsh and fish. It registers
-the registry localhost:5555 with podman and containerd. Nothing starts before
+It copies the binary to /usr/local/bin, and adds a systemd unit, the system user
+revoada, manual pages, and completions for bash, zsh and fish. It registers the
+registry localhost:5555 with podman and containerd. Nothing starts before
 `revoada init` or `revoada join`.
 
-To upgrade, run it with the new program. A running node continues with the old
-one until `systemctl restart revoada`: restart one node at a time, and
-wait for `revoada health` in between.
+To upgrade, run `install` with the new binary. A running node continues with the
+old one until `systemctl restart revoada`: restart one node at a time, and wait
+for `revoada health` in between.
 
 A .deb or .rpm of revoada is upgraded and removed by the package manager.")]
 pub struct InstallArguments {

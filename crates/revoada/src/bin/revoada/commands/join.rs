@@ -40,10 +40,11 @@ runs `revoada admit KEY` on a node.
 
 If the command is interrupted, run it again: the machine joins only once. A
 machine whose data is lost joins again in the same way: as the same node if it
-still has its node.key, else with a `join-token create --replace NAME` token.
+still has its node.key, otherwise with a `join-token create --replace NAME`
+token.
 
 If all nodes get new addresses while they are off, run this on one of them, with
-the new address of each other one:
+the new addresses of all the others:
   revoada join --to 10.1.0.2 --to 10.1.0.3")]
 pub struct JoinArguments {
     /// Address of a node, to join without a token; repeatable

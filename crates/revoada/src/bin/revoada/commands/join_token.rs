@@ -16,7 +16,7 @@ use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::make::random_bytes;
 use crate::output::{TextTable, note};
 
-/// Creates, lists and revokes tokens with which machines join
+/// Creates, lists and revokes join tokens
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -47,18 +47,18 @@ so send it over a secure channel.
 
 With --uses, the machines join as untrusted nodes: they run jobs, and hold no
 data and no vote until `revoada trust NODE`. Each sees the jobs that are placed
-on it, with their secrets. This needs a cluster with the API nomad.")]
+on it, with their secrets. This needs a cluster with the Nomad API.")]
     Create(CreateTokenArguments),
     /// Lists the tokens and the admitted keys
     List,
-    /// Revokes a token; its machines stay, unless you pass --and-nodes
+    /// Revokes a token; machines that joined with it remain, unless you pass --and-nodes
     Revoke {
-        /// Beginning of its id
+        /// Id of the token, or a prefix of it
         id: String,
         /// Also removes every machine that joined with it, trusted or not
         #[arg(long)]
         and_nodes: bool,
-        /// Does not ask if the cluster is that of the current context
+        /// Skips the confirmation prompt, which appears when only the current context selects the cluster
         #[arg(long)]
         yes: bool,
     },
@@ -69,7 +69,7 @@ on it, with their secrets. This needs a cluster with the API nomad.")]
 pub struct CreateTokenArguments {
     #[command(flatten)]
     pub terms: JoinPermitArguments,
-    /// Lets N machines join as untrusted nodes; {} in --name is their number
+    /// Lets N machines join as untrusted nodes; {} in --name is replaced by each node's number
     #[arg(long, value_name = "N", conflicts_with = "replace")]
     pub uses: Option<u32>,
     /// Addresses from which they may join; repeatable [default: all]
@@ -80,7 +80,7 @@ pub struct CreateTokenArguments {
 /// The terms under which a machine joins.
 #[derive(Debug, Args)]
 pub struct JoinPermitArguments {
-    /// Time within which the machine has to join
+    /// Time until the token expires
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = humantime::parse_duration)]
     pub ttl: Duration,
     /// Name of the new node [default: the next free one]
@@ -104,7 +104,7 @@ Example:
   revoada admit 8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c
 
 `revoada join --to ADDRESS` prints the key on the new machine, and waits until
-it is admitted. The key can also be admitted before.")]
+it is admitted. You can also admit the key in advance.")]
 pub struct AdmitArguments {
     /// Key of the machine
     pub key: String,

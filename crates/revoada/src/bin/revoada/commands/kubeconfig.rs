@@ -15,7 +15,7 @@ use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::write_atomically;
 use crate::output::note;
 
-/// Creates a kubeconfig for the Kubernetes of this cluster
+/// Creates a kubeconfig for this cluster's Kubernetes API
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -23,22 +23,22 @@ Examples:
   kubectl get namespaces
   revoada kubeconfig --as ada --out ada.kubeconfig
   revoada kubeconfig --user ada --group readers --ttl 8h
-  revoada kubeconfig check kubeconfig      shows its user, and if it is valid
+  revoada kubeconfig check kubeconfig      shows its user and validity
 
-A user gets a token with the user's own roles. It ends with the key or token
-that requested it. Root, operator, --user and --group get a client certificate,
-which cannot be revoked before it expires.")]
+A user gets a token with the user's own roles. It is valid only as long as the
+key or token that requested it. Root, operator, --user and --group get a client
+certificate, which cannot be revoked before it expires.")]
 pub struct KubeconfigArguments {
-    /// Creates it for this user of the cluster, until the user is removed; for administrators
+    /// Creates it for this cluster user; removing the user revokes it (administrators only)
     #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["user", "group"])]
     pub as_user: Option<String>,
-    /// Name in a client certificate; for administrators [default: operator]
+    /// User name in the client certificate (administrators only) [default: operator]
     #[arg(long, value_name = "U")]
     pub user: Option<String>,
     /// Group in a client certificate: system:masters may do everything, other groups need RBAC [default: system:masters]
     #[arg(long, value_name = "G")]
     pub group: Option<String>,
-    /// Validity of the kubeconfig, at most a year
+    /// Lifetime of the kubeconfig, at most a year
     #[arg(long, value_name = "D", default_value = "30d", value_parser = humantime::parse_duration)]
     pub ttl: Duration,
     /// Uses the address that the declaration names as face.outside, for clients outside of the cluster's machines
@@ -54,7 +54,7 @@ pub struct KubeconfigArguments {
 /// The subcommands of `kubeconfig`.
 #[derive(Debug, Subcommand)]
 pub enum KubeconfigCommand {
-    /// Shows the user and the expiry of a kubeconfig, and if this cluster accepts it
+    /// Shows a kubeconfig's user and expiry, and whether this cluster accepts it
     Check {
         /// Kubeconfig file
         file: PathBuf,

@@ -25,18 +25,18 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  revoada leave                 asks for a confirmation
+  revoada leave                 asks for confirmation
   revoada leave --yes
 
-Another node replaces this one first, if it votes, and copies the files and
-images that only this one has. Then the data of the node is deleted, and the
-machine can join again. `revoada remove NODE` removes a node from elsewhere,
-also a dead one.")]
+If this node is a voter, another node replaces it first. Files and images that
+only this node has are copied to another node. Then the data of the node is
+deleted, and the machine can join again. `revoada remove NODE` removes a node
+from another machine, even if the node is down.")]
 pub struct LeaveArguments {
-    /// Confirms it
+    /// Does not ask for confirmation
     #[arg(long)]
     pub yes: bool,
-    /// Deletes the node without telling the cluster, for instance because the cluster no longer exists
+    /// Deletes the node without notifying the cluster, for instance because the cluster no longer exists
     #[arg(long)]
     pub force: bool,
 }

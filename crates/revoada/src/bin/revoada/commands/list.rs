@@ -25,12 +25,12 @@ const PAGE_ITEMS: usize = 1_000;
 Examples:
   revoada list ConfigMap                resources without a namespace
   revoada list cm -n prod
-  revoada list cm -o wide               with who changed each last, and when
+  revoada list cm -o wide               adds who last changed each, and when
   revoada list all                      every kind in every namespace
   revoada list ConfigMap -A -l app=web,tier!=test
   revoada list Deployment.apps -A -o yaml > all.yaml")]
 pub struct ListArguments {
-    /// Kind of the resources: KIND or KIND.GROUP, also in the spelling of kubectl; or all
+    /// Kind of the resources: KIND or KIND.GROUP, or a kubectl name such as cm or pods; or all
     pub kind: KindArgument,
     #[command(flatten)]
     pub namespaces: NamespaceFilterArguments,
@@ -40,7 +40,7 @@ pub struct ListArguments {
     /// Lists the resources as they were at this revision
     #[arg(long, value_name = "R")]
     pub revision: Option<u64>,
-    /// Reads the data of the queried node, which may be old; needs no quorum
+    /// Reads the data of the queried node, which may be stale; needs no quorum
     #[arg(long)]
     pub stale: bool,
 }

@@ -41,20 +41,20 @@ Examples:
 
 `revoada user add` prints this command with --cluster and --ca-sha256. Without
 --key, --token and --cert, it tries the keys of the ssh-agent, then ~/.ssh/id_*.
-The context has all endpoints, the CA and the place of the credential, and
+The context stores all endpoints, the CA and the location of the credential, and
 becomes the current one.
 
-On a machine with a trusted node of the cluster, it also sets podman and docker
-up for `podman push localhost:5555/NAME`, for 90 days; with a certificate, for
-one. Without a URL it does only that, for the cluster that other commands use:
-as root on a node, or after `revoada up`.")]
+On a machine with a trusted node of the cluster, it also logs podman and docker
+in for `podman push localhost:5555/NAME`, for 90 days (one day with a client
+certificate). Without a URL it does only that, for the cluster that other
+commands use: as root on a node, or after `revoada up`.")]
 pub struct LoginArguments {
     /// Any node of the cluster: https://HOST[:PORT], by default at port 7200
     pub url: Option<String>,
     /// Digest of the cluster file; any other cluster is refused
     #[arg(long, value_name = "DIGEST", requires = "url")]
     pub cluster: Option<Digest>,
-    /// SHA-256 of the cluster's CA, instead of --ca or the question
+    /// SHA-256 of the cluster's CA, instead of --ca or the confirmation prompt
     #[arg(long, value_name = "HEX", value_parser = sha256, requires = "url")]
     pub ca_sha256: Option<String>,
     /// Private SSH key, or the .pub file of a key in the ssh-agent
@@ -69,10 +69,10 @@ pub struct LoginArguments {
     /// Name of the context [default: the cluster's name]
     #[arg(long, value_name = "CONTEXT", requires = "url")]
     pub name: Option<String>,
-    /// Trusts the CA that the node shows, without asking
+    /// Trusts the CA that the node presents, without asking
     #[arg(long)]
     pub yes: bool,
-    /// Leaves the settings of podman and docker as they are
+    /// Does not configure podman and docker
     #[arg(long, requires = "url")]
     pub no_registry: bool,
     /// Logs podman and docker out of every registry that this command has set up

@@ -35,7 +35,7 @@ const FAILPOINTS: &str = "REVOADA_FAILPOINTS";
 Example:
   revoada node --config /etc/revoada/node.yaml
 
-A configuration, in YAML or JSON; relative paths start from its folder:
+A configuration, in YAML or JSON; paths are relative to the file's folder:
   name: node-1
   folder: /var/lib/revoada
   cluster_file: /etc/revoada/lab.json    # older versions call it `genesis`
@@ -43,15 +43,15 @@ A configuration, in YAML or JSON; relative paths start from its folder:
   seeds: [\"10.0.0.2:7100\", \"10.0.0.3:7100\"]
   http:                                  # optional: the native API over TLS
     listen: 10.0.0.1:7200
-    names: [api.example.org]             # optional: more names to certify
+    names: [api.example.org]             # optional: more DNS names (SANs)
     client_ca: people.crt                # optional: CA of client certificates
   backup: { every: 6h, keep: 20, to: /srv/backups }    # optional
 
 `revoada key` creates the key of a node, and `revoada cluster-file create` the
 cluster file. `revoada backup --help` explains the backups.
 
-After `revoada upgrade --to`, this command starts the program of that upgrade,
-until you install another one that supports its feature level.")]
+After `revoada upgrade --to`, this command starts the upgraded binary, until you
+install another one that supports its feature level.")]
 pub struct NodeArguments {
     /// Configuration file of the node
     #[arg(long, value_name = "FILE")]

@@ -28,7 +28,7 @@ pub struct OfPod {
     /// Group of the job
     #[arg(long, value_name = "NAME")]
     pub group: Option<String>,
-    /// Allocation of the job, by the first digits of its id
+    /// Allocation of the job, by id prefix
     #[arg(long, value_name = "ID")]
     pub alloc: Option<String>,
     /// Namespace of the Pod or the job [default: default]
@@ -40,18 +40,20 @@ pub struct OfPod {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  revoada logs job/web -f                    all its tasks, also future ones
+  revoada logs job/web -f                    all current and future tasks
   revoada logs job/shop -c db --tail 20      one task, or one Compose service
   revoada logs web                           the Pod web
   revoada logs web -c proxy -f --tail 20
-  revoada logs node/node-1 -f -n 20          the node itself, from 20 lines ago
+  revoada logs node/node-1 -f -n 20          the node's own log, last 20 lines
   revoada logs node-1 kube-apiserver -f      a Kubernetes component on node-1
 
-The log of a node that runs as a service is in the journal of its machine. Without the API nomad, only the node on its machine has the log of a Pod: name that node with --endpoint.")]
+The log of a node that runs as a service is in the journal of its machine.
+Without the Nomad API, only the node on a Pod's machine has its log: select that
+node with --endpoint.")]
 pub struct LogsArguments {
     #[command(flatten)]
     pub of: OfPod,
-    /// Kubernetes component; the name before it is then the node's
+    /// Kubernetes component; the first argument is then the name of a node
     #[arg(value_name = "PROGRAM", conflicts_with_all = ["container", "group", "alloc", "namespace", "timestamps"])]
     pub program: Option<String>,
     /// Waits for new lines, and prints them

@@ -46,9 +46,9 @@ pub fn help(example: &str) -> String {
 Example:
   {example}
 
-Works only with nodes that `up` started on this machine. A failure that
-`start`, `resume` or `up` ends does not count against the node; after four
-others within ten minutes, the node is quarantined as flapping.
+Works only with nodes that `up` started on this machine. A node that fails four
+times within ten minutes is quarantined as flapping; failures that you end with
+`start`, `resume` or `up` do not count.
 
 `kill` simulates a power loss: it also kills the tasks of the node's jobs."
     )

@@ -17,13 +17,14 @@ const BACK_LIMIT: Duration = Duration::from_secs(30);
 /// Polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Restores a cluster that has lost its quorum for good
+/// Recovers a cluster that has permanently lost its quorum
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Use this only if a majority of the voters is lost permanently. Writes that only
-they had are lost. Choose the node that has applied most. A node that comes
-back with lost writes stops; remove it and join it again. After many further
-writes it drops them instead, so copy its folder first if you need them.
+Use this only if a majority of the voters is permanently lost. Writes that only
+those voters had are lost. Choose the node with the highest applied index. A
+node that returns with such writes stops; remove it and join it again. If the
+cluster has committed many writes since, the node discards its lost writes
+instead, so copy its folder first if you need them.
 
 Example:
   revoada roles                                  shows APPLIED for each node

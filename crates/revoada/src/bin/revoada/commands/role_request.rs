@@ -26,21 +26,21 @@ pub struct OfNode {
     pub wait: bool,
 }
 
-/// Removes a node from the cluster for good, dead or alive
+/// Permanently removes a node, whether it is up or down
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
   revoada remove node-3
 
-Another node replaces it first, if it votes. If it runs and has the last copy of
-a file or an image, the command waits until another node has one. Its key is
-refused from then on, and its machine can join again with `revoada join`.
-`revoada drain node-3` first moves its Pods in an orderly way. On the machine
-itself, `revoada leave` also deletes the data.")]
+If the node is a voter, another node replaces it first. If it is running and has
+the last copy of a file or an image, the command waits until another node has
+one. Its key is refused from then on, and its machine can join again with
+`revoada join`. `revoada drain node-3` first evicts its Pods gracefully. On the
+machine itself, `revoada leave` also deletes the data.")]
 pub struct RemovedNode {
     /// Name or id of the node
     pub node: String,
-    /// Does not ask if the cluster is that of the current context
+    /// Skips the confirmation prompt, which appears when only the current context selects the cluster
     #[arg(long)]
     pub yes: bool,
 }
@@ -53,11 +53,11 @@ Example:
   {example}
 
 The command returns when the change is committed. With --wait, it returns when
-the change is done and the cluster has its declared topology again; if it
-cannot have it, stderr has the reason. A node keeps a new role for a minute
-before it is promoted or demoted again. If the node is already in the requested
-state, nothing is committed. Changes that would break the topology or the quorum
-are refused (exit code 6)."
+the change is done and the desired topology is restored; if that is impossible,
+the reason is printed to stderr. A node keeps a new role for a minute before it
+is promoted or demoted again. If the node is already in the requested state,
+nothing is committed. Changes that would break the topology or the quorum are
+refused (exit code 6)."
     )
 }
 
@@ -81,7 +81,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// Longest outage of the cluster's Kubernetes that a drain waits for: more than a new leader and new API servers take.
 const AWAY_MAX: Duration = Duration::from_secs(30);
 
-/// Moves work off a node, and keeps the node out of the voters
+/// Moves workloads off a node, and keeps it from being a voter
 #[derive(Debug, Args)]
 pub struct DrainArguments {
     #[command(flatten)]

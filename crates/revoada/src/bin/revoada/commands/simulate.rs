@@ -44,26 +44,26 @@ Failure rates (--faults):
   none         nothing fails
   FILE         your own rates, in YAML or JSON
 
-In a file, `extends` names the profile for the missing entries; without it they
-do not happen. An entry that is null never happens:
+In a file, omitted entries come from the profile in `extends`; without it, those
+failures never occur. Set an entry to null to disable it:
   extends: homelab
-  crashes:    { mtbf: 60d, mttr: 10m }         a machine, which keeps its disk
-  machines:   { mtbf: 5y, mttr: 3d }           a machine, which keeps its disk
-  disks:      { afr: 0.0157, mttr: 3d }        a disk: its machine returns empty
-  reboots:    { every: 30d, downtime: 3m }     all machines, one at a time
-  isolations: { perYear: 2, duration: 5m }     a machine, from all others
-  splits:     { perYear: 1, duration: 5m }     the network, into two parts
-  zones:      { perYear: 1, duration: 2h }     a zone, with --zones
+  crashes:    { mtbf: 60d, mttr: 10m }         a machine crashes and restarts
+  machines:   { mtbf: 5y, mttr: 3d }           hardware fails; the disk is kept
+  disks:      { afr: 0.0157, mttr: 3d }        a disk fails; its data is lost
+  reboots:    { every: 30d, downtime: 3m }     all machines reboot, one by one
+  isolations: { perYear: 2, duration: 5m }     one machine is cut off
+  splits:     { perYear: 1, duration: 5m }     the network is partitioned in two
+  zones:      { perYear: 1, duration: 2h }     a zone fails; needs --zones
 
 The policy, the roles and the topology are those of a real cluster. The same
 seed always gives the same result, and compared declarations have the same
-failures. docs/simulate.md has the sources of the rates, and the limits of the
+failures. docs/simulate.md lists the sources of the rates, and the limits of the
 simulation.")]
 pub struct SimulateArguments {
     /// Declaration in YAML, JSON or HCL, or - for stdin
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// Rates of failures: homelab, datacenter, harsh, none, or a file
+    /// Failure rates: homelab, datacenter, harsh, none, or a file
     #[arg(long, value_name = "NAME|FILE", default_value = "homelab")]
     pub faults: PathBuf,
     /// Number of years

@@ -37,11 +37,12 @@ Examples:
   revoada snapshot restore backup.snap --with-users
   revoada snapshot export-etcd etcd.db
 
-A restore replaces only the contents that the file has. It ends all watches
-with a reset. etcd snapshots can be inspected and restored too.
+A restore replaces only the kinds of data that the snapshot contains. It ends
+all watches with a reset. etcd snapshots can be inspected and restored too.
 
-The existing users, roles and tokens stay, so that a revoked one does not come
-back, unless you pass --with-users. The token of operator is in no snapshot.")]
+The existing users, roles and tokens are kept, so that a revoked one does not
+come back, unless you pass --with-users. Snapshots never contain the operator
+token.")]
 pub struct SnapshotArguments {
     #[command(subcommand)]
     pub what: SnapshotCommand,
@@ -61,7 +62,7 @@ pub enum SnapshotCommand {
         /// The snapshot
         file: PathBuf,
     },
-    /// Replaces those contents of the cluster that the snapshot has
+    /// Replaces the cluster's data with the data in a snapshot
     Restore {
         /// The snapshot
         file: PathBuf,
@@ -72,7 +73,7 @@ pub enum SnapshotCommand {
         #[arg(long)]
         yes: bool,
     },
-    /// Writes the keys, leases, users and roles of etcd's clients to a file that `etcdutl snapshot restore` takes
+    /// Exports the etcd API's keys, leases, users and roles as a file for `etcdutl snapshot restore`
     ExportEtcd {
         /// File to write
         #[arg(value_parser = super::files::replaced_file())]

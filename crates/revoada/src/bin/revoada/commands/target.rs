@@ -16,7 +16,7 @@ pub fn group(kind: &KindSelector) -> Option<String> {
 /// The namespace of one resource.
 #[derive(Debug, Clone, Args)]
 pub struct NamespaceArguments {
-    /// The namespace; without it, resources that name none
+    /// Namespace [default: resources without a namespace]
     #[arg(short = 'n', long, value_name = "NS")]
     pub namespace: Option<String>,
 }
@@ -24,7 +24,7 @@ pub struct NamespaceArguments {
 /// The namespaces of several resources.
 #[derive(Debug, Clone, Args)]
 pub struct NamespaceFilterArguments {
-    /// The namespace; without it, resources that name none
+    /// Namespace [default: resources without a namespace]
     #[arg(short = 'n', long, value_name = "NS", conflicts_with = "all_namespaces")]
     pub namespace: Option<String>,
     /// All namespaces, and resources without one

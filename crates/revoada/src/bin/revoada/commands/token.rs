@@ -63,7 +63,7 @@ in the header `Authorization: Bearer TOKEN`.")]
 Example:
   revoada token list -o json")]
     List,
-    /// Revokes tokens; their users stay
+    /// Revokes tokens, and keeps their users
     #[command(after_help = "\
 Examples:
   revoada token revoke 3f9a1c2b7d40
@@ -78,7 +78,7 @@ Every node that reaches a majority refuses the token within a second.")]
         #[arg(long)]
         yes: bool,
     },
-    /// Replaces the token of operator; the former one is refused at once
+    /// Replaces the operator token; the old one stops working immediately
     #[command(after_help = "\
 Examples:
   revoada token rotate operator
@@ -90,10 +90,10 @@ and revoke the old one.")]
         /// The built-in user
         #[arg(value_parser = [OPERATOR])]
         user: String,
-        /// File for the new token [default: that of the former one]
+        /// File for the new token [default: the file of the old token]
         #[arg(long, value_name = "FILE")]
         to: Option<PathBuf>,
-        /// Does not ask for a confirmation
+        /// Does not ask for confirmation
         #[arg(long)]
         yes: bool,
     },

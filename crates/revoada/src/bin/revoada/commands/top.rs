@@ -20,8 +20,8 @@ Examples:
   revoada top
   revoada top --every 2000      refreshes it every two seconds
 
-On a terminal the table is refreshed in place; elsewhere each change is a line.
--o json prints one status per line.")]
+On a terminal the table is refreshed in place; otherwise each change is printed
+as a line. -o json prints one status per line.")]
 pub struct TopArguments {
     /// Refresh interval, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 500, value_parser = clap::value_parser!(u64).range(20..))]

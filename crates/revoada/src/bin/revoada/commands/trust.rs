@@ -12,8 +12,8 @@ use crate::failure::{CommandExit, CommandOutcome};
 Example:
   revoada trust rack4-7
 
-A machine that joined with a `join-token create --uses N` token runs work and
-nothing else. Once it is trusted, root on it can read every secret and is an
+A machine that joined with a `join-token create --uses N` token only runs
+workloads. Once it is trusted, root on it can read every secret and is an
 administrator of the cluster. Its tasks keep running. `revoada history` shows
 who trusted it. Only `revoada remove` revokes the trust.
 
@@ -22,7 +22,7 @@ the key that `revoada status` prints on it.")]
 pub struct TrustArguments {
     /// Name or key of the node
     pub node: String,
-    /// Does not ask if the cluster is that of the current context
+    /// Skips the confirmation prompt, which appears when only the current context selects the cluster
     #[arg(long)]
     pub yes: bool,
 }

@@ -23,7 +23,7 @@ const TICKET_WITHIN: Duration = Duration::from_secs(5);
 /// The most nodes that are asked.
 const NODES_ASKED_MAX: usize = 8;
 
-/// Prints a link to the web page, which logs in once
+/// Prints a one-time login link for the web UI
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -31,14 +31,14 @@ Examples:
   xdg-open \"$(revoada ui)\"
   revoada ui --node node-3
 
-The link works once, within 5 minutes, also without a quorum. The browser then
+The link works once, within 5 minutes, even without a quorum. The browser then
 has your permissions for 12 hours, or until you log out, your credential is
 revoked, or the node restarts.
 
 The browser warns about the certificate unless it trusts the cluster's CA. Each
-node has it in its folder, as ca.crt.")]
+node stores the CA certificate in its folder, as ca.crt.")]
 pub struct UiArguments {
-    /// Node that serves the page [default: a living one that does not lead]
+    /// Node that serves the web UI [default: a live node other than the leader]
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
 }

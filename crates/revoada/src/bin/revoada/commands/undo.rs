@@ -25,7 +25,7 @@ An undo is a change too, and a second one reverts it. It brings a deleted
 resource back, but never deletes one: use `revoada delete`. It does not change
 users, roles, bindings and tokens.")]
 pub struct UndoArguments {
-    /// Kind of the resource: KIND or KIND.GROUP, also in the spelling of kubectl
+    /// Kind of the resource: KIND or KIND.GROUP, or a kubectl name such as cm or pods
     pub kind: KindArgument,
     /// Name of the resource, unless the kind is KIND/NAME
     pub name: Option<String>,
@@ -37,7 +37,7 @@ pub struct UndoArguments {
     /// Shows the difference, and changes nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Does not ask for a confirmation
+    /// Does not ask for confirmation
     #[arg(long)]
     pub yes: bool,
 }

@@ -57,18 +57,18 @@ Examples:
   revoada up --detach                   in the background, until `revoada down`
   revoada up --topology quorum-3m --nodes 3
   revoada up --declaration cluster.yaml --dir /tmp/lab
-  revoada up --api kubernetes           Kubernetes, whose programs are in PATH
+  revoada up --api kubernetes           Kubernetes; needs its binaries in PATH
   revoada up --api nomad                runs jobs, Compose files and Pods
 
-Another `up` in the same folder resumes the cluster with all of its data, and
-starts the nodes that are not running. With another --nodes, --topology or
---declaration it changes the cluster while it runs:
+Running `up` again in the same folder resumes the cluster with all of its data,
+and starts the nodes that are not running. With a different --nodes, --topology
+or --declaration it changes the cluster while it runs:
   revoada up --detach --nodes 3 --topology quorum-3m
 
 A node that dies while `up` runs is not restarted: a worker takes over. DIR
 contains nodes/NAME/config.yaml, node.log and node.key; genesis.json, which is
-the cluster file; and token. The nodes share the registry localhost:5555, or one
-with another port if that is in use.")]
+the cluster file; and token. The nodes share the registry localhost:5555, or use
+another port if 5555 is taken.")]
 pub struct UpArguments {
     /// Number of nodes [default: 5; 1 for the backends folder and memory]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
@@ -89,7 +89,7 @@ pub struct UpArguments {
     /// Sets a field in every node's configuration; repeatable
     #[arg(long = "node-arg", value_name = "K=V")]
     pub node_args: Vec<String>,
-    /// Confirms a change of the cluster in DIR
+    /// Confirms a change to the cluster in DIR
     #[arg(long)]
     pub yes: bool,
 }

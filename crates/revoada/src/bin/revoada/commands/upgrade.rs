@@ -22,26 +22,27 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
     arg_required_else_help = true,
     after_help = "\
 With --to, each node verifies that a key in strategy.content.releaseKeys has
-signed the program. One node tries it; the others follow after it has served for
-a minute. If a trusted node fails, all roll back, and the exit code is 1.
-Untrusted nodes follow last; their failures are only printed.
+signed the binary. One node is upgraded first, as a canary; the others follow
+after it has served for the --trial period. If a trusted node fails, all roll
+back, and the exit code is 1. Untrusted nodes follow last; their failures are
+only printed.
 
 Or restart one node at a time with the new version yourself. Every node can roll
 back until `finish` raises the feature level; not every version has a new one.
 
 Examples:
   minisign -S -m revoada-new        writes revoada-new.minisig
-  revoada upgrade --to revoada-new  brings it to all nodes
-  revoada upgrade rollback          stops that, or undoes it
-  ./revoada-new upgrade --check     with the new program, before the first node
+  revoada upgrade --to revoada-new  rolls it out to all nodes
+  revoada upgrade rollback          stops or reverts the rollout
+  ./revoada-new upgrade --check     with the new binary, before any restart
   revoada upgrade status            the version of each node, and the next one
-  revoada upgrade finish            asks first, since there is no way back
+  revoada upgrade finish            asks first, since it is irreversible
   revoada upgrade finish --yes"
 )]
 pub struct UpgradeArguments {
     #[command(subcommand)]
     pub what: Option<UpgradeCommand>,
-    /// Checks if the cluster can be upgraded to the version of this program, and changes nothing
+    /// Checks whether the cluster can be upgraded to the version of this binary, and changes nothing
     #[arg(long)]
     pub check: bool,
     #[command(flatten)]
@@ -53,7 +54,7 @@ pub struct UpgradeArguments {
 pub enum UpgradeCommand {
     /// Shows the version of each node, and which one to upgrade next
     Status,
-    /// Stops or undoes `upgrade --to`: the nodes go back to their former program
+    /// Stops or undoes `upgrade --to`: the nodes return to their previous binary
     #[command(alias = "abort")]
     Rollback {
         /// Does not ask for confirmation
@@ -63,7 +64,7 @@ pub enum UpgradeCommand {
         #[arg(long)]
         detach: bool,
     },
-    /// Enables the formats of the new version; afterwards no node can go back
+    /// Enables the formats of the new version; afterwards no node can roll back
     Finish {
         /// Does not ask for confirmation
         #[arg(long)]

@@ -36,7 +36,7 @@ pub struct UserArguments {
 /// The subcommands of `user`.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// Creates a user, or adds keys and roles to one
+    /// Creates a user, or adds keys and roles to an existing user
     #[command(after_help = "\
 Examples:
   revoada user add alice --key alice.pub --role view
@@ -64,7 +64,7 @@ Built-in roles:
 Example:
   revoada user list -o json")]
     List,
-    /// Removes a user, or only keys and roles of it
+    /// Removes a user, or only some of the user's keys and roles
     #[command(after_help = "\
 Examples:
   revoada user remove alice                       with all tokens and roles

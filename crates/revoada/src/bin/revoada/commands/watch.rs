@@ -26,7 +26,7 @@ const RESUME_LIMIT: Duration = Duration::from_secs(30);
 /// Pause before the next attempt.
 const RESUME_PAUSE: Duration = Duration::from_millis(100);
 
-/// Prints every change of a kind as it happens
+/// Prints changes to the resources of a kind as they happen
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -34,10 +34,10 @@ Examples:
   revoada watch ConfigMap hello -o json
   revoada watch ConfigMap -A --from 42 -o json     everything after revision 42
 
-A line `reset`, with exit code 3, means that events are missing: start the
-watch again without --from.")]
+A `reset` line, with exit code 3, means that events were missed: start the watch
+again without --from.")]
 pub struct WatchArguments {
-    /// Kind of the resources: KIND or KIND.GROUP, also in the spelling of kubectl, or KIND/NAME
+    /// Kind of the resources: KIND or KIND.GROUP, or a kubectl name such as cm or pods, or KIND/NAME
     pub kind: KindArgument,
     /// Only the resource with this name
     pub name: Option<String>,

@@ -42,7 +42,7 @@ Examples:
   revoada bench put --clients 256 --seconds 30
   revoada bench put --clients 1
   revoada bench get --clients 256 --connections 16 -o json
-  revoada bench put --total 100000      writes as many resources
+  revoada bench put --total 100000      writes 100000 resources
   revoada bench put --rate 5000         measures the latency at this load
 
 The resources have the kind Bench and the namespace revoada-bench, and are not
@@ -65,16 +65,16 @@ pub struct BenchArguments {
     /// Duration of the run, in seconds [default: 10]
     #[arg(long, value_name = "S", value_parser = seconds, conflicts_with = "total")]
     pub seconds: Option<f64>,
-    /// Number of requests, instead of --seconds; a put writes as many resources
+    /// Number of requests, instead of --seconds; a put writes N resources
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub total: Option<u64>,
-    /// Requests per second, of all clients together [default: as many as are answered]
+    /// Requests per second, across all clients [default: unlimited]
     #[arg(long, value_name = "R", value_parser = rate)]
     pub rate: Option<f64>,
     /// Number of names that writes cycle through [default: 10000; for a put, --total]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub names: Option<u64>,
-    /// Does not ask if the cluster is that of the current context
+    /// Skips the confirmation prompt, which appears when only the current context selects the cluster
     #[arg(long)]
     pub yes: bool,
 }

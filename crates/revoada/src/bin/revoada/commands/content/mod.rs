@@ -37,12 +37,12 @@ Examples:
   revoada content unpin backup.tar
   revoada content remove backup.tar
 
-A file's address is its BLAKE3 hash, as b3sum prints it. Commands also take
-its first digits (at least 4), or its name. Of several files with one name,
-`get` takes the one that was added last; the other commands need an address.
+A file's address is its BLAKE3 hash, as b3sum prints it. Commands also accept a
+prefix of it (at least 4 digits), or the file's name. If several files have the
+same name, `get` uses the newest; the other commands need an address.
 
-Two nodes keep each file. One that is not pinned, and the bytes of one that
-was removed, are deleted after strategy.content.retention.")]
+Each file is stored on two nodes. Unpinned files, and the data of removed files,
+are deleted after strategy.content.retention.")]
 pub struct ContentArguments {
     #[command(subcommand)]
     pub what: ContentCommand,
@@ -58,7 +58,7 @@ pub enum ContentCommand {
         /// Name by which to find it [default: the file's name]
         #[arg(long)]
         name: Option<String>,
-        /// Lets the cluster delete it after the retention
+        /// Lets the cluster delete it after the retention period
         #[arg(long)]
         no_pin: bool,
     },
@@ -66,7 +66,7 @@ pub enum ContentCommand {
     Get {
         #[command(flatten)]
         of: FileArgument,
-        /// Replaces this file instead, atomically and after the verification
+        /// Writes to this file instead of stdout; replaces it atomically after verification
         #[arg(long, value_name = "FILE")]
         to: Option<PathBuf>,
     },
@@ -74,7 +74,7 @@ pub enum ContentCommand {
     List,
     /// Keeps a file until it is unpinned or removed
     Pin(FileArgument),
-    /// Lets the cluster delete a file after the retention
+    /// Lets the cluster delete a file after the retention period
     Unpin(FileArgument),
     /// Removes a file, pinned or not, or one of its several names
     Remove(FileArgument),
@@ -83,7 +83,7 @@ pub enum ContentCommand {
 /// The file that a subcommand acts on.
 #[derive(Debug, Args)]
 pub struct FileArgument {
-    /// Its address, the first digits of that, or its name
+    /// Address, address prefix or name of the file
     #[arg(value_name = "ADDRESS|NAME", value_parser = NonEmptyStringValueParser::new())]
     file: String,
 }

@@ -164,7 +164,8 @@ fn version() -> String {
 
 fn help() -> String {
     let mut text = format!(
-        "{USAGE}\nIf neither is set, --heartbeat-interval is 50 ms and --election-timeout 150 ms.\n\nFlags, each with etcd's default:\n"
+        "{USAGE}\n--heartbeat-interval is 50 ms and --election-timeout 150 ms if neither is set.\n\n\
+         Flags, each with etcd's default:\n"
     );
     for flag in flags::FLAGS {
         let treatment = match flag.treatment {

@@ -98,7 +98,7 @@ pub async fn require(context: &CommandContext) -> Result<(), CliError> {
     if WorkRunners::of(context).await?.has_jobs() {
         return Ok(());
     }
-    let message = "this cluster runs no jobs, because it does not serve the API nomad";
+    let message = "this cluster runs no jobs, because it does not serve the Nomad API";
     Err(CliError::new(ErrorKind::Unsupported, message).hint(SWITCH_ON))
 }
 

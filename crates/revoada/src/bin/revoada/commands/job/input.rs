@@ -24,7 +24,7 @@ pub struct ComposeArguments {
     /// Enables the services of a Compose profile; repeatable
     #[arg(long = "profile", value_name = "NAME")]
     pub profiles: Vec<String>,
-    /// Variables for a Compose file [default: .env beside it]
+    /// Variables for a Compose file [default: .env in the same folder]
     #[arg(long, value_name = "FILE")]
     pub env_file: Option<PathBuf>,
 }
@@ -96,7 +96,7 @@ impl ComposeDocument {
     /// Returns the error for a cluster that runs no jobs.
     pub fn unserved(&self) -> CliError {
         let name = files::name(&self.path);
-        let message = format!("{name} is a Docker Compose file, and only a cluster with the API nomad runs those");
+        let message = format!("{name} is a Docker Compose file, and only a cluster with the Nomad API runs those");
         CliError::invalid(message).hint(api::SWITCH_ON)
     }
 

@@ -38,7 +38,7 @@ const STARTS_AGAIN: &str = "`revoada apply -f FILE` starts it again";
 #[command(after_help = "\
 Examples:
   revoada job list -A
-  revoada job status web                also shows why something does not run
+  revoada job status web                also shows why a task is not running
   revoada job stop web
   revoada job scale web 3
   revoada job scale shop api 3          the group api of the job shop
@@ -46,7 +46,7 @@ Examples:
   revoada job release-data db --node node-2
   revoada job env                       for eval, before `nomad job run`
 
-Jobs need a cluster with the API nomad: `revoada up --api nomad`. `revoada
+Jobs need a cluster with the Nomad API: `revoada up --api nomad`. `revoada
 apply` starts them, and `revoada logs job/web` prints their output.")]
 pub struct JobArguments {
     #[command(subcommand)]
@@ -67,22 +67,22 @@ pub enum JobSubcommand {
     },
     /// Shows the groups, allocations and problems of a job
     Status(NamedJob),
-    /// Stops a job; its volumes stay
+    /// Stops a job, and keeps its volumes
     Stop {
         #[command(flatten)]
         job: NamedJob,
         /// Also deletes the job and its versions
         #[arg(long)]
         purge: bool,
-        /// Does not ask if the cluster is that of the current context
+        /// Skips the confirmation prompt, which appears when only the current context selects the cluster
         #[arg(long)]
         yes: bool,
     },
-    /// Changes the number of a group's allocations
+    /// Changes the number of allocations in a group
     Scale {
         #[command(flatten)]
         job: NamedJob,
-        /// The new number; before it the group, if the job has several
+        /// New count, preceded by the group if the job has several
         #[arg(value_name = "[GROUP] COUNT", required = true)]
         words: Vec<String>,
     },
@@ -90,14 +90,14 @@ pub enum JobSubcommand {
     Restart {
         #[command(flatten)]
         job: NamedJob,
-        /// Only those of this group
+        /// Restarts only the tasks of this group
         #[arg(long, value_name = "NAME")]
         group: Option<String>,
-        /// Only those of this allocation, by the first digits of its id
+        /// Restarts only the tasks of this allocation, by id prefix
         #[arg(long, value_name = "ID")]
         alloc: Option<String>,
     },
-    /// Gives up a job's data on a node, so that it can start elsewhere
+    /// Abandons a job's data on a node, so that the job can start elsewhere
     ReleaseData(ReleaseArguments),
     /// Prints NOMAD_ADDR and NOMAD_TOKEN for Nomad's tools
     Env,
@@ -114,7 +114,7 @@ pub struct ReleaseArguments {
     /// Only the data on this node, by its name or id
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Confirms it
+    /// Does not ask for confirmation
     #[arg(long)]
     yes: bool,
 }

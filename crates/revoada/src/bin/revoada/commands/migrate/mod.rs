@@ -32,16 +32,16 @@ const HERE: &str = "cluster";
 /// The hint for every error that interrupts a migration.
 const GO_ON: &str = "the copied part stays: run the same command again to continue";
 
-/// Copies resources between backends, or the keys of an etcd
+/// Copies resources between backends, or imports keys from etcd
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Resources are copied from any place to any other. A and B are one of:
+Resources can be copied between any two locations. A and B are one of:
   cluster                      the cluster of --dir or --endpoint
   folder:PATH                  a backend of the kind `folder`
   FILE.yaml                    the backend that a declaration names, such as
                                nomad-http or systemd-dbus
-  FILE                         a snapshot of `revoada snapshot save`
-  etcd://HOST:PORT[/PREFIX]    the resources that revoada stores in an etcd
+  FILE                         a snapshot from `revoada snapshot save`
+  etcd://HOST:PORT[/PREFIX]    the resources that revoada stores in etcd
   kube://[CONTEXT|HOST:PORT]   a Kubernetes API server, with your kubeconfig
 Only resources that were applied through revoada are copied, without the fields
 that their system has added. The plan comes first: new, changed and existing
@@ -52,26 +52,26 @@ that B refuses, with the reason. At the end both sides are compared.
   revoada migrate --from cluster --to kube://staging
   revoada migrate --from backup.snap --to lab.yaml
 
-Without --to, an etcd or its snapshot is a source of keys. They are copied with
-their leases into this cluster, for clients of its etcd API:
+Without --to, the keys of an etcd cluster or snapshot are copied with their
+leases into this cluster, for clients of its etcd API:
   revoada migrate --from snapshot.db     into a new cluster; keeps all revisions
   revoada migrate --from etcd://10.0.0.1:2379,10.0.0.2:2379 \\
     --cacert ca.pem --cert client.pem --key client-key.pem
 
-A running etcd is copied as of one revision, and then compared again until
-nothing differs. Stop its writers before the last pass, or their last writes
-are missing. The TTL of each lease restarts. The progress is stored in this
-cluster under the key revoada.migrate/ID, which is deleted at the end. Users
-and roles are not copied, since etcd does not reveal passwords: --without-users
-accepts that.
+A running etcd cluster is copied as of one revision, and then compared again
+until nothing differs. Stop its writers before the last pass, or their last
+writes are missing. The TTL of each lease restarts. The progress is stored in
+this cluster under the key revoada.migrate/ID, which is deleted at the end.
+Users and roles are not copied, since etcd does not reveal passwords:
+pass --without-users to proceed anyway.
 
 --plan changes nothing. After an interruption, run the same command again: it
 continues.")]
 pub struct MigrateArguments {
-    /// Source: one of the places below
+    /// Source: one of the locations below
     #[arg(long, value_name = "A")]
     pub from: String,
-    /// Destination of resources: one of the places below [default: cluster]
+    /// Destination of resources: one of the locations below [default: cluster]
     #[arg(long, value_name = "B")]
     pub to: Option<String>,
     /// Shows what would be done, and changes nothing
@@ -98,11 +98,11 @@ pub struct MigrateArguments {
     /// User to log in as; without PASSWORD, it is read from ETCDCTL_PASSWORD
     #[arg(long, value_name = "NAME[:PASSWORD]", help_heading = "For etcd://")]
     pub user: Option<String>,
-    /// Accepts that users and roles are not copied
-    #[arg(long, conflicts_with = "to", help_heading = "For the keys of an etcd")]
+    /// Proceeds without copying users and roles
+    #[arg(long, conflicts_with = "to", help_heading = "For etcd keys")]
     pub without_users: bool,
-    /// From a running etcd: overwrites keys that this cluster has with another value
-    #[arg(long, conflicts_with = "to", help_heading = "For the keys of an etcd")]
+    /// From a running etcd: overwrites existing keys whose value differs
+    #[arg(long, conflicts_with = "to", help_heading = "For etcd keys")]
     pub overwrite: bool,
     /// From a snapshot: raises the revision by N, if etcd was in use after the snapshot
     #[arg(
@@ -110,11 +110,11 @@ pub struct MigrateArguments {
         value_name = "N",
         default_value_t = 0,
         conflicts_with = "to",
-        help_heading = "For the keys of an etcd"
+        help_heading = "For etcd keys"
     )]
     pub bump_revision: u64,
     /// From a snapshot: accepts a file without a digest, such as a copy of member/snap/db
-    #[arg(long, conflicts_with = "to", help_heading = "For the keys of an etcd")]
+    #[arg(long, conflicts_with = "to", help_heading = "For etcd keys")]
     pub skip_hash_check: bool,
 }
 

@@ -36,16 +36,16 @@ const DECLARE_KEY: &str = "add the second line of minisign.pub to strategy.conte
 /// The options of `upgrade --to`.
 #[derive(Debug, Args)]
 pub struct RolloutArguments {
-    /// Brings this signed program to all nodes
+    /// Rolls out this signed binary to all nodes
     #[arg(long, value_name = "FILE", conflicts_with = "check")]
     to: Option<PathBuf>,
-    /// Its signature [default: FILE.minisig]
+    /// Signature of the binary [default: FILE.minisig]
     #[arg(long, value_name = "FILE", requires = "to")]
     signature: Option<PathBuf>,
-    /// Time for which a node has to serve with it [default: 1m]
+    /// Time that a node must serve with the new binary to pass its trial [default: 1m]
     #[arg(long, value_name = "DURATION", requires = "to", value_parser = parse_trial)]
     trial: Option<Duration>,
-    /// Accepts an older version than the nodes run
+    /// Allows a downgrade to an older version
     #[arg(long, requires = "to")]
     allow_older: bool,
     /// Returns as soon as the rollout has started
