@@ -372,6 +372,7 @@ impl JobPass<'_> {
         };
         count_allocations(&mut deployment, allocations, self.state.now_ns());
         if deployment.status == DeploymentStatus::Running && !self.is_cut_short {
+            self.restart_unobserved_deadlines(&mut deployment);
             if let Some((reason, reverts)) = self.failure_of(&deployment) {
                 self.state.fail_deployment(deployment, reason, reverts);
                 return;
@@ -381,15 +382,30 @@ impl JobPass<'_> {
         self.state.write_deployment(deployment);
     }
 
+    /// Returns true if a group has all the healthy allocations that it can have before or after its promotion.
+    fn is_done(&self, group: &GroupDeployment) -> bool {
+        if group.awaits_promotion() {
+            self.state.healthy_canaries(group) >= group.desired_canaries
+        } else {
+            group.healthy >= group.desired_total
+        }
+    }
+
+    /// Restarts the deadlines that passed before this leader took over: during an outage, or since a snapshot that was
+    /// restored. No leader could record progress then, so they say nothing about the version.
+    fn restart_unobserved_deadlines(&self, deployment: &mut JobDeployment) {
+        for group in deployment.groups.values_mut() {
+            if (1..self.state.memory.taken_over_ns).contains(&group.require_progress_by_ns) && !self.is_done(group) {
+                group.restart_deadline(self.state.now_ns());
+            }
+        }
+    }
+
     /// Returns the reason why a deployment has failed, and true if it reverts. Sets the timer for its deadlines.
     fn failure_of(&mut self, deployment: &JobDeployment) -> Option<(&'static str, bool)> {
         let mut failure = None;
         for group in deployment.groups.values() {
-            let is_done = if group.awaits_promotion() {
-                self.state.healthy_canaries(group) >= group.desired_canaries
-            } else {
-                group.healthy >= group.desired_total
-            };
+            let is_done = self.is_done(group);
             let reason = match group.require_progress_by_ns {
                 _ if group.progress_deadline_ns == 0 && group.unhealthy > 0 => UNHEALTHY,
                 deadline_ns if is_done || deadline_ns == 0 => continue,

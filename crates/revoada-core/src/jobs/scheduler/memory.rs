@@ -96,6 +96,8 @@ pub(super) struct AllocationSums {
 pub(in crate::jobs) struct SchedulerMemory {
     /// The time of the present command or run.
     pub(super) now_ns: u64,
+    /// The time at which this leader took over.
+    pub(super) taken_over_ns: u64,
     /// The value of [`WorkState::written`] at which the present run ends.
     pub(super) written_max: u64,
     pub(super) sums: AllocationSums,

@@ -48,6 +48,7 @@ impl WorkState {
     /// Prepares a state that was just loaded: derives the memory, creates the namespace `default`, and checks every job.
     pub fn take_over(&mut self, now_ns: u64) {
         self.derive_memory();
+        self.memory.taken_over_ns = now_ns;
         self.at_next_index(now_ns, |state| {
             if state.get::<JobNamespace>(&DEFAULT_NAMESPACE.to_owned()).is_none() {
                 state.put(JobNamespace {

@@ -254,3 +254,22 @@ fn a_drain_moves_nothing_during_its_pause_even_under_a_new_leader() {
         assert_eq!(bench.state.get::<WorkNode>(&WorkId(1)).unwrap().drain, None);
     }
 }
+
+#[test]
+fn a_progress_deadline_that_passed_without_a_leader_restarts() {
+    let mut bench = SchedulerBench::new(1);
+    let reverts = json!({"group": {"Update": {"AutoRevert": true}}});
+    bench.send(run("web", 1, &reverts));
+    bench.converge();
+    bench.send(run("web", 1, &with_image(&reverts, "b")));
+    let version = |bench: &SchedulerBench| bench.state.newest_version(&key("web")).unwrap().version;
+    bench.now_ns += 3_600 * SECOND;
+    bench.change_leader();
+    bench.wait(300 * SECOND);
+    // One that has not passed stays as it is.
+    bench.change_leader();
+    bench.wait(300 * SECOND - 1);
+    assert_eq!(version(&bench), 1);
+    bench.wait(1);
+    assert_eq!(version(&bench), 2);
+}
