@@ -19,7 +19,7 @@ use revoada_mesh::transport::{
 };
 use revoada_store::admin::ContactedNode;
 
-use super::standing::{MemberContacts, StandingAnswer, StandingRequest, UntrustedMembership};
+use super::standing::{MemberContacts, NO_RECORD, StandingAnswer, StandingRequest, UntrustedMembership};
 use crate::contacts::SeedSource;
 use crate::file_warning::FileWarning;
 use crate::gate::hello_for_work;
@@ -195,7 +195,11 @@ impl UntrustedNode {
             }
             match self.ask(transport, address, request).await {
                 Ok((member, answer)) => {
-                    *self.contact.lock() = Ok(member.name);
+                    // A removed node first stops its tasks, and must not look like a member meanwhile.
+                    *self.contact.lock() = match answer {
+                        StandingAnswer::Removed => Err("this node was removed".to_owned()),
+                        _ => Ok(member.name),
+                    };
                     return Ok(answer);
                 }
                 Err(why) => drop(first_error.get_or_insert(why)),
@@ -222,6 +226,10 @@ impl UntrustedNode {
         match serde_json::from_slice(&answer) {
             Err(_) => Err(format!("{name} runs a different version of revoada")),
             Ok(StandingAnswer::Later(why)) => Err(format!("{name} answers: {why}")),
+            Ok(StandingAnswer::Unknown { epoch }) if epoch <= known.epoch => {
+                Err(format!("{name} answers: {NO_RECORD}"))
+            }
+            Ok(StandingAnswer::Unknown { .. }) => Ok((ContactedNode { name, id, address }, StandingAnswer::Removed)),
             Ok(StandingAnswer::Untrusted(received)) if received.directory.version() < known => {
                 Err(format!("{name} is behind"))
             }

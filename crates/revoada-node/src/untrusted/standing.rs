@@ -21,6 +21,9 @@ use super::leader::{UntrustedQuery, ask_leader};
 use crate::driver::Driver;
 use crate::joining::directory::MemberDirectory;
 
+/// The reason of a member that does not know the node.
+pub(super) const NO_RECORD: &str = "it has no record of this node";
+
 /// The request of an untrusted node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -48,6 +51,9 @@ pub(super) enum StandingAnswer {
     Trusted(Box<MemberDirectory>),
     /// It was removed.
     Removed,
+    /// The leader of a recovered cluster has no record of it. If the node knows only an earlier epoch, the recovery has
+    /// lost its join. Otherwise this leader is the one that is wrong, such as that of a former majority.
+    Unknown { epoch: u64 },
     /// This member cannot say, or cannot remove it, for this reason.
     Later(String),
 }
@@ -146,13 +152,14 @@ async fn wait_for_change<R: Runtime>(driver: &Driver<R>, node: NodeId, blocks: u
 }
 
 fn standing<R: Runtime>(driver: &Driver<R>, node: NodeId) -> StandingAnswer {
-    let (state, is_member) = driver.consensus.read(|state| {
-        let record = state.untrusted().record(&node);
-        (record.map(|record| record.state.clone()), state.is_member(&node))
+    let (state, is_member, epoch) = driver.consensus.read_versioned(|chain, state| {
+        let record = state.untrusted().record(&node).map(|record| record.state.clone());
+        (record, state.is_member(&node), chain.epoch)
     });
     let directory = || MemberDirectory::since(&driver.consensus, 0);
     match state {
-        None => StandingAnswer::Later("it has no record of this node".to_owned()),
+        None if epoch > 0 && driver.consensus.view().leads => StandingAnswer::Unknown { epoch },
+        None => StandingAnswer::Later(NO_RECORD.to_owned()),
         Some(TrustState::Untrusted) => StandingAnswer::Untrusted(Box::new(UntrustedMembership {
             node,
             directory: directory(),
@@ -205,6 +212,10 @@ mod tests {
         assert_eq!(
             serde_json::to_string(&waiting).unwrap(),
             r#"{"wait":{"blocks":1,"declared":2}}"#
+        );
+        assert_eq!(
+            serde_json::to_string(&StandingAnswer::Unknown { epoch: 3 }).unwrap(),
+            r#"{"unknown":{"epoch":3}}"#
         );
         compare_pinned("untrusted.txt", |file| {
             file.case(

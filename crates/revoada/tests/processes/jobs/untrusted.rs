@@ -129,3 +129,29 @@ async fn a_drain_that_is_waited_for_returns_after_the_tasks_have_ended() {
     assert_eq!(first.does(&["drain", "rack4-1", "--wait"], ""), "rack4-1 is drained\n");
     assert!(!is_alive(&task));
 }
+
+#[tokio::test]
+async fn a_node_whose_join_a_recovery_has_lost_stops_its_tasks_and_joins_again() {
+    let site = Site::new();
+    let voters = [first(&site), site.machine("b"), site.machine("c")];
+    for voter in &voters[1..] {
+        voter.does(&["join"], &voters[0].token(&[]));
+    }
+    voters[0].is_whole(&["node-1", "node-2", "node-3"]).await;
+    let options = ["--uses", "2", "--name", "rack4-{}"];
+    let (token, lost) = (voters[0].token(&options), site.machine("d"));
+    voters[2].kill();
+    lost.does(&["join"], &token);
+    let task = run_task(&site, &voters[0]).await;
+    voters[..2].iter().for_each(Machine::kill);
+
+    voters[2].does(&["join"], "");
+    voters[2].does(&["recover", "--quorum-lost", "--from", "node-3", "--yes"], "");
+    until("the node has stopped", PATIENCE, async || {
+        let has_stopped = lost.folder.join("removed").exists();
+        (has_stopped && !is_alive(&task)).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    lost.does(&["join"], &voters[2].token(&options));
+    assert_eq!(voters[2].status().await.unwrap().untrusted.len(), 1);
+}
