@@ -295,10 +295,11 @@ impl MachineFolders {
             return Ok(());
         }
         let mut taken = self.node_entries()?;
+        let unfinished_key = self.key().with_extension("part");
         let is_expected = |path: &PathBuf| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             // An operator may provide certificates, and a killed attempt leaves the temporary file of its key.
-            KEPT_FILES.contains(&&*name) || name.starts_with(".revoada-")
+            KEPT_FILES.contains(&&*name) || name.starts_with(".revoada-") || *path == unfinished_key
         };
         taken.retain(|path| !is_expected(path));
         if taken.is_empty() {
@@ -541,5 +542,15 @@ mod tests {
         folders.delete().unwrap();
         folders.delete().unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_key_that_a_kill_left_unfinished_does_not_block_the_next_attempt() {
+        let dir = tempfile::tempdir().unwrap();
+        let folders = MachineFolders::of(Some(dir.path())).unwrap();
+        fs::write(dir.path().join("node.part"), "").unwrap();
+        assert!(folders.must_be_unused().is_ok());
+        fs::write(dir.path().join("log"), "somebody's").unwrap();
+        assert!(folders.must_be_unused().is_err());
     }
 }
