@@ -1,4 +1,7 @@
 //! A fixed set of seeds, and the determinism of a seed.
+//!
+//! A panic "invalid state" comes from openraft's validation, which `cargo xtask sim` lacks. Repeat it with
+//! `cargo xtask test --long --only simulation`.
 
 mod old_disk;
 

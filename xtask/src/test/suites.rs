@@ -28,6 +28,9 @@ const TESTS_ALONE: [&str; 4] = [
 /// The targets of the simulation. They run on virtual time, so a busy machine changes no result.
 const SIMULATION_TARGETS: [&str; 3] = ["bootstrap", "joins", "seeds"];
 
+/// The argument with which openraft validates its state at every access, which `Cargo.toml` disables.
+const VALIDATE_RAFT: &str = "--config=profile.dev.package.validit.debug-assertions=true";
+
 /// Number of tests of real processes that run at the same time. They mostly wait, but many clusters on two cores would
 /// measure each other.
 const TESTS_AT_A_TIME: &str = "3";
@@ -100,10 +103,11 @@ impl CargoSuites {
         })
     }
 
-    /// Runs the seeds of the simulation in the time that other steps leave.
+    /// Runs the seeds of the simulation in the time that other steps leave; a long run also validates openraft's state.
     pub fn simulation(&self, report: &mut TestRunReport) -> Result<()> {
+        let validation = (self.length == TestRunLength::Long).then_some(VALIDATE_RAFT);
         self.targets(report, "simulation", &SIMULATION_TARGETS, &[], |arguments| {
-            lanes::in_spare_time(&self.command(arguments))
+            lanes::in_spare_time(&self.command(&[validation.as_slice(), arguments].concat()))
         })
     }
 
@@ -133,7 +137,7 @@ impl CargoSuites {
 
     /// Runs the simulation with each planted bug, for which every crate is built once more.
     pub fn planted_bugs(&self, report: &mut TestRunReport) -> Result<()> {
-        let arguments = ["--features", "revoada-sim/planted", "--test", "planted"];
+        let arguments = [VALIDATE_RAFT, "--features", "revoada-sim/planted", "--test", "planted"];
         suite(report, PLANTED_BUGS, lanes::in_spare_time(&self.command(&arguments)))
     }
 
