@@ -67,7 +67,7 @@ impl TestRunPlan {
     /// Returns the peers to build before the tests. The long steps build their own, and all of them take an hour.
     fn peers(&self) -> (BTreeSet<&'static str>, PeerVersions) {
         match self.length {
-            _ if self.is_limited_to(&LONG_STEPS) => (BTreeSet::new(), PeerVersions::Any),
+            _ if self.is_limited_to(&[&LONG_STEPS[..], &[SIMULATION]].concat()) => (BTreeSet::new(), PeerVersions::Any),
             TestRunLength::Usual => (peers::usual_names(), PeerVersions::Any),
             TestRunLength::Long => (peers::names(), PeerVersions::Pinned),
         }
@@ -76,7 +76,7 @@ impl TestRunPlan {
     /// Returns true for a long run, unless it is limited to steps that build their own programs.
     fn needs_release(&self) -> bool {
         self.length == TestRunLength::Long
-            && !self.is_limited_to(&[PLANTED_BUGS, PACKAGES, STORAGE_BENCHMARK, GENERATED_CODE])
+            && !self.is_limited_to(&[SIMULATION, PLANTED_BUGS, PACKAGES, STORAGE_BENCHMARK, GENERATED_CODE])
     }
 
     /// Returns true if the user asked for nothing but these steps or their parts.
@@ -94,6 +94,9 @@ pub const PEERS: &str = "REVOADA_PEERS";
 
 /// The step that runs the commands of the manual that need the repository.
 const MANUAL_IN_CLONE: &str = "the manual in a clone";
+
+/// The step that runs the seeds of the simulation.
+const SIMULATION: &str = "simulation";
 
 /// The step that looks for planted bugs with the simulation.
 const PLANTED_BUGS: &str = "planted bugs";
@@ -427,8 +430,8 @@ mod tests {
     }
 
     #[test]
-    fn steps_of_packages_wait_for_no_peers_and_no_release_build() {
-        for name in [PACKAGES, "packages: the .deb"] {
+    fn packages_and_the_simulation_wait_for_no_peers_and_no_release_build() {
+        for name in [PACKAGES, "packages: the .deb", SIMULATION] {
             let plan = TestRunPlan::parse(&["--long", "--only", name]).unwrap();
             assert!(plan.peers().0.is_empty() && !plan.needs_release(), "{name}");
         }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 
 use super::output::{self, TestOutcomes};
 use super::report::{NotRun, OUT_OF_TIME, TestRunReport};
-use super::{BINARY, PEERS, PLANTED_BUGS, TestRunLength, lanes, passed, step};
+use super::{BINARY, PEERS, PLANTED_BUGS, SIMULATION, TestRunLength, lanes, passed, step};
 use crate::cargo;
 
 /// Names a file to which a test that cannot run appends `NAME<TAB>REASON`, before it returns.
@@ -106,7 +106,7 @@ impl CargoSuites {
     /// Runs the seeds of the simulation in the time that other steps leave; a long run also validates openraft's state.
     pub fn simulation(&self, report: &mut TestRunReport) -> Result<()> {
         let validation = (self.length == TestRunLength::Long).then_some(VALIDATE_RAFT);
-        self.targets(report, "simulation", &SIMULATION_TARGETS, &[], |arguments| {
+        self.targets(report, SIMULATION, &SIMULATION_TARGETS, &[], |arguments| {
             lanes::in_spare_time(&self.command(&[validation.as_slice(), arguments].concat()))
         })
     }
