@@ -167,6 +167,7 @@ fn a_watch_that_misses_repeats_or_reorders_objects_is_found() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: needs REVOADA_PEERS"]
 async fn kubernetes_keeps_everything_in_a_cluster_whose_leaders_die() {
     let mut cluster = TestCluster::start_with_etcd("cluster-3m-nw", 4).await;
     let control_plane = match ControlPlane::start(&cluster).await {
