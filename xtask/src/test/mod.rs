@@ -172,6 +172,7 @@ fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
         |report| waiting_steps(report, suites),
         |report| {
             suites.simulation(report)?;
+            suites.documentation(report)?;
             clippy(report, suites)?;
             without_test_features(report, suites)
         },
@@ -206,6 +207,7 @@ fn waiting_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()>
 fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     clippy(report, suites)?;
     suites.units(report)?;
+    suites.documentation(report)?;
     suites.simulation(report)?;
     suites.integration(report)?;
     suites.alone(report)?;

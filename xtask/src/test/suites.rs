@@ -76,7 +76,7 @@ pub fn compile(report: &mut TestRunReport, target: &Path) -> Result<()> {
 }
 
 impl CargoSuites {
-    /// Runs the tests in the crates' sources and in their documentation.
+    /// Runs the tests in the crates' sources.
     pub fn units(&self, report: &mut TestRunReport) -> Result<()> {
         // The one example that has tests: what `cargo xtask sim` runs.
         let units = ["--lib", "--bins", "--example", "simulate"];
@@ -89,7 +89,13 @@ impl CargoSuites {
                 suite(report, "unit tests, ignored", self.command(&arguments))?;
             }
         }
-        suite(report, "documentation tests", self.command(&["--doc"]))
+        Ok(())
+    }
+
+    /// Runs the examples in the crates' documentation, in the time that other steps leave.
+    pub fn documentation(&self, report: &mut TestRunReport) -> Result<()> {
+        let command = lanes::in_spare_time(&self.command(&["--doc"]));
+        suite(report, "documentation tests", command)
     }
 
     /// Runs the tests that stand beside the crates, those of real processes among them, a few at a time.
