@@ -11,8 +11,6 @@ const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'~')
     .remove(b' ');
-/// The last second of the year 9999, which ends RFC 3339.
-const LAST_SECOND: u64 = 253_402_300_799;
 
 /// Escapes a name or a value of a query.
 pub(crate) fn query_escape(text: &str) -> String {
@@ -34,9 +32,4 @@ pub(crate) fn query_pair(part: &str) -> (String, String) {
 /// Returns the time since 1970.
 pub(crate) fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}
-
-/// Writes a time since 1970 in RFC 3339, with nanoseconds unless those are 0.
-pub(crate) fn rfc3339(time: Duration) -> String {
-    humantime::format_rfc3339(UNIX_EPOCH + time.min(Duration::from_secs(LAST_SECOND))).to_string()
 }

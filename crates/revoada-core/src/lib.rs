@@ -29,6 +29,7 @@ pub mod roster;
 pub mod snapshot;
 #[cfg(test)]
 mod testing;
+pub mod timestamp;
 pub mod topology;
 pub mod untrusted;
 pub mod versions;

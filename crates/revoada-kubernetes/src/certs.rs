@@ -1,7 +1,7 @@
 //! The operators' API for the CAs of Kubernetes: lists them with their expiry, and rotates them.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse as _, Response};
@@ -10,6 +10,7 @@ use axum::{Json, Router};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_core::payloads::ProgramSeen;
+use revoada_core::timestamp::Timestamp;
 use revoada_mesh::consensus::ProposeError;
 use revoada_node::stored_value::ReplaceValueError;
 use revoada_store::admin::kubernetes::{AuthorityStatus, CERTS_PATH, CertsChange, CertsStatus, CertsWanted};
@@ -73,7 +74,7 @@ fn certs_status(host: &KubernetesHost, keys: &KubernetesKeys) -> Result<CertsSta
                 CertsChange::NEXT_SIGN.to_owned()
             },
             is_known: change.is_signed_by_next || host.is_next_trusted(keys),
-            due: time(due_ms),
+            due: Timestamp::from_ms(due_ms).rfc3339_seconds(),
             waits_for: host.outdated(),
         });
     Ok(CertsStatus { authorities, change })
@@ -83,7 +84,7 @@ fn authority_status(authority: &CertificateAuthority, signs: bool) -> Result<Aut
     Ok(AuthorityStatus {
         name: authority.name.clone(),
         signs,
-        valid_until: time(authority.valid_ms.until_ms),
+        valid_until: Timestamp::from_ms(authority.valid_ms.until_ms).rfc3339_seconds(),
         sha256: sha256_of(authority)?,
     })
 }
@@ -92,15 +93,6 @@ fn authority_status(authority: &CertificateAuthority, signs: bool) -> Result<Aut
 pub(super) fn sha256_of(authority: &CertificateAuthority) -> Result<String, KeysError> {
     let der = CertificateDer::from_pem_slice(authority.cert.as_bytes()).map_err(|_| KeysError::Damaged)?;
     Ok(revoada_net::tls::fingerprint(&der))
-}
-
-fn time(ms: u64) -> String {
-    time_of(UNIX_EPOCH + Duration::from_millis(ms))
-}
-
-/// Formats a time for operators.
-pub(super) fn time_of(time: SystemTime) -> String {
-    humantime::format_rfc3339_seconds(time).to_string()
 }
 
 impl KubernetesHost {

@@ -21,6 +21,7 @@ use revoada_core::limits;
 use revoada_core::machine::ClusterCommand;
 use revoada_core::payloads::{KUBE_APISERVER, ProgramState};
 use revoada_core::roles::NodeRecord;
+use revoada_core::timestamp::Timestamp;
 use revoada_mesh::consensus::{Consensus, LinearizableReadError, ProposeError};
 use revoada_mesh::runtime::Runtime;
 use revoada_net::task;
@@ -195,7 +196,7 @@ pub(super) fn complaint<R: Runtime>(consensus: &Consensus<R>, now_ms: u64) -> Op
     let until_ms = stored.ok()?.valid_until_ms?;
     // The cluster rotates it a year before.
     let is_late = now_ms + limits::KUBERNETES_AUTHORITY_CHANGED.as_millis() as u64 / 2 > until_ms;
-    let until = humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + Duration::from_millis(until_ms));
+    let until = Timestamp::from_ms(until_ms).rfc3339_seconds();
     is_late.then(|| {
         format!(
             "the Kubernetes CA expires at {until}: check the machine's clock, and replace the CA with `revoada certs \

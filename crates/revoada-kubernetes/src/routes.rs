@@ -11,6 +11,7 @@ use axum::{Json, Router};
 use rcgen::KeyPair;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
+use revoada_core::timestamp::Timestamp;
 use revoada_store::admin::kubernetes::{KUBECONFIG_PATH, KUBERNETES_NODES_PATH, KubeconfigWanted, PodsLeft};
 use serde_json::json;
 
@@ -113,7 +114,7 @@ fn made(host: &KubernetesHost, wanted: &KubeconfigWanted, valid: Duration) -> Re
     let made = KubeconfigMade {
         user: wanted.user.clone(),
         group: wanted.group.clone(),
-        valid_until: certs::time_of(host.now() + valid),
+        valid_until: Timestamp(Duration::from_millis((host.clock_ms)()) + valid).rfc3339_seconds(),
         signed_by: certs::sha256_of(&signers.cluster)?,
     };
     tracing::info!(made.user, made.group, made.valid_until, "created a kubeconfig");

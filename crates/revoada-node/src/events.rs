@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_core::roles::Roles;
+use revoada_core::timestamp::Timestamp;
 use revoada_core::untrusted::UntrustedNodes;
 use revoada_mesh::files::{NodeFileSystem, read_whole, replace};
 use revoada_store::admin::{ClusterEvent, ClusterEventKind};
@@ -39,15 +39,10 @@ pub(crate) struct FreeDiskSpace<'a> {
     pub free_bytes: u64,
 }
 
-/// Renders a time in milliseconds since 1970 as RFC 3339.
-pub(crate) fn rfc3339(ms: u64) -> String {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms)).to_string()
-}
-
 /// The event that a node is down since `at_ms`.
 pub(crate) fn node_down(node: NodeId, name: &str, at_ms: u64) -> ClusterEvent {
     ClusterEvent {
-        time: rfc3339(at_ms),
+        time: Timestamp::from_ms(at_ms).rfc3339_millis(),
         event: ClusterEventKind::NodeDown,
         node: name.to_owned(),
         node_id: node,
@@ -145,7 +140,7 @@ impl ObservedEvents {
             return;
         }
         self.push(ClusterEvent {
-            time: rfc3339(now_ms),
+            time: Timestamp::from_ms(now_ms).rfc3339_millis(),
             event: ClusterEventKind::LeaderChanged,
             node: name(),
             node_id: leader,
@@ -173,7 +168,7 @@ impl ObservedEvents {
             }
             if !lasts && (is_new || before.is_some_and(|(_, lasted)| *lasted)) {
                 self.push(ClusterEvent {
-                    time: rfc3339(now_ms),
+                    time: Timestamp::from_ms(now_ms).rfc3339_millis(),
                     event: ClusterEventKind::NodeBack,
                     node: name.to_owned(),
                     node_id: node,
@@ -192,7 +187,7 @@ impl ObservedEvents {
         let mut see =
             |node: &NodeId, OutOfServiceNode { name, since_ms }: &OutOfServiceNode, event: ClusterEventKind, at_ms| {
                 self.push(ClusterEvent {
-                    time: rfc3339(at_ms),
+                    time: Timestamp::from_ms(at_ms).rfc3339_millis(),
                     event,
                     node: name.clone(),
                     node_id: *node,
@@ -234,7 +229,7 @@ impl ObservedEvents {
                 self.low_disks.remove(&node);
             } else if self.low_disks.insert(node) {
                 self.push(ClusterEvent {
-                    time: rfc3339(now_ms),
+                    time: Timestamp::from_ms(now_ms).rfc3339_millis(),
                     event: ClusterEventKind::LowDisk,
                     node: name.to_owned(),
                     node_id: node,

@@ -3,9 +3,8 @@
 //! Requests are read field by field from a value, because Go matches names in any case and takes `null` for "not set".
 //! Rejected: a derived type for each request, which does neither.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use revoada_core::jobs::{StringMap, WorkId};
+use revoada_core::timestamp::Timestamp;
 use serde_json::Value;
 
 use crate::refusal::NomadRefusal;
@@ -61,7 +60,7 @@ pub(crate) fn id_of(id: Option<WorkId>) -> String {
 pub(crate) fn time_of(time_ns: u64) -> String {
     match time_ns {
         0 => "0001-01-01T00:00:00Z".to_owned(),
-        _ => humantime::format_rfc3339_nanos(UNIX_EPOCH + Duration::from_nanos(time_ns)).to_string(),
+        _ => Timestamp::from_ns(time_ns).rfc3339_nanos(),
     }
 }
 

@@ -8,12 +8,12 @@ mod history;
 mod reporting;
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use revoada_core::keyspace::{Revision, Txn, TxnAnswer};
 use revoada_core::resource::{ResourceRef, key};
+use revoada_core::timestamp::Timestamp;
 use revoada_core::versions::{Authorship, RecordedVersion, ReportedChange, VersionTrails, fingerprint};
 
 use crate::backend::{StoreBackend, StoredResource};
@@ -25,10 +25,7 @@ use reporting::ReportingBackend;
 
 /// Returns the time of a change in RFC 3339.
 pub fn time_of(by: &Authorship) -> String {
-    /// The end of the year 9999, after which the format has no times.
-    const TIME_MS_MAX: u64 = 253_402_300_799_999;
-    let time = UNIX_EPOCH + Duration::from_millis(by.time_ms.min(TIME_MS_MAX));
-    humantime::format_rfc3339_millis(time).to_string()
+    Timestamp::from_ms(by.time_ms).rfc3339_millis()
 }
 
 /// A backend that records who changes its resources. It checks no permissions.

@@ -3,21 +3,19 @@
 //! Each is a template that escapes its own values, and only such types are marked as safe. Rejected: functions that return
 //! strings of HTML, which a template cannot tell from a user's text.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use askama::Template;
 use askama::filters::HtmlSafe;
 use revoada_client::Failure;
 use revoada_core::error::ErrorKind;
+use revoada_core::timestamp::Timestamp;
 use revoada_core::versions::ContentDifferences;
 use serde_json::Value;
 
 use crate::limits::{ROWS_MAX, SENTENCE_CHARS_MAX};
 use crate::query::PageQuery;
 use crate::text::{cut, span};
-
-/// The latest time that RFC 3339 can write: the end of the year 9999.
-const TIME_MS_MAX: u64 = 253_402_300_799_000;
 
 /// A message of a node, in which backticks enclose commands.
 #[derive(Template)]
@@ -99,9 +97,8 @@ pub struct PageTime {
 
 impl PageTime {
     pub fn at(ms: u64, now_ms: u64) -> Self {
-        let time = UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX));
         Self {
-            exact: humantime::format_rfc3339_seconds(time).to_string(),
+            exact: Timestamp::from_ms(ms).rfc3339_seconds(),
             age: match now_ms.saturating_sub(ms) {
                 0..5_000 => "just now".to_owned(),
                 age_ms => format!("{} ago", span(age_ms)),

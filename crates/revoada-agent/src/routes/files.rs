@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::body::Body;
 use hyper::StatusCode;
 use revoada_core::jobs::TaskPhase;
+use revoada_core::timestamp::Timestamp;
 use rustix::fs::{FileType, Stat};
 use serde_json::{Value, json};
 
@@ -18,7 +19,6 @@ use super::limits::LISTED_ENTRIES_MAX;
 use super::request::{ClientAnswer, ClientQuery, ClientRefusal, JSON, PLAIN_TEXT, json_answer, on_disk, typed_answer};
 use super::tail::{FileTail, TailDelivery, TailStart};
 use crate::confined::{ConfinedEntry, ConfinedFolder, kind_of};
-use crate::encoding::rfc3339;
 use crate::task::AllocationContext;
 
 /// The number of bytes from which a file's media type is guessed.
@@ -122,7 +122,7 @@ fn describe(name: &OsStr, stat: &Stat) -> Value {
     );
     json!({
         "Name": name.to_string_lossy(), "IsDir": kind_of(stat) == FileType::Directory, "Size": stat.st_size,
-        "FileMode": mode_text(stat), "ModTime": rfc3339(modified),
+        "FileMode": mode_text(stat), "ModTime": Timestamp(modified).rfc3339(),
     })
 }
 

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use revoada_core::jobs::{JobVariable, NamespaceService, NodeAssignment};
+use revoada_core::timestamp::Timestamp;
 
 use super::limits::RENDER_TIME_MAX;
 use super::value::{Evaluated, GoMap, GoValue};
-use crate::encoding::rfc3339;
 use crate::task::TaskContext;
 
 /// The path of the variable that all tasks of a namespace read.
@@ -72,7 +72,7 @@ impl<'a> TemplateSources<'a> {
     /// Returns the time of the allocation's creation. The current time would restart the task at each rendering.
     pub fn timestamp(&self, layout: Option<&GoValue>) -> Evaluated {
         let seconds = Duration::from_nanos(self.task.of.allocation.create_ns).as_secs();
-        let time = rfc3339(Duration::from_secs(seconds));
+        let time = Timestamp::from_s(seconds).rfc3339();
         let layout = match layout.map(GoValue::text).transpose()? {
             None => return Ok(time.into()),
             Some("unix") => return Ok(seconds.to_string().into()),
@@ -280,7 +280,8 @@ fn instance_fields(found: &NamespaceService, node: String) -> Vec<(&'static str,
 fn metadata_fields(variable: &JobVariable) -> Vec<(&'static str, GoValue)> {
     let index = |index: u64| GoValue::Int(i64::try_from(index).unwrap_or(i64::MAX));
     let time = |ns| {
-        rfc3339(Duration::from_nanos(ns))
+        Timestamp::from_ns(ns)
+            .rfc3339()
             .replace('T', " ")
             .replace('Z', " +0000 UTC")
             .into()

@@ -1,7 +1,6 @@
 //! The `status` of a unit's document.
 
-use std::time::{Duration, UNIX_EPOCH};
-
+use revoada_core::timestamp::Timestamp;
 use serde_json::{Map, Value};
 
 use super::document::DesiredUnit;
@@ -136,8 +135,7 @@ impl UnitStatus {
             say("restarts", self.restarts.into());
         }
         if self.since_us != 0 {
-            let since = UNIX_EPOCH + Duration::from_micros(self.since_us);
-            say("since", humantime::format_rfc3339_micros(since).to_string().into());
+            say("since", Timestamp::from_us(self.since_us).rfc3339_micros().into());
         }
         if let Some(job) = self.job {
             say("lastJob", job.name().into());

@@ -1,9 +1,9 @@
 //! Files and images as the native API shows them, a page at a time.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
+use revoada_core::timestamp::Timestamp;
 use serde::Serialize;
 
 use super::images::parts_of;
@@ -12,9 +12,6 @@ use super::reader::{RecordReader, page_of};
 use super::record::{FileRecord, RecordSlot};
 use super::{ContentService, keys};
 use crate::{ContentAddress, ContentError, ImageDigest};
-
-/// The last time that RFC 3339 can write, in milliseconds since 1970.
-const TIME_MS_MAX: u64 = 253_402_300_799_000;
 
 #[derive(Debug, Serialize)]
 pub(super) struct FileDescription {
@@ -50,7 +47,6 @@ impl ContentService {
     fn describe(&self, file: FileRecord, blob: Option<&RecordSlot>) -> FileDescription {
         let holders = blob.and_then(RecordSlot::blob).into_iter();
         let holders = holders.flat_map(|record| &record.holders);
-        let added = UNIX_EPOCH + Duration::from_millis(file.added_ms.min(TIME_MS_MAX));
         FileDescription {
             address: file.blob.address,
             digest: file.blob.digest,
@@ -58,7 +54,7 @@ impl ContentService {
             names: file.names,
             pinned: file.is_pinned,
             copies: holders.filter(|node| self.peers().is_alive(node)).count(),
-            added: humantime::format_rfc3339_seconds(added).to_string(),
+            added: Timestamp::from_ms(file.added_ms).rfc3339_seconds(),
         }
     }
 

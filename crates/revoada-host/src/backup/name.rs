@@ -1,10 +1,11 @@
 //! File names of backups, which sort by time: `CLUSTER-IDENTITY.WRITER.TIME.rREVISION.snap`.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use revoada_attest::Digest;
 use revoada_core::keyspace::Revision;
 use revoada_core::limits::BACKUP_LABEL_BYTES_MAX;
+use revoada_core::timestamp::Timestamp;
 
 /// Suffix of an unfinished backup.
 pub(super) const PART: &str = ".part";
@@ -54,8 +55,7 @@ impl BackupName {
     }
 
     pub(super) fn render(&self, prefix: &str) -> String {
-        let taken = SystemTime::UNIX_EPOCH + Duration::from_secs(self.taken_s);
-        let taken = humantime::format_rfc3339_seconds(taken).to_string();
+        let taken = Timestamp::from_s(self.taken_s).rfc3339_seconds();
         let taken = taken.replace(['-', ':'], "");
         format!("{prefix}{taken}.r{}{WHOLE}", self.revision)
     }

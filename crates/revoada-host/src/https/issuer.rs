@@ -29,7 +29,7 @@ pub(super) fn new_key() -> Result<String, rcgen::Error> {
 }
 
 /// Returns the time for milliseconds since 1970.
-pub(super) fn time_of(ms: u64) -> SystemTime {
+fn time_of(ms: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_millis(ms)
 }
 

@@ -11,6 +11,7 @@ use axum::{Extension, Json, Router};
 use futures::{FutureExt as _, StreamExt as _};
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::timestamp::Timestamp;
 use revoada_store::access::AuthenticatedCaller;
 use revoada_store::access::login::{LOGIN_PATH, LoginInfo};
 use revoada_store::admin::https::{
@@ -20,7 +21,6 @@ use revoada_store::admin::{ClusterAdmin, NodeStatus};
 use tokio::time::{Instant, sleep};
 
 use super::HttpsKeeper;
-use super::issuer::time_of;
 use crate::listen::error_response;
 
 #[derive(Clone)]
@@ -83,7 +83,7 @@ async fn rotate(State(node): State<HttpsRouteState>) -> Response {
 
 async fn status(State(node): State<HttpsRouteState>) -> Response {
     let ca = node.keeper.newest().await.map(|authority| HttpsAuthorityStatus {
-        valid_until: humantime::format_rfc3339_seconds(time_of(authority.valid_until_ms)).to_string(),
+        valid_until: Timestamp::from_ms(authority.valid_until_ms).rfc3339_seconds(),
         sha256: authority.sha256,
         certificate: authority.certificate,
     });

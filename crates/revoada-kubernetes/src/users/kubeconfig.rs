@@ -16,6 +16,7 @@ use axum::{Extension, Json, Router};
 use revoada_core::access::{AccessRequest, AccessSubject};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
+use revoada_core::timestamp::Timestamp;
 use revoada_store::access::{AuthenticatedCaller, Credential};
 use revoada_store::admin::kubernetes::{
     CERTS_PATH, KUBECONFIG_CREDENTIAL_PATH, USER_KUBECONFIG_PATH, UserKubeconfigWanted,
@@ -171,7 +172,7 @@ async fn sign(State(host): State<Arc<KubernetesHost>>, Query(wanted): Query<Kube
         Ok::<_, KeysError>(SignedKubeconfigToken {
             token: KubeconfigTokenKey::of(signers).sign(&wanted.label, until_ms),
             authorities: keys.authorities(),
-            valid_until: certs::time_of(host.now() + valid),
+            valid_until: Timestamp::from_ms(until_ms).rfc3339_seconds(),
             signed_by: certs::sha256_of(&signers.cluster)?,
         })
     });

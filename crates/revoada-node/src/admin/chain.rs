@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use revoada_attest::TrustedKeys;
 use revoada_core::limits;
+use revoada_core::timestamp::Timestamp;
 use revoada_mesh::runtime::{Runtime, changed};
 use revoada_store::admin::{ChainHead, HistoryItem, TransitionHistory};
 
@@ -16,10 +17,9 @@ impl<R: Runtime> NodeAdmin<R> {
         let items = self.driver.consensus.read(|state| {
             let items = state.chain().iter().map(|sealed| {
                 let body = &sealed.block.body;
-                let time = std::time::UNIX_EPOCH + Duration::from_millis(body.time_ms);
                 HistoryItem {
                     index: body.index,
-                    time: humantime::format_rfc3339_millis(time).to_string(),
+                    time: Timestamp::from_ms(body.time_ms).rfc3339_millis(),
                     node: body.transition.name.clone(),
                     id: body.transition.node,
                     transition: body.transition.kind,

@@ -10,12 +10,13 @@ use revoada_core::keyspace::space;
 use revoada_core::limits;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::timestamp::Timestamp;
 use revoada_core::untrusted::{TrustState, UntrustedRecord};
 use revoada_mesh::runtime::{Runtime, elapsed};
 use revoada_store::admin::{ClusterEvent, ClusterEventKind, ClusterEvents};
 
 use super::{EVENTS, NodeAdmin};
-use crate::events::{FreeDiskSpace, OutOfServiceNode, node_down, rfc3339};
+use crate::events::{FreeDiskSpace, OutOfServiceNode, node_down};
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Looks for new events. `is_thorough` includes those that take longer to find.
@@ -149,7 +150,7 @@ fn committed(state: &ReplicatedState) -> Vec<ClusterEvent> {
             TransitionKind::Promote | TransitionKind::Demote | TransitionKind::Reassign => return None,
         };
         Some(ClusterEvent {
-            time: rfc3339(body.time_ms),
+            time: Timestamp::from_ms(body.time_ms).rfc3339_millis(),
             event,
             node: body.transition.name.clone(),
             node_id: body.transition.node,
@@ -168,7 +169,7 @@ fn committed(state: &ReplicatedState) -> Vec<ClusterEvent> {
 /// Returns the events in the record of a machine that joined as an untrusted node.
 fn of_untrusted(record: &UntrustedRecord) -> Vec<ClusterEvent> {
     let event = |event: ClusterEventKind, at_ms, detail| ClusterEvent {
-        time: rfc3339(at_ms),
+        time: Timestamp::from_ms(at_ms).rfc3339_millis(),
         event,
         node: record.name.clone(),
         node_id: record.id,

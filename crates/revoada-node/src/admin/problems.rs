@@ -7,13 +7,13 @@ use futures::future::join_all;
 use revoada_attest::{NodeId, TransitionKind};
 use revoada_core::limits;
 use revoada_core::roles::{MemberLiveness, NodeRecord, QuarantinedBy};
+use revoada_core::timestamp::Timestamp;
 use revoada_mesh::membership::NodeFacts;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 use revoada_store::admin::{NodeOutage, NodeQuarantine};
 
 use super::NodeAdmin;
 use crate::driver::Driver;
-use crate::events::rfc3339;
 
 /// The state of the cluster during the outage of a node.
 #[derive(Clone, Copy)]
@@ -76,7 +76,7 @@ pub(super) fn outage(
         ),
     };
     NodeOutage {
-        since: rfc3339(since_ms),
+        since: Timestamp::from_ms(since_ms).rfc3339_millis(),
         remedy,
     }
 }
@@ -149,9 +149,9 @@ impl<R: Runtime> NodeAdmin<R> {
         let ends = quarantine
             .alive_since_ms
             .filter(|_| quarantine.by == QuarantinedBy::Flapping)
-            .map(|alive_ms| rfc3339(alive_ms + limits::QUARANTINE_ALIVE_MS));
+            .map(|alive_ms| Timestamp::from_ms(alive_ms + limits::QUARANTINE_ALIVE_MS).rfc3339_millis());
         Some(NodeQuarantine {
-            since: rfc3339(quarantine.since_ms),
+            since: Timestamp::from_ms(quarantine.since_ms).rfc3339_millis(),
             reason: reason.unwrap_or_default(),
             remedy: match (quarantine.by, &ends) {
                 (QuarantinedBy::Operator, _) => command,

@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::fencing::{BootTime, FenceLease, FenceRecords, FenceTiming, GuardReport};
 use revoada_core::keyspace::{Revision, space};
+use revoada_core::timestamp::Timestamp;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::files::NodeFileSystem;
 use revoada_mesh::keyspace::WallClock;
@@ -36,7 +37,6 @@ use self::message::FenceRequest;
 pub use self::session::FencedState;
 use self::session::OwnFence;
 use crate::FEATURE_VERBS;
-use crate::events::rfc3339;
 use crate::features::NodeFeature;
 use crate::stored_value::ParsedValueCache;
 
@@ -180,7 +180,10 @@ impl<R: Runtime> NodeFeature for FencingFeature<R> {
         let out = self.0.options.consensus.read(|state| {
             let out = records.nodes.iter().filter_map(|(node, record)| {
                 let name = &state.roles().get(node).filter(|record| record.is_member())?.name;
-                Some(format!("{name} since {}", rfc3339(record.out_since_ms?)))
+                Some(format!(
+                    "{name} since {}",
+                    Timestamp::from_ms(record.out_since_ms?).rfc3339_millis()
+                ))
             });
             out.collect::<Vec<_>>()
         });

@@ -12,6 +12,7 @@ use revoada_core::joining::{JoinPermit, JoinPermitChange, JoinTerms, NodeJoin};
 use revoada_core::machine::{ClusterCommand, CommandRefused, ReplicatedState};
 use revoada_core::policy::admission;
 use revoada_core::roles::{MemberLiveness, NodeLocation, NodeRecord, Roles, with_requester};
+use revoada_core::timestamp::Timestamp;
 use revoada_core::untrusted::{UntrustedChange, UntrustedNodes};
 use revoada_core::{FeatureLevel, limits};
 use revoada_mesh::consensus::ProposeError;
@@ -291,10 +292,6 @@ pub(crate) fn list(state: &ReplicatedState, now_ms: u64) -> JoinPermitList {
     JoinPermitList { items }
 }
 
-pub(crate) fn rfc3339_seconds(at_ms: u64) -> String {
-    humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + Duration::from_millis(at_ms)).to_string()
-}
-
 fn status(roles: &Roles, permit: &JoinPermit, now_ms: u64) -> JoinPermitStatus {
     let name = |id: &NodeId| roles.get(id).map_or_else(|| id.short(), |record| record.name.clone());
     JoinPermitStatus {
@@ -308,8 +305,8 @@ fn status(roles: &Roles, permit: &JoinPermit, now_ms: u64) -> JoinPermitStatus {
         zone: permit.terms.zone.clone(),
         rack: permit.terms.rack.clone(),
         replaces: permit.terms.replaces.as_ref().map(name),
-        created: rfc3339_seconds(permit.created_ms),
-        expires: rfc3339_seconds(permit.expires_ms),
+        created: Timestamp::from_ms(permit.created_ms).rfc3339_seconds(),
+        expires: Timestamp::from_ms(permit.expires_ms).rfc3339_seconds(),
         used_by: permit.used_by.as_ref().map(name),
         shared: None,
     }

@@ -9,6 +9,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::machine::{ClusterCommand, ReplicatedState};
 use revoada_core::policy::admission;
 use revoada_core::roles::{NodeLocation, with_requester};
+use revoada_core::timestamp::Timestamp;
 use revoada_core::untrusted::{
     DEFAULT_NAMES, SharedPermit, TrustState, UntrustedChange, UntrustedRecord, UntrustedRemoval,
 };
@@ -303,8 +304,8 @@ pub(crate) fn permit_status(permit: &SharedPermit, nodes: usize, now_ms: u64) ->
         zone: permit.zone.clone(),
         rack: permit.rack.clone(),
         replaces: None,
-        created: admit::rfc3339_seconds(permit.created_ms),
-        expires: admit::rfc3339_seconds(permit.expires_ms),
+        created: Timestamp::from_ms(permit.created_ms).rfc3339_seconds(),
+        expires: Timestamp::from_ms(permit.expires_ms).rfc3339_seconds(),
         used_by: None,
         shared: Some(SharedPermitStatus {
             uses: permit.uses,

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use revoada_core::Digest;
 use revoada_core::access::{AccessRequest, AccessSubject, GROUP, OPERATOR, cluster_resource};
 use revoada_core::limits::ACCESS_UNCONFIRMED_MAX;
+use revoada_core::timestamp::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -128,7 +128,7 @@ impl AccessControl {
             Credential::Token(digest) => match (policy.token(digest), self.node().now_ms()) {
                 (Some(token), now_ms) if token.expires_ms.is_some_and(|end| end <= now_ms) => Err(format!(
                     "this token has expired: by this node's clock it is {}; `revoada token create` creates a new one",
-                    humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + Duration::from_millis(now_ms))
+                    Timestamp::from_ms(now_ms).rfc3339_seconds()
                 )),
                 (Some(token), _) => Ok(token.user.as_str()),
                 (None, _) => match self.operator_token(state) {

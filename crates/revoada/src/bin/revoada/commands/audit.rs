@@ -14,6 +14,7 @@ use futures::{StreamExt as _, stream};
 use revoada::client::{Client, ClientError};
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::timestamp::Timestamp;
 use revoada_core::{Digest, NodeId};
 use revoada_store::admin::NodeStatus;
 use revoada_store::audit::{AuditLine, AuditQuery};
@@ -28,8 +29,6 @@ use crate::output::{OutputFormat, TextStyle, counted, note, paint};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The most nodes that are asked at once.
 const NODES_AT_ONCE_MAX: usize = 16;
-/// The last millisecond that RFC 3339 can express.
-const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
 /// Shows who did what, on all nodes
 #[derive(Debug, Args)]
@@ -292,9 +291,8 @@ struct ShownAuditLine<'a> {
 
 impl<'a> ShownAuditLine<'a> {
     fn of(node: &'a str, line: &'a AuditLine) -> Self {
-        let time = UNIX_EPOCH + Duration::from_millis(line.time_ms.min(TIME_MS_MAX));
         Self {
-            time: humantime::format_rfc3339_millis(time).to_string(),
+            time: Timestamp::from_ms(line.time_ms).rfc3339_millis(),
             node,
             sequence: line.sequence,
             user: &line.who,

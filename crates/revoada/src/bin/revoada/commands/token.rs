@@ -1,11 +1,11 @@
 //! `token`: creates, lists and revokes bearer tokens, and rotates that of `operator`.
 
 use std::path::PathBuf;
-use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use revoada_core::access::OPERATOR;
 use revoada_core::error::ErrorKind;
+use revoada_core::timestamp::Timestamp;
 use revoada_store::access::users::{ListedTokens, TOKEN_PREFIX, TokenCreation, TokenRevocation, token_id};
 use revoada_store::limits::{TOKEN_TTL_MS_MAX, TOKEN_TTL_MS_MIN};
 use serde_json::json;
@@ -21,8 +21,6 @@ use crate::output::{TextTable, note};
 const CLOCK_SKEW_MS_MAX: u64 = 5 * 60 * 1000;
 /// Length of the token of `operator`.
 const OPERATOR_TOKEN_CHARS: usize = 64;
-/// The last second that RFC 3339 can write, in the year 9999.
-const TIME_S_MAX: u64 = 253_402_300_799;
 
 /// Creates, lists and revokes tokens for programs
 #[derive(Debug, Args)]
@@ -191,9 +189,9 @@ async fn revoke(context: &CommandContext, ids: Vec<String>, yes: bool) -> Result
     context.out.value(&json!({"revoked": revocation.ids}), || what + "\n")
 }
 
-/// Renders milliseconds since 1970. A document may have any number there.
+/// Renders milliseconds since 1970.
 fn time(ms: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs((ms / 1000).min(TIME_S_MAX))).to_string()
+    Timestamp::from_ms(ms).rfc3339_seconds()
 }
 
 fn table(tokens: &ListedTokens, colour: bool) -> String {

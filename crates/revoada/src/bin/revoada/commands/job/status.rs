@@ -1,10 +1,9 @@
 //! `job status`: the state of a job, and everything that keeps a part of it from running.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_json::{fields, items, number, text};
 use revoada_core::jobs::JobDocument;
+use revoada_core::timestamp::Timestamp;
 use serde_json::{Value, json};
 
 use super::api::{self, NamedJob, if_found, short_id};
@@ -94,8 +93,8 @@ fn exclusive_groups(job: &Value) -> Vec<String> {
 
 fn allocation(stub: &Value, ports: &[Value]) -> Value {
     let event = |event: &Value| {
-        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_nanos(number(&event["Time"])));
-        json!({"time": time.to_string(), "type": event["Type"], "message": event["DisplayMessage"]})
+        let time = Timestamp::from_ns(number(&event["Time"])).rfc3339_seconds();
+        json!({"time": time, "type": event["Type"], "message": event["DisplayMessage"]})
     };
     let task = |(name, task): (&String, &Value)| {
         let events: Vec<Value> = items(&task["Events"]).iter().rev().map(event).collect();
