@@ -24,9 +24,8 @@ pub(crate) fn percent_decoded(text: &str) -> String {
 
 /// Returns the name and the value of one part of a query.
 pub(crate) fn query_pair(part: &str) -> (String, String) {
-    let part = part.replace('+', " ");
-    let (name, value) = part.split_once('=').unwrap_or((&part, ""));
-    (percent_decoded(name), percent_decoded(value))
+    let mut pairs = form_urlencoded::parse(part.as_bytes()).into_owned();
+    pairs.next().unwrap_or_default()
 }
 
 /// Returns the time since 1970.

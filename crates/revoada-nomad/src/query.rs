@@ -17,9 +17,7 @@ pub(crate) struct NomadQuery(Vec<(String, String)>);
 
 impl NomadQuery {
     pub fn parse(query: &str) -> Self {
-        let decode = |text: &str| decoded(&text.replace('+', " "));
-        let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        Self(pairs.map(|(name, value)| (decode(name), decode(value))).collect())
+        Self(form_urlencoded::parse(query.as_bytes()).into_owned().collect())
     }
 
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {

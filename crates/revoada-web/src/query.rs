@@ -2,7 +2,6 @@
 //!
 //! Names of users' objects are always parameters. Rejected: path segments, of which a browser resolves `..` and `.`.
 
-use percent_encoding::percent_decode_str;
 use revoada_client::PathBuilder;
 
 /// Decoded parameters, in their order. A name may repeat.
@@ -12,13 +11,7 @@ pub struct PageQuery(Vec<(String, String)>);
 impl PageQuery {
     /// Decodes `application/x-www-form-urlencoded`.
     pub fn parse(text: &str) -> Self {
-        let decode = |part: &str| {
-            percent_decode_str(&part.replace('+', " "))
-                .decode_utf8_lossy()
-                .into_owned()
-        };
-        let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
-        Self(pairs.map(|(name, value)| (decode(name), decode(value))).collect())
+        Self(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
     }
 
     /// Returns the first value of a name; empty if there is none.

@@ -9,7 +9,6 @@ use revoada_net::task;
 use serde_json::Value;
 
 use super::limits::{BODY_BYTES_MAX, REQUEST_TIME_MAX};
-use crate::encoding::query_pair;
 
 /// The media type of files and refusals. A browser never runs a task's file as a page of the API.
 pub(super) const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
@@ -86,7 +85,7 @@ pub(super) struct ClientQuery(Vec<(String, String)>);
 
 impl ClientQuery {
     pub fn parse(query: &str) -> Self {
-        Self(query.split('&').map(query_pair).collect())
+        Self(form_urlencoded::parse(query.as_bytes()).into_owned().collect())
     }
 
     pub fn text(&self, name: &str) -> Option<&str> {
