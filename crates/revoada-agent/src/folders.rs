@@ -4,15 +4,15 @@
 //! through an open folder and follows no link. Rejected: to check a path and then use it, which a running task can
 //! race.
 
-use std::ffi::{CString, OsStr, OsString};
+use std::ffi::{CString, OsStr};
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
-use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use revoada_core::jobs::WorkId;
+use revoada_net::mount_table::MountTable;
 use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, chmodat, fchmod, fstat, mkdirat, openat, renameat, unlinkat};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
@@ -137,25 +137,12 @@ pub(crate) fn hand_over(from: &Path, to: &Path, tasks: &[&str]) -> io::Result<bo
     Ok(has_moved)
 }
 
-/// Returns the mount point of a line of `mountinfo`, in which `\040` is a space.
-fn mount_point(line: &[u8]) -> Option<PathBuf> {
-    let mut parts = line.split(|byte| *byte == b' ').nth(4)?.split(|byte| *byte == b'\\');
-    let mut path = parts.next()?.to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(3)?;
-        path.push(u8::from_str_radix(str::from_utf8(digits).ok()?, 8).ok()?);
-        path.extend(rest);
-    }
-    Some(OsString::from_vec(path).into())
-}
-
 /// Unmounts everything below a folder in which no task runs any more.
 pub(crate) fn unmount_below(folder: &Path) {
     let Ok(folder) = folder.canonicalize() else { return };
-    let table = fs::read("/proc/self/mountinfo").unwrap_or_default();
-    let points = table.split(|byte| *byte == b'\n').rev().filter_map(mount_point);
-    for point in points.filter(|point| point.starts_with(&folder)) {
-        let _ = unmount(&point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
+    let table = MountTable::read().unwrap_or_default();
+    for point in table.newest_first().filter(|point| point.starts_with(&folder)) {
+        let _ = unmount(point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
     }
 }
 

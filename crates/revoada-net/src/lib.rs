@@ -10,6 +10,7 @@ pub mod file_stamp;
 pub mod handshake;
 pub mod http_client;
 pub mod listener;
+pub mod mount_table;
 pub mod outbound_url;
 pub mod process_stat;
 pub mod search_path;

@@ -5,6 +5,7 @@ use std::path::Path;
 use axum::response::Response;
 use futures::future::join_all;
 use revoada_core::jobs::NodeFingerprint;
+use revoada_net::mount_table::MountTable;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -147,12 +148,15 @@ fn memory_json(meminfo: &str) -> Value {
 
 /// Describes the file system of the agent's folder.
 fn disk_json(folder: &Path) -> Option<Value> {
-    let (space, mounts) = (rustix::fs::statvfs(folder).ok()?, kernel_file("self/mounts"));
-    let mounted = mounts
-        .lines()
-        .filter_map(|line| line.split(' ').next().zip(line.split(' ').nth(1)));
-    let above = mounted.filter(|(_, point)| folder.starts_with(point));
-    let (device, point) = above.max_by_key(|(_, point)| point.len()).unwrap_or_default();
+    let (space, mounts) = (
+        rustix::fs::statvfs(folder).ok()?,
+        MountTable::read().unwrap_or_default(),
+    );
+    let mount = mounts
+        .holder_of(&folder.canonicalize().ok()?)
+        .cloned()
+        .unwrap_or_default();
+    let (device, point) = (mount.source.to_string_lossy(), mount.point.to_string_lossy());
     let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
     let (used, available) = (
         bytes(space.f_blocks.saturating_sub(space.f_bfree)),

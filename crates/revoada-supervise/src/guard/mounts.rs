@@ -3,7 +3,6 @@
 //! A thread of its own does that, because to unmount a volume that cannot be reached may take forever. Lazy unmounting would
 //! return at once, and prove nothing.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{Builder, sleep};
 
 use revoada_core::limits;
+use revoada_net::mount_table::MountTable;
 use rustix::mount::{UnmountFlags, unmount};
 
 /// The folders in the kubelet's own below which it mounts volumes.
@@ -62,7 +62,7 @@ impl PodVolumes {
 
 /// Unmounts all of them, and returns the number of those that are left.
 fn unmount_all(kubelet: &Path) -> io::Result<usize> {
-    let mounted = || fs::read_to_string("/proc/self/mountinfo").map(|table| volumes(&table, kubelet));
+    let mounted = || MountTable::read().map(|table| volumes(&table, kubelet));
     for volume in mounted()? {
         // One that is busy is tried again.
         let _ = unmount(&volume, UnmountFlags::empty());
@@ -70,27 +70,15 @@ fn unmount_all(kubelet: &Path) -> io::Result<usize> {
     Ok(mounted()?.len())
 }
 
-/// Returns the volumes of a table of mounts (proc_pid_mountinfo(5)), the newest one first: others may be mounted below it.
-fn volumes(table: &str, kubelet: &Path) -> Vec<PathBuf> {
+/// Returns the mounted volumes in the order for unmounting.
+fn volumes(table: &MountTable, kubelet: &Path) -> Vec<PathBuf> {
     let folders = VOLUMES.map(|folder| kubelet.join(folder));
-    let points = table.lines().filter_map(|line| line.split(' ').nth(4)).map(unescape);
-    let is_below = |point: &PathBuf| {
+    let is_below = |point: &&Path| {
         folders
             .iter()
             .any(|folder| point != folder && point.starts_with(folder))
     };
-    let mut volumes: Vec<PathBuf> = points.filter(is_below).collect();
-    volumes.reverse();
-    volumes
-}
-
-/// Decodes blanks, tabs, line feeds and backslashes, which the table has as octal numbers.
-fn unescape(point: &str) -> PathBuf {
-    let codes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    let decoded = codes
-        .iter()
-        .fold(point.to_owned(), |text, (code, letter)| text.replace(code, letter));
-    decoded.into()
+    table.newest_first().filter(is_below).map(Path::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -108,7 +96,7 @@ mod tests {
             "/var/lib/kubelet/pods/a/volumes/x y",
         ];
         assert_eq!(
-            volumes(table, Path::new("/var/lib/kubelet")),
+            volumes(&MountTable::parse(table.as_bytes()), Path::new("/var/lib/kubelet")),
             expected.map(PathBuf::from)
         );
     }
