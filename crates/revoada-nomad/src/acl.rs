@@ -4,7 +4,7 @@
 //! translation would grant something else than its author wrote.
 
 use axum::http::{StatusCode, header};
-use revoada_core::access::{AccessKind, AccessObject, ReadyRole, TokenSpec};
+use revoada_core::access::{AccessKind, AccessObject, ReadyRole, TokenSpec, bearer_token};
 use revoada_core::error::ErrorKind;
 use revoada_core::jobs::WorkId;
 use revoada_store::access::users::TokenCreation;
@@ -53,7 +53,7 @@ pub(crate) async fn own_token(call: &mut NomadCall) -> NomadAnswer {
     let standing = call.require_all(&[]).await?;
     let (state, user) = (call.server.access.at_hand(), call.caller.user());
     let text = |name| call.headers.get(name).and_then(|value| value.to_str().ok());
-    let bearer = text(header::AUTHORIZATION.as_str()).and_then(|value| value.strip_prefix("Bearer "));
+    let bearer = text(header::AUTHORIZATION.as_str()).and_then(bearer_token);
     let digest = match call.caller.credential() {
         Some(Credential::Token(digest)) => Some(digest),
         _ => None,

@@ -14,7 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use revoada_content::ContentError;
 use revoada_core::Digest;
-use revoada_core::access::{AccessRequest, AccessVerb, GROUP, IMAGES, OPERATOR};
+use revoada_core::access::{AccessRequest, AccessVerb, GROUP, IMAGES, OPERATOR, token_digest};
 use revoada_store::access::users::TOKEN_PREFIX;
 use revoada_store::access::{AuthenticatedCaller, CallerApi, Credential};
 use serde_json::json;
@@ -62,7 +62,7 @@ impl ClientLogin {
     }
 
     fn digest(&self) -> Digest {
-        Digest::from_bytes(*blake3::hash(self.password.trim().as_bytes()).as_bytes())
+        token_digest(self.password.trim())
     }
 
     /// Returns true if it looks like a login of some cluster. Nothing else identifies a token that was revoked.

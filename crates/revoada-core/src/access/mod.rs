@@ -4,6 +4,7 @@
 //! rules only add permissions, and a `RoleBinding` grants them in its namespace alone. So the native API and the webhook of
 //! an API server ask the same question. Rejected: a policy language, which operators would have to learn.
 
+mod bearer;
 mod change;
 mod document;
 mod index;
@@ -16,6 +17,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use bearer::{bearer_token, token_digest};
 pub use change::{AccessChange, AccessEdit, AccessRefused};
 pub use document::{
     AccessDocuments, AccessKind, AccessObject, BindingSpec, InvalidAccessObject, PolicyRule, TokenSpec, UserSpec,

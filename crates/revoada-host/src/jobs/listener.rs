@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method, header};
 use axum::response::Response;
-use revoada_attest::Digest;
+use revoada_core::access::{bearer_token, token_digest};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_jobs::{JobsService, nomad_refusal};
@@ -154,7 +154,6 @@ impl NomadEntrance {
 
 fn token_of(headers: &HeaderMap) -> Option<Credential> {
     let text = |name| headers.get(name)?.to_str().ok().filter(|text| !text.is_empty());
-    let token = text("x-nomad-token").or_else(|| text(header::AUTHORIZATION.as_str())?.strip_prefix("Bearer "))?;
-    let digest = blake3::hash(token.trim().as_bytes());
-    Some(Credential::Token(Digest::from_bytes(*digest.as_bytes())))
+    let token = text("x-nomad-token").or_else(|| bearer_token(text(header::AUTHORIZATION.as_str())?))?;
+    Some(Credential::Token(token_digest(token.trim())))
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use axum::http::{HeaderMap, HeaderValue, header};
 use parking_lot::Mutex;
 use revoada_attest::Digest;
+use revoada_core::access::{bearer_token, token_digest};
 use revoada_net::{ssh, tls};
 use revoada_store::StoreError;
 use revoada_store::access::login::{SSH_NAMESPACE, TLS_EXPORTER_LABEL, login_message};
@@ -83,11 +84,11 @@ impl ConnectionCredentials {
             let credential = key.or_else(|| self.certified.clone().map(Credential::Certificate));
             return credential.ok_or_else(|| StoreError::unauthenticated(NEEDED));
         };
-        match authorization.to_str().ok().and_then(|value| value.split_once(' ')) {
-            Some(("Bearer", token)) => {
-                let digest = blake3::hash(token.trim().as_bytes());
-                Ok(Credential::Token(Digest::from_bytes(*digest.as_bytes())))
-            }
+        let authorization = authorization.to_str().unwrap_or_default();
+        if let Some(token) = bearer_token(authorization) {
+            return Ok(Credential::Token(token_digest(token)));
+        }
+        match authorization.split_once(' ') {
             Some(("SSHSIG", signature)) => self.key_of(signature.trim()),
             _ => Err(StoreError::unauthenticated(NEEDED)),
         }
@@ -187,13 +188,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_the_clusters_token_opens_the_api() {
         let mut connection = connection(1, Some(2));
-        assert_eq!(user(&connection, Some("Bearer secret")).await.unwrap(), "operator");
+        for given in ["Bearer secret", "bearer secret", "BEARER  secret "] {
+            assert_eq!(user(&connection, Some(given)).await.unwrap(), "operator");
+        }
         let refused = [
             None,
             Some(""),
             Some("Bearer"),
             Some("Bearer "),
-            Some("bearer secret"),
             Some("Basic secret"),
             Some("SSHSIG secret"),
             Some("Bearer secrets"),

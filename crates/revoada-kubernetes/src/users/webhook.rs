@@ -20,8 +20,9 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use axum::{Json, Router};
 use parking_lot::Mutex;
+use revoada_core::access::token_digest;
 use revoada_core::error::ErrorKind;
-use revoada_core::{Digest, limits};
+use revoada_core::limits;
 use revoada_store::StoreError;
 use revoada_store::access::Credential;
 use serde_json::{Value, json};
@@ -188,7 +189,7 @@ async fn authenticate(host: &KubernetesHost, token: &str) -> Option<Value> {
         // A JWT that Kubernetes has refused, such as the expired token of a service account.
         return None;
     } else {
-        let credential = Credential::Token(Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes()));
+        let credential = Credential::Token(token_digest(token));
         let caller = credentials.authenticate(credential.clone()).await.ok()?;
         // `operator` has no label: it uses a client certificate.
         let label = label_of(&credentials.access().at_hand(), caller.user(), &credential)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
-use revoada_core::access::{AccessKind, AccessObject, BindingSpec, TokenSpec, UserSpec};
+use revoada_core::access::{AccessKind, AccessObject, BindingSpec, TokenSpec, UserSpec, token_digest};
 use revoada_core::{Digest, FeatureLevel};
 
 use super::{
@@ -46,7 +46,7 @@ impl AccessSurroundings for TestNode {
 
     fn operator_token(&self, renewed: Option<&[u8]>) -> Result<Digest, String> {
         match renewed {
-            None => Ok(digest(OPERATOR_TOKEN)),
+            None => Ok(token_digest(OPERATOR_TOKEN)),
             Some(_) => Err("the operator's token was revoked".to_owned()),
         }
     }
@@ -67,10 +67,6 @@ impl ResourceVersions for WithoutVersions {
     }
 }
 
-fn digest(token: &str) -> Digest {
-    Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes())
-}
-
 /// Returns the backends of callers for a cluster without users, versions and audit log.
 pub fn backends(backend: Arc<dyn StoreBackend>) -> CallerBackends {
     CallerBackends {
@@ -83,7 +79,11 @@ pub fn backends(backend: Arc<dyn StoreBackend>) -> CallerBackends {
 /// Authenticates a bearer token.
 pub async fn bearer(access: &AccessControl, token: &str) -> Result<AuthenticatedCaller, StoreError> {
     access
-        .authenticate(Credential::Token(digest(token)), "127.0.0.1:1".into(), CallerApi::Https)
+        .authenticate(
+            Credential::Token(token_digest(token)),
+            "127.0.0.1:1".into(),
+            CallerApi::Https,
+        )
         .await
 }
 
@@ -96,7 +96,7 @@ pub async fn add_user(
 ) -> Result<AuthenticatedCaller, StoreError> {
     let token = TokenSpec {
         user: name.to_owned(),
-        digest: digest(name),
+        digest: token_digest(name),
         created_ms: 0,
         expires_ms: None,
     };

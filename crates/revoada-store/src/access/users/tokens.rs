@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use revoada_core::Digest;
-use revoada_core::access::{AccessKind, AccessObject, AccessRequest, AccessVerb, OPERATOR, TokenSpec};
+use revoada_core::access::{AccessKind, AccessObject, AccessRequest, AccessVerb, OPERATOR, TokenSpec, token_digest};
 use revoada_core::limits::ACCESS_EDITS_MAX;
 use revoada_core::resource::ResourceRef;
 
@@ -77,7 +77,7 @@ impl AccessControl {
         let created_ms = self.node().now_ms();
         let spec = TokenSpec {
             user: user.name.clone(),
-            digest: Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes()),
+            digest: token_digest(&token),
             created_ms,
             expires_ms: creation.ttl_ms.map(|ttl_ms| created_ms.saturating_add(ttl_ms)),
         };

@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use revoada_core::Digest;
-use revoada_core::access::OPERATOR;
+use revoada_core::access::{OPERATOR, token_digest};
 use revoada_core::error::ErrorKind;
 use revoada_net::durable_file::{self, FileReaders};
 use serde_json::json;
@@ -76,7 +75,7 @@ pub async fn renew(context: &CommandContext, path: &Path) -> Result<(), CliError
     // If the command is interrupted, one of the two files has the token that is valid.
     let next = path.with_extension("next");
     durable_file::write(&next, token.as_bytes(), FileReaders::Owner).map_err(cannot_write)?;
-    let digest = Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes());
+    let digest = token_digest(&token);
     context
         .call(async |client| client.renew_api_token(digest).await)
         .await?;

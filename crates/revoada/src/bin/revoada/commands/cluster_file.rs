@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::{Args, Subcommand};
+use revoada_core::access::token_digest;
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::{self, InitialMember};
 use revoada_core::{Digest, FeatureLevel, NodeId};
@@ -118,7 +119,7 @@ fn create(context: &CommandContext, arguments: &ClusterFileCreateArguments) -> C
     if let Some(what) = revoada::node::unserved(&declaration, arguments.members.len()) {
         return Err(CliError::new(ErrorKind::Unsupported, what));
     }
-    let token = arguments.token.as_deref().map(token_digest).transpose()?;
+    let token = arguments.token.as_deref().map(digest_of_token_file).transpose()?;
     let members = arguments
         .members
         .iter()
@@ -151,7 +152,7 @@ fn check_replaced(path: &Path, next: &genesis::Genesis) -> Result<(), CliError> 
 }
 
 /// Returns the digest of the token in `file`, and creates the file if it does not exist.
-pub fn token_digest(file: &Path) -> Result<Digest, CliError> {
+pub fn digest_of_token_file(file: &Path) -> Result<Digest, CliError> {
     let text = match std::fs::read_to_string(file) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -169,7 +170,7 @@ pub fn token_digest(file: &Path) -> Result<Digest, CliError> {
             format!("{} contains no token", file.display()),
         ));
     }
-    Ok(Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes()))
+    Ok(token_digest(token))
 }
 
 fn show(context: &CommandContext, genesis: &genesis::Genesis) -> CommandOutcome {

@@ -13,7 +13,7 @@ use revoada_mesh::identity::load_or_create;
 use revoada_net::durable_file::FileReaders;
 use serde_json::json;
 
-use super::cluster_file::token_digest;
+use super::cluster_file::digest_of_token_file;
 use super::job::environment::{self, NomadEnvironment, WithNomadEnvironment};
 use super::{check, declaration_file, declare, up};
 use crate::connect::CommandContext;
@@ -190,7 +190,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     let mut member = InitialMember::named(FIRST_NODE);
     member.zone.clone_from(&arguments.machine.zone);
     member.rack.clone_from(&arguments.machine.rack);
-    let token = token_digest(&folders.token())?;
+    let token = digest_of_token_file(&folders.token())?;
     let genesis = Genesis::growing(declaration, [(key.id(), member)], Some(token))
         .map_err(|error| CliError::because(error.kind(), "this machine does not fit the declaration", &error))?
         .at_level(FeatureLevel::NEWEST);

@@ -11,6 +11,7 @@ use std::io;
 use std::path::Path;
 
 use revoada::node::config::{KubernetesConfig, RegistryConfig};
+use revoada_core::access::token_digest;
 use revoada_core::declaration::{ClusterDeclaration, FaceKind};
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::{Genesis, InitialMember};
@@ -99,7 +100,7 @@ pub fn make(folder: &LocalClusterFolder, plan: &LocalClusterPlan) -> Result<Loca
             InitialMember::named(name.as_str()),
         ));
     }
-    let digest = Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes());
+    let digest = token_digest(&token);
     let genesis = Genesis::prove(plan.declaration.clone(), initial_members.clone(), Some(digest))
         .map_err(|error| CliError::because(error.kind(), "these nodes do not fit the declaration", &error))?
         .at_level(FeatureLevel::NEWEST);
