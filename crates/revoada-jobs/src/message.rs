@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -12,6 +11,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use revoada_attest::NodeId;
 use revoada_core::jobs::{AllocationState, JobResource, NodeFingerprint, StringMap, WorkId};
+use revoada_net::http_body::read_within;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -99,13 +99,7 @@ pub fn post(path: &'static str, body: Bytes) -> Request {
 
 /// Reads a whole body, within the limits of size and time.
 pub async fn read_body(body: Body) -> io::Result<Bytes> {
-    read_within(body, REQUEST_BYTES_MAX, REQUEST_BODY_WAIT_MAX).await
-}
-
-/// Reads a whole body, within these limits.
-pub async fn read_within(body: Body, bytes_max: usize, wait_max: Duration) -> io::Result<Bytes> {
-    let read = tokio::time::timeout(wait_max, axum::body::to_bytes(body, bytes_max)).await?;
-    read.map_err(|error| io::Error::other(format!("the body is incomplete, or over {bytes_max} bytes: {error}")))
+    Ok(read_within(body, REQUEST_BYTES_MAX, REQUEST_BODY_WAIT_MAX).await?)
 }
 
 pub async fn read_json<T: DeserializeOwned>(body: Body) -> io::Result<T> {

@@ -8,6 +8,7 @@ pub mod dial;
 pub mod durable_file;
 pub mod file_stamp;
 pub mod handshake;
+pub mod http_body;
 pub mod http_client;
 pub mod listener;
 pub mod mount_table;

@@ -4,7 +4,9 @@ use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use revoada_core::error::ErrorChain;
 use revoada_core::go_syntax::parse_bool;
+use revoada_net::http_body::read_within;
 use revoada_net::task;
 use serde_json::Value;
 
@@ -63,8 +65,8 @@ pub(super) fn json_answer(value: &Value) -> Response {
 /// Reads an object; an empty body is `null`.
 pub(super) async fn json_body(body: Body) -> Result<Value, ClientRefusal> {
     let invalid = |reason: &dyn std::fmt::Display| ClientRefusal::invalid(format!("Failed to decode body: {reason}"));
-    let read = tokio::time::timeout(REQUEST_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await;
-    let bytes = read.map_err(|late| invalid(&late))?.map_err(|error| invalid(&error))?;
+    let read = read_within(body, BODY_BYTES_MAX, REQUEST_TIME_MAX).await;
+    let bytes = read.map_err(|error| invalid(&ErrorChain(&error)))?;
     if bytes.trim_ascii().is_empty() {
         return Ok(Value::Null);
     }

@@ -7,9 +7,9 @@ use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits::{HTTP_BODY_BYTES_MAX, HTTP_BODY_DURATION_MAX};
+use revoada_net::http_body::{BodyError, read_within};
 use serde::de::{self, DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer};
 
@@ -82,20 +82,12 @@ pub async fn whole_body(headers: &HeaderMap, body: Body) -> Result<Bytes, Failur
     if announced.is_some_and(|bytes| bytes > HTTP_BODY_BYTES_MAX as u64) {
         return Err(too_large());
     }
-    let collected = tokio::time::timeout(
-        HTTP_BODY_DURATION_MAX,
-        Limited::new(body, HTTP_BODY_BYTES_MAX).collect(),
-    );
-    match collected.await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
-        Ok(Err(error)) => Err(Failure::because(
-            ErrorKind::Invalid,
-            "the body ended early",
-            error.as_ref(),
-        )),
-        Err(_) => Err(too_slow()),
-    }
+    let read = read_within(body, HTTP_BODY_BYTES_MAX, HTTP_BODY_DURATION_MAX).await;
+    read.map_err(|error| match error {
+        BodyError::TooLarge(_) => too_large(),
+        BodyError::TooSlow(_) => too_slow(),
+        BodyError::Broken(source) => Failure::because(ErrorKind::Invalid, "the body ended early", source.as_ref()),
+    })
 }
 
 /// Reads a body in JSON. `invalid` is the error for another one.

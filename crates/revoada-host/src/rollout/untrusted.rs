@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Json;
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Method, Uri};
 use axum::response::{IntoResponse as _, Response};
@@ -18,10 +18,11 @@ use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _};
 use revoada_attest::NodeId;
 use revoada_content::{BlobInfo, BlobStream, ContentError};
-use revoada_core::error::ErrorKind;
+use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::genesis::Genesis;
 use revoada_jobs::JobsService;
 use revoada_mesh::files::NodeFileSystem;
+use revoada_net::http_body::read_within;
 use revoada_node::untrusted::UntrustedMembership;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -78,8 +79,8 @@ fn unavailable(error: impl ToString) -> ContentError {
 }
 
 async fn read_json<T: DeserializeOwned>(body: Body) -> Result<T, ContentError> {
-    let bytes = timeout(REQUEST_WAIT_MAX, to_bytes(body, MESSAGE_BYTES_MAX)).await;
-    serde_json::from_slice(&bytes.map_err(unavailable)?.map_err(unavailable)?)
+    let bytes = read_within(body, MESSAGE_BYTES_MAX, REQUEST_WAIT_MAX).await;
+    serde_json::from_slice(&bytes.map_err(|error| unavailable(ErrorChain(&error)))?)
         .map_err(|error| ContentError::new(ErrorKind::Invalid, error.to_string()))
 }
 

@@ -14,6 +14,7 @@ use revoada_core::jobs::{
     Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
     NamespacedName, NodeFingerprint, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState,
 };
+use revoada_net::http_body::read_within;
 use revoada_nomad::{JobsCluster as _, WorkFailure, reader_with_host_options};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -26,9 +27,7 @@ use crate::limits::{
     HEARTBEAT_FULL_BYTES, HEARTBEAT_WAIT_MAX, ID_BYTES_MAX, REQUEST_BYTES_MAX, UNTRUSTED_HEARTBEAT_BYTES_MAX,
 };
 use crate::links::RequestSource;
-use crate::message::{
-    Heartbeat, HeartbeatAnswer, ResourceJob, encode, not_leader, path, read_json, read_within, reroot,
-};
+use crate::message::{Heartbeat, HeartbeatAnswer, ResourceJob, encode, not_leader, path, read_json, reroot};
 use crate::roster::WorkStanding;
 
 /// Returns the allocation of the path `/v1/client/allocation/ID/connect`.
@@ -126,7 +125,9 @@ impl TermState {
         if let Some(turn) = &mut turn {
             turn.charge(body.as_ref().map_or(bytes_max, |body| body.len()));
         }
-        let heartbeat = body.and_then(|body| Ok(serde_json::from_slice(&body)?));
+        let heartbeat = body
+            .map_err(std::io::Error::from)
+            .and_then(|body| Ok(serde_json::from_slice(&body)?));
         let Heartbeat {
             mut fingerprint,
             states,

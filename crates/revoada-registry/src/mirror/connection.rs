@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, LengthLimitError, Limited};
+use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper::header::{CONTENT_LENGTH, HOST, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
 use revoada_core::error::ErrorChain;
+use revoada_net::http_body::{BodyError, read_within};
 use revoada_net::outbound_url::{OutboundHostError, absolute_url, leads_to_loopback, resolve};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
 use revoada_net::{dial, http_client, task};
@@ -99,15 +100,14 @@ impl UpstreamAnswer {
 
     /// Reads the whole body.
     pub async fn bytes(self, bytes_max: usize, wait: Duration) -> Result<Bytes, UpstreamError> {
-        match timeout(wait, Limited::new(self.body, bytes_max).collect()).await {
-            Ok(Ok(body)) => Ok(body.to_bytes()),
-            Ok(Err(error)) if error.is::<LengthLimitError>() => Err(UpstreamError::Unusable(format!(
-                "the answer is larger than {} KiB",
-                bytes_max >> 10
-            ))),
-            Ok(Err(error)) => Err(UpstreamError::down(&*error)),
-            Err(_) => Err(silent(wait)),
-        }
+        let read = read_within(self.body, bytes_max, wait).await;
+        read.map_err(|error| match error {
+            BodyError::TooLarge(_) => {
+                UpstreamError::Unusable(format!("the answer is larger than {} KiB", bytes_max >> 10))
+            }
+            BodyError::TooSlow(_) => silent(wait),
+            BodyError::Broken(source) => UpstreamError::down(&*source),
+        })
     }
 
     /// Reads the next bytes of the body; none at its end.
