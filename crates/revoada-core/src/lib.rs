@@ -23,6 +23,7 @@ pub mod payloads;
 mod pinned_file;
 pub mod placement;
 pub mod policy;
+pub mod quantity;
 pub mod resource;
 pub mod roles;
 pub mod roster;

@@ -1,14 +1,13 @@
 //! A container of a Pod as a task: its command, resources, security options, ports and probes.
 
 use revoada_core::go_syntax::SECOND_NS;
+use revoada_core::quantity;
 use serde_json::{Value, json};
 
 use super::environment::{PodEnvironment, SplitEnvironment, literal};
 use super::reader::{PodReader, is_label, scalar, seconds_ns};
 use crate::admission::{is_zero, items, text};
 
-/// The processor time that one of Kubernetes' CPUs reserves.
-const CPU_MHZ: f64 = 1_000.0;
 /// The processor time that a container without a request reserves.
 const DEFAULT_MHZ: u64 = 20;
 /// The memory that a container without a request reserves.
@@ -169,19 +168,18 @@ impl PodReader<'_> {
                 &self.at(&field),
                 "cpu:text memory:text ~ephemeral-storage",
             );
-            let mut amount = |name: &str, unit: f64| {
+            let mut amount = |name: &str, parse: fn(&Value) -> Option<u64>| {
                 let given = Some(&resources[key][name]).filter(|given| !given.is_null())?;
-                let amount = quantity(&scalar(given));
+                let amount = parse(given);
                 if amount.is_none() {
                     self.refuse(
                         &field,
                         format_args!("has {name} {given}, which is not a quantity such as 500m or 128Mi"),
                     );
                 }
-                // The rounding of floats must not turn 100m into 101.
-                amount.map(|amount| (amount * unit - 1e-6).ceil() as u64)
+                amount
             };
-            (amount("cpu", CPU_MHZ), amount("memory", 1.0 / f64::from(1 << 20)))
+            (amount("cpu", megahertz), amount("memory", mebibytes))
         });
         if limit_mhz.is_some() {
             self.warn(path, "has limits.cpu, which does not throttle the container");
@@ -346,20 +344,12 @@ fn http_check(request: &Value, port: &str) -> Value {
     })
 }
 
-/// Reads one of Kubernetes' quantities, such as `500m` or `1.5Gi`.
-fn quantity(text: &str) -> Option<f64> {
-    let (number, suffix) = text.split_at(text.trim_end_matches(|c: char| c.is_ascii_alphabetic()).len());
-    let power = |suffixes: [&str; 5]| {
-        (1..)
-            .zip(suffixes)
-            .find(|(_, known)| *known == suffix)
-            .map(|(power, _)| power)
-    };
-    let unit = match suffix {
-        "" => 1.0,
-        "m" => 1e-3,
-        _ if suffix.ends_with('i') => 1_024_f64.powi(power(["Ki", "Mi", "Gi", "Ti", "Pi"])?),
-        _ => 1e3_f64.powi(power(["k", "M", "G", "T", "P"])?),
-    };
-    Some(number.parse::<f64>().ok()? * unit).filter(|amount| amount.is_finite() && *amount >= 0.0)
+/// Converts a quantity of CPUs. One CPU reserves 1,000 MHz.
+fn megahertz(cpus: &Value) -> Option<u64> {
+    quantity::thousandths(cpus)?.try_into().ok()
+}
+
+/// Converts a quantity of bytes, and rounds up.
+fn mebibytes(bytes: &Value) -> Option<u64> {
+    Some(quantity::whole(bytes)?.div_ceil(1 << 20))
 }

@@ -5,11 +5,11 @@
 //! that systemd starts in the order of init containers.
 
 use revoada_core::declaration::ContainerRuntime;
+use revoada_core::quantity::{thousandths, whole};
 use revoada_core::resource::ResourceRef;
 
 use super::environment::ContainerEnvironment;
 use super::problems::ManifestProblems;
-use super::quantity::{thousandths, whole};
 use super::setting::TranslationContext;
 use super::spec::{ContainerPort, ContainerSpec, PodSpec, PullPolicy, SeccompKind, SeccompProfile};
 use crate::containers::pause;

@@ -11,7 +11,6 @@ mod image;
 mod names;
 mod probes;
 mod problems;
-mod quantity;
 mod quoting;
 pub(crate) mod setting;
 mod sources;

@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 /// Parses a quantity into thousandths; none if it is not a quantity, is negative or is too large.
-pub(super) fn thousandths(quantity: &Value) -> Option<u128> {
+pub fn thousandths(quantity: &Value) -> Option<u128> {
     let text = match quantity {
         Value::String(text) => text.trim().to_owned(),
         Value::Number(number) => number.to_string(),
@@ -29,7 +29,7 @@ pub(super) fn thousandths(quantity: &Value) -> Option<u128> {
 }
 
 /// Parses a quantity into whole units, rounded up.
-pub(super) fn whole(quantity: &Value) -> Option<u64> {
+pub fn whole(quantity: &Value) -> Option<u64> {
     u64::try_from(thousandths(quantity)?.div_ceil(1_000)).ok()
 }
 
