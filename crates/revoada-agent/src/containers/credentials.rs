@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use revoada_core::image_name::DOCKER_HUB;
 use revoada_core::jobs::StringMap;
 use serde_json::{Value, json};
 
 use super::engine::EngineClient;
-use super::images::{DOCKER_HUB, ImageName};
+use super::images::ImageName;
 use super::options::ContainerOptions;
 use super::{unwritable, write_private};
 use crate::driver::{CommandLine, TaskSetupError};

@@ -3,6 +3,7 @@
 //! The agent completes every name itself. Rejected: leaving short names to the engine, whose answer depends on the machine's
 //! configuration and on the images of other jobs.
 
+use revoada_core::image_name::RegistryAndPath;
 use serde_json::Value;
 
 use super::engine::EngineClient;
@@ -15,8 +16,6 @@ use crate::fingerprint::go_architecture;
 const NAME_BYTES_MAX: usize = 512;
 /// The length of an image's id.
 const ID_DIGITS: usize = 64;
-/// The registry of names that have none.
-pub(super) const DOCKER_HUB: &str = "docker.io";
 
 /// The name of an image.
 #[derive(Debug, Clone, PartialEq)]
@@ -34,10 +33,7 @@ impl ImageName {
     pub fn parse(text: &str) -> Result<Self, String> {
         let schemes = ["docker://", "https://", "http://"];
         let given = schemes.iter().find_map(|it| text.strip_prefix(it)).unwrap_or(text);
-        let (registry, path) = match given.split_once('/') {
-            Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
-            _ => (DOCKER_HUB, given),
-        };
+        let RegistryAndPath { registry, path } = RegistryAndPath::split(given);
         let is_word = |word: &str| {
             word.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
                 && word.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
@@ -52,12 +48,6 @@ impl ImageName {
                 "{text:?} is not a valid image name, such as nginx:1.27 or registry.example.com/team/app:2"
             ));
         }
-        let registry = if registry == "index.docker.io" {
-            DOCKER_HUB
-        } else {
-            registry
-        };
-        let is_official = registry == DOCKER_HUB && !repository.contains('/');
         // The digest decides, and podman refuses `docker://` with both.
         let path = match path.contains('@') {
             true => &format!("{repository}@{digest}"),
@@ -66,7 +56,7 @@ impl ImageName {
         Ok(Self {
             given: given.to_owned(),
             registry: registry.to_owned(),
-            path: format!("{}{path}", if is_official { "library/" } else { "" }),
+            path: RegistryAndPath { registry, path }.full_path(),
         })
     }
 

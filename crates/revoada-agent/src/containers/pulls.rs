@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use revoada_core::image_name::DOCKER_HUB;
 use tokio::time::Instant;
 
 use super::credentials::{self, PullCredentials, RegistryLogin};
@@ -249,7 +250,7 @@ impl TaskPull<'_> {
         {
             present = inspect(engine, &mirrored.full()).await?;
         }
-        let is_short = name.registry == super::images::DOCKER_HUB && !name.given.contains("docker.io/");
+        let is_short = name.registry == DOCKER_HUB && !name.given.contains("docker.io/");
         if present.is_none() && engine.is_podman && is_short {
             // podman gives this name to an image that was built on the machine.
             present = inspect(engine, &format!("localhost/{}", name.given)).await?;

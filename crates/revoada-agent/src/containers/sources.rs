@@ -12,6 +12,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, header};
 use revoada_core::declaration::UpstreamRegistry;
+use revoada_core::image_name::is_loopback_host;
 use revoada_net::task;
 use tokio::net::TcpStream;
 
@@ -105,7 +106,7 @@ impl ImageSource {
 impl LoopbackRegistry {
     fn is_named(&self, registry: &str) -> bool {
         let (host, port) = registry.split_once(':').unwrap_or_default();
-        (host.eq_ignore_ascii_case("localhost") || host == "127.0.0.1")
+        is_loopback_host(host)
             && port
                 .parse()
                 .is_ok_and(|port: u16| port == self.port || port == USUAL_PORT)

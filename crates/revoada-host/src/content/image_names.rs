@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use revoada_content::{ImageReference, NeededImage};
 use revoada_core::declaration::UpstreamRegistry;
+use revoada_core::image_name::{DOCKER_HUB, RegistryAndPath, is_loopback_host};
 use serde_json::Value;
 
 /// The longest name of an image.
@@ -21,11 +22,7 @@ const PULL_POLICY_FIELD: u64 = 14;
 pub(super) fn needed(name: &str, upstreams: &[UpstreamRegistry]) -> Option<NeededImage> {
     let schemes = ["docker://", "https://", "http://", "docker-pullable://"];
     let name = schemes.iter().find_map(|it| name.strip_prefix(it)).unwrap_or(name);
-    let (registry, path) = match name.split_once('/') {
-        Some(("index.docker.io", path)) => ("docker.io", path),
-        Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
-        _ => ("docker.io", name),
-    };
+    let RegistryAndPath { registry, path } = RegistryAndPath::split(name);
     let (tagged, digest) = path.split_once('@').unwrap_or((path, ""));
     let (path, tag) = tagged.split_once(':').unwrap_or((tagged, "latest"));
     let is_plain =
@@ -38,8 +35,9 @@ pub(super) fn needed(name: &str, upstreams: &[UpstreamRegistry]) -> Option<Neede
         None if is_loopback(registry) => path.to_owned(),
         None => return None,
     };
-    if let Some(official) = repository.strip_prefix("docker.io/").filter(|path| !path.contains('/')) {
-        repository = format!("docker.io/library/{official}");
+    if let Some(path) = repository.strip_prefix("docker.io/") {
+        let registry = DOCKER_HUB;
+        repository = format!("{registry}/{}", RegistryAndPath { registry, path }.full_path());
     }
     let reference = match digest {
         "" => ImageReference::Tag(tag.to_owned()),
@@ -50,8 +48,7 @@ pub(super) fn needed(name: &str, upstreams: &[UpstreamRegistry]) -> Option<Neede
 
 /// Any port counts, because machines may differ in theirs.
 fn is_loopback(name: &str) -> bool {
-    let (host, _) = name.split_once(':').unwrap_or_default();
-    host.eq_ignore_ascii_case("localhost") || host == "127.0.0.1"
+    name.split_once(':').is_some_and(|(host, _)| is_loopback_host(host))
 }
 
 /// The names that a search has found.

@@ -4,6 +4,7 @@
 //! it is declared. A pushed `quay.io/app` would then be served as quay's image while quay is down.
 
 use revoada_core::declaration::UpstreamRegistry;
+use revoada_core::image_name::{RegistryAndPath, is_loopback_host};
 
 use super::MirroredRepository;
 use crate::{RegistryCode, RegistryError};
@@ -24,7 +25,7 @@ pub(super) fn resolve(
             return Ok(Some(repository(upstream, path.unwrap_or(name))));
         }
         // containerd also sends this registry's own name if its configuration spells the address differently.
-        if !matches!(namespace.split(':').next(), Some("localhost" | "127.0.0.1")) {
+        if !namespace.split(':').next().is_some_and(is_loopback_host) {
             return Err(undeclared(namespace));
         }
     }
@@ -38,10 +39,10 @@ pub(super) fn resolve(
 }
 
 fn repository(upstream: &UpstreamRegistry, path: &str) -> MirroredRepository {
-    let is_official = upstream.name == "docker.io" && !path.contains('/');
+    let registry = &upstream.name;
     MirroredRepository {
         upstream: upstream.clone(),
-        path: format!("{}{path}", if is_official { "library/" } else { "" }),
+        path: RegistryAndPath { registry, path }.full_path(),
     }
 }
 
