@@ -31,6 +31,7 @@ pub mod roster;
 pub mod snapshot;
 #[cfg(test)]
 mod testing;
+pub mod text;
 pub mod timestamp;
 pub mod topology;
 pub mod untrusted;

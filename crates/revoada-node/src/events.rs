@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_core::roles::Roles;
+use revoada_core::text::byte_size;
 use revoada_core::timestamp::Timestamp;
 use revoada_core::untrusted::UntrustedNodes;
 use revoada_mesh::files::{NodeFileSystem, read_whole, replace};
@@ -233,7 +234,7 @@ impl ObservedEvents {
                     event: ClusterEventKind::LowDisk,
                     node: name.to_owned(),
                     node_id: node,
-                    detail: format!("{} MiB free", free_bytes >> 20),
+                    detail: format!("{} free", byte_size(free_bytes)),
                     id: format!("disk-{}-{}", node.short(), now_ms / limits::LOW_DISK_EVENT_MS),
                 });
             }
@@ -301,7 +302,7 @@ mod tests {
             lines(&observed),
             [
                 "leader-changed node-7 term 3",
-                "low-disk node-7 5 MiB free",
+                "low-disk node-7 5.0 MiB free",
                 "leader-changed node-7 term 4"
             ]
         );

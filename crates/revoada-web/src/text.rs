@@ -1,18 +1,11 @@
-//! Words for people: counts, durations, commands for a shell, and characters that would otherwise act or hide.
+//! Words for pages: durations, commands for a shell, and characters that would otherwise act or hide.
 //!
 //! Templates escape markup. [`visible`] then runs over each whole page, so no view can forget it. Rejected: a filter at each
 //! value in the templates.
 
-use std::fmt::Write as _;
+use revoada_core::text::{enumerated, is_hidden, shell_word};
 
 use crate::limits::SUMMARY_ITEMS_MAX;
-
-/// Returns true for control characters, and for those that reorder the text around them or have no width.
-fn is_hidden(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}')
-        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}')
-}
 
 /// Replaces hidden characters by their escapes, except for tabs and line feeds.
 pub fn visible(text: String) -> String {
@@ -49,22 +42,13 @@ pub fn cut(text: &str, chars_max: usize) -> String {
     }
 }
 
-/// Returns a count with its noun, whose plural ends in `s`.
-pub fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
-/// Returns names as in a sentence: `a, b and c`.
+/// Joins names as in a sentence, and shortens a long list.
 pub fn listed(names: &[String]) -> String {
-    match names {
-        [] => String::new(),
-        [one] => one.clone(),
-        _ if names.len() > SUMMARY_ITEMS_MAX => {
-            let (shown, more) = names.split_at(SUMMARY_ITEMS_MAX - 1);
-            format!("{} and {} more", shown.join(", "), more.len())
-        }
-        [first @ .., last] => format!("{} and {last}", first.join(", ")),
+    if names.len() <= SUMMARY_ITEMS_MAX {
+        return enumerated(names);
     }
+    let (shown, more) = names.split_at(SUMMARY_ITEMS_MAX - 1);
+    format!("{} and {} more", shown.join(", "), more.len())
 }
 
 /// Returns a phrase of the command line as a sentence, with a capital and a full stop.
@@ -86,36 +70,15 @@ pub fn span(ms: u64) -> String {
     }
 }
 
-/// Quotes a word for a POSIX shell.
-fn shell_quoted(word: &str) -> String {
-    if !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c)) {
-        return word.to_owned();
-    }
-    if !word.contains(is_hidden) {
-        return format!("'{}'", word.replace('\'', r"'\''"));
-    }
-    let mut quoted = "$'".to_owned();
-    for byte in word.bytes() {
-        match byte {
-            b' '..=b'~' if byte != b'\'' && byte != b'\\' => quoted.push(char::from(byte)),
-            _ => write!(quoted, "\\{byte:03o}").expect("a String takes everything"),
-        }
-    }
-    quoted + "'"
-}
-
 /// Returns a command line. Options with an empty value are left out, and no argument or value can pass for an option.
 pub fn command(program: &str, arguments: &[&str], options: &[(&str, &str)]) -> String {
     let given = options.iter().filter(|(_, value)| !value.is_empty());
     let options = given.map(|(name, value)| {
         let separator = if value.starts_with('-') { '=' } else { ' ' };
-        format!(" {name}{separator}{}", shell_quoted(value))
+        format!(" {name}{separator}{}", shell_word(value))
     });
     let options: String = options.collect();
-    let words: String = arguments
-        .iter()
-        .map(|word| format!(" {}", shell_quoted(word)))
-        .collect();
+    let words: String = arguments.iter().map(|word| format!(" {}", shell_word(word))).collect();
     match arguments.iter().any(|word| word.starts_with('-')) {
         true => format!("{program}{options} --{words}"),
         false => format!("{program}{words}{options}"),
@@ -137,7 +100,7 @@ mod tests {
             "~",
             "a\nb\\'\u{1b}7\u{202e}é",
         ] {
-            let line = format!("printf %s {}", shell_quoted(word));
+            let line = format!("printf %s {}", shell_word(word));
             assert_eq!(visible(line.clone()), line);
             let printed = std::process::Command::new("bash").args(["-c", &line]).output().unwrap();
             assert_eq!(String::from_utf8(printed.stdout).unwrap(), word);

@@ -7,6 +7,7 @@ use revoada_attest::NodeId;
 use revoada_core::declaration::BackendKind;
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::text::byte_size;
 use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::untrusted::UntrustedNodeStatus;
 use revoada_store::admin::{ClusterStatus, ClusterSummary, HealthReport, NodeProblem, NodeStatus, QuorumState};
@@ -114,7 +115,7 @@ fn disks(nodes: &[NodeStatus]) -> Option<String> {
         let free_bytes = node
             .disk_free_bytes
             .filter(|free| *free < limits::DISK_FREE_BYTES_MIN)?;
-        Some(format!("{} has {} free", node.name, mebibytes(free_bytes)))
+        Some(format!("{} has {} free", node.name, byte_size(free_bytes)))
     });
     let full: Vec<_> = full.collect();
     (!full.is_empty()).then(|| {
@@ -137,7 +138,7 @@ fn quota_warning(room: &KeyspaceRoom, api: Option<&dyn ComponentApi>) -> Option<
     if !room.is_full && percent < limits::QUOTA_WARNING_PERCENT {
         return None;
     }
-    let taken = format!("{percent} % of the quota of {}", mebibytes(quota));
+    let taken = format!("{percent} % of the quota of {}", byte_size(quota));
     Some(match (api, room.is_full) {
         (Some(api), is_full) => api.room(&taken, is_full),
         (None, true) => format!(
@@ -148,10 +149,6 @@ fn quota_warning(room: &KeyspaceRoom, api: Option<&dyn ComponentApi>) -> Option<
             "the keys use {taken}, above which the etcd API refuses puts: delete or compact some, or set a larger quota"
         ),
     })
-}
-
-fn mebibytes(bytes: u64) -> String {
-    format!("{} MiB", bytes >> 20)
 }
 
 /// The name of the check of clocks.

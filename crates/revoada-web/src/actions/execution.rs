@@ -11,6 +11,7 @@ use revoada_client::versions::UndoneChange;
 use revoada_client::{Failure, PathBuilder};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::ResourceRef;
+use revoada_core::text::counted;
 use revoada_store::admin::kubernetes::{KUBERNETES_NODES_PATH, PodsLeft};
 use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
 use serde_json::Value;
@@ -21,7 +22,7 @@ use crate::calls::{PageCalls, nomad_path, parse};
 use crate::limits::{ACTION_WITHIN, PREPARATION_INTERVAL, PREPARATION_WITHIN};
 use crate::page::SessionRequest;
 use crate::parts::{PageNotice, PageTone};
-use crate::text::{counted, listed};
+use crate::text::listed;
 use crate::views::jobs::JobAddress;
 use crate::views::resource::resource_path;
 
@@ -173,7 +174,10 @@ async fn restart_job(calls: &PageCalls, job: &JobAddress) -> Result<String, Fail
             return Err(failure);
         }
     }
-    Ok(format!("Restarted {}.", counted(running.len() as u64, "allocation")))
+    Ok(format!(
+        "Restarted {}.",
+        counted(running.len() as u64, "allocation", "allocations")
+    ))
 }
 
 async fn restart_allocation(calls: &PageCalls, job: &JobAddress, id: &str) -> Result<(), Failure> {

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use askama::Template;
 use revoada_client::Failure;
 use revoada_client::nomad_json::{fields, items, number, placement_failures, text};
+use revoada_core::text::counted;
 use serde_json::Value;
 
 use super::jobs::{JobAddress, job_badge, read_nomad, state_badge};
@@ -15,7 +16,7 @@ use crate::actions::{ActionList, PageAction};
 use crate::limits::SENTENCE_CHARS_MAX;
 use crate::parts::{ListPager, PageTime, StateBadge};
 use crate::query::link;
-use crate::text::{counted, cut};
+use crate::text::cut;
 use crate::visit::{PageView, PageVisit, ViewUpdates};
 
 struct TaskRow {
@@ -148,7 +149,7 @@ fn allocation(visit: &PageVisit, job: &JobAddress, stub: &Value) -> AllocationRo
         let event = items(&seen["Events"]).last().filter(|_| seen["State"] != "running");
         let event = event.map(|event| cut(text(&event["DisplayMessage"]), SENTENCE_CHARS_MAX));
         let remarks: Vec<String> = (restarts > 0)
-            .then(|| counted(restarts, "restart"))
+            .then(|| counted(restarts, "restart", "restarts"))
             .into_iter()
             .chain(event)
             .collect();

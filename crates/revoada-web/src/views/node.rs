@@ -6,6 +6,7 @@ use askama::Template;
 use revoada_client::Failure;
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::{MemberLiveness, NodeState};
+use revoada_core::text::byte_size;
 use revoada_store::admin::{NodeStatus, RoleRequest};
 
 use super::events::{self, EventRow};
@@ -78,10 +79,6 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
 }
 
 fn facts(node: &NodeStatus) -> Vec<(&'static str, String)> {
-    let size = |bytes: u64| match bytes >> 30 {
-        0..10 => format!("{} MiB", bytes >> 20),
-        gibibytes => format!("{gibibytes} GiB"),
-    };
     let replicates = node.voter || node.learner;
     let known = [
         ("Address", (node.address.port() != 0).then(|| node.address.to_string())),
@@ -96,8 +93,8 @@ fn facts(node: &NodeStatus) -> Vec<(&'static str, String)> {
             "Log",
             replicates.then(|| format!("at entry {}, {} behind", node.applied, node.lag)),
         ),
-        ("Memory", node.rss_bytes.map(size)),
-        ("Free disk", node.disk_free_bytes.map(size)),
+        ("Memory", node.rss_bytes.map(byte_size)),
+        ("Free disk", node.disk_free_bytes.map(byte_size)),
         ("Key", Some(node.id.to_string())),
     ];
     let known = known.into_iter().filter_map(|(name, value)| Some((name, value?)));

@@ -12,6 +12,7 @@ use revoada_client::nomad_json::{items, text};
 use revoada_core::NodeId;
 use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
+use revoada_core::text::counted;
 use revoada_sim::fleet::{OutageEvent, OutageForecast, OutageStep, RunningCluster, forecast_outage};
 use revoada_store::admin::ClusterStatus;
 
@@ -19,7 +20,7 @@ use super::jobs::{read_nomad, runs_jobs};
 use crate::calls::{nomad_path, off_thread};
 use crate::limits::{READ_WITHIN, SUMMARY_ITEMS_MAX};
 use crate::parts::{PageProse, PageTone};
-use crate::text::{counted, listed, span};
+use crate::text::{listed, span};
 use crate::visit::PageVisit;
 
 struct OutageLine {
@@ -152,7 +153,7 @@ impl OutagePanel {
             },
             match survives {
                 0 => "no further failure".to_owned(),
-                failures => counted(failures as u64, "more failure"),
+                failures => counted(failures as u64, "more failure", "more failures"),
             }
         );
         self.remarks.push(PageProse::new(&remark));
@@ -199,6 +200,6 @@ async fn allocations(visit: &PageVisit, dying: &BTreeSet<&str>, keeps_quorum: bo
         true => "Other nodes take over where they have room, except for system jobs and groups whose data is there",
         false => "Nothing replaces allocations without a quorum",
     };
-    let count = counted(lost.count() as u64, "allocation");
+    let count = counted(lost.count() as u64, "allocation", "allocations");
     Some(format!("{count} of {} would be lost. {then}.", listed(&jobs)))
 }

@@ -9,6 +9,7 @@ use askama::Template;
 use axum::http::Method;
 use revoada_client::Failure;
 use revoada_core::roles::{MemberLiveness, NodeState, Roles};
+use revoada_core::text::counted;
 use revoada_store::admin::untrusted::UntrustedNodeStatus;
 use revoada_store::admin::{HealthReport, NodeStatus, QuorumState};
 
@@ -19,7 +20,6 @@ use crate::calls::parse;
 use crate::limits::{READ_WITHIN, RECENT_EVENTS, ROWS_MAX};
 use crate::parts::{ListPager, PageTime, PageTone, StateBadge};
 use crate::query::link;
-use crate::text::counted;
 use crate::visit::{PageView, PageVisit, ViewUpdates};
 
 /// A trusted or an untrusted node.
@@ -148,7 +148,10 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
         (QuorumState::Formed, 0) => (PageTone::Good, "The cluster is healthy".to_owned()),
         (QuorumState::Formed, count) => (
             PageTone::Warn,
-            format!("The cluster is available, with {}", counted(count, "problem")),
+            format!(
+                "The cluster is available, with {}",
+                counted(count, "problem", "problems")
+            ),
         ),
     };
     let mut nodes = rows(visit);
@@ -217,7 +220,7 @@ fn tiles(visit: &PageVisit, health: Option<&HealthReport>) -> Vec<OverviewTile> 
     let (voters, tolerance) = if visit.has_quorum() {
         let tolerance = match redundancy.survives {
             0 => "tolerates no failure".to_owned(),
-            failures => format!("tolerates {}", counted(failures, "failure")),
+            failures => format!("tolerates {}", counted(failures, "failure", "failures")),
         };
         (
             format!("{} of {}", redundancy.voters_caught_up, redundancy.voters_declared),

@@ -35,7 +35,7 @@ fn quoted_for_systemd(word: &str) -> String {
     quoted
 }
 
-/// Quotes a command for a shell.
+/// Quotes a command for any `/bin/sh`. Not all of them read the `$'…'` of [`revoada_core::text::shell_word`].
 pub(super) fn for_shell(words: &[String]) -> String {
     let quoted = words.iter().map(|word| {
         let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:=,@+".contains(character);

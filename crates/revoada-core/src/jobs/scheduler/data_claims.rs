@@ -15,6 +15,7 @@ use crate::jobs::{
     META_ORDERED_INIT, NamespacedName, TaskGroup, TaskPhase, VolumeRequest, WorkId, WorkNode, WorkNodeStatus,
     WorkOutcome, WorkState, is_volume_name, limits,
 };
+use crate::text::shell_word;
 
 const NAMED_VOLUME: &str = "volume:";
 const EPHEMERAL_DISK: &str = "ephemeral disk";
@@ -162,16 +163,6 @@ impl DataPin {
             volumes.join(", ")
         )
     }
-}
-
-fn shell_word(text: &str) -> String {
-    if text
-        .chars()
-        .all(|letter| letter.is_ascii_alphanumeric() || "-_./".contains(letter))
-    {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// The data of a group during a pass.

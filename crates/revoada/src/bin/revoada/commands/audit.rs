@@ -14,6 +14,7 @@ use futures::{StreamExt as _, stream};
 use revoada::client::{Client, ClientError};
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::text::counted;
 use revoada_core::timestamp::Timestamp;
 use revoada_core::{Digest, NodeId};
 use revoada_store::admin::NodeStatus;
@@ -23,7 +24,7 @@ use serde::Serialize;
 use super::kinds;
 use crate::connect::{CommandContext, RespondingNode, on_one_line};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, TextStyle, counted, note, paint};
+use crate::output::{OutputFormat, TextStyle, note, paint};
 
 /// Polling interval for new lines.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -10,12 +10,12 @@ use revoada::node::backup::{Backup, BackupBackoff, BackupError, BackupFolder, ma
 use revoada::system;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
+use revoada_core::text::byte_size;
 use revoada_net::task;
 use serde::Serialize;
 
 use super::backend_gaps;
 use super::interruption::Interruption;
-use super::status::bytes;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::note;
@@ -187,7 +187,7 @@ fn show(context: &CommandContext, backup: &Backup, deleted: Vec<PathBuf>) -> Res
             "{}: revision {}, {}, verified{gone}\n",
             shown.file.display(),
             shown.revision,
-            bytes(shown.bytes)
+            byte_size(shown.bytes)
         )
     })
 }

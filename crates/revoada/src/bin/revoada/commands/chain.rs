@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use revoada_attest::{ChainReport, Digest, TrustedKeys, verify};
+use revoada_core::text::counted;
 use revoada_store::admin::{ChainHead, TransitionHistory};
 use serde_json::json;
 
@@ -11,7 +12,7 @@ use super::files;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::write_atomically;
-use crate::output::{OutputFormat, TextStyle, TextTable, counted, paint};
+use crate::output::{OutputFormat, TextStyle, TextTable, paint};
 
 /// Shows, exports and verifies the signed history
 #[derive(Debug, Args)]

@@ -1,11 +1,12 @@
 //! `health`: checks the cluster, and tells the result by its exit code too.
 
+use revoada_core::text::counted;
 use revoada_store::HealthCheck;
 use revoada_store::admin::HealthReport;
 
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
-use crate::output::{TableCell, TextStyle, TextTable, counted};
+use crate::output::{TableCell, TextStyle, TextTable};
 
 pub async fn run(context: &CommandContext) -> CommandOutcome {
     let report = context.call(async |client| client.health().await).await?;

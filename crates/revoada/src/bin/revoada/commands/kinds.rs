@@ -7,8 +7,10 @@
 use std::str::FromStr;
 
 use revoada::client::message::ListedKind;
+use revoada_core::access::resource_of_kind;
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{KindSelector, ParseSelectorError};
+use revoada_core::text::enumerated;
 
 use super::target;
 use crate::connect::CommandContext;
@@ -209,7 +211,7 @@ impl ResolvedKind {
         if let more @ 1.. = self.there.len() - named.len() {
             named.push(format!("{more} more"));
         }
-        Some(format!("the cluster has {}", listed(&named)))
+        Some(format!("the cluster has {}", enumerated(&named)))
     }
 }
 
@@ -255,7 +257,10 @@ fn resolve(typed: &KindSelector, there: Vec<KindSelector>) -> Result<ResolvedKin
         [one] => (Some((*one).clone()), true),
         several => {
             let names: Vec<String> = several.iter().map(ToString::to_string).collect();
-            let message = format!("{typed} is ambiguous, it matches {}: nothing was done", listed(&names));
+            let message = format!(
+                "{typed} is ambiguous, it matches {}: nothing was done",
+                enumerated(&names)
+            );
             return Err(CliError::invalid(message).hint("type the kind exactly as it is here"));
         }
     };
@@ -288,25 +293,7 @@ pub fn fits(typed: &KindSelector, kind: &KindSelector) -> bool {
         .flat_map(|(_, kinds)| kinds.iter())
         .filter(|(known, _)| *known == kind.kind)
         .flat_map(|(_, short)| short.iter());
-    typed == name || typed == plural(&name) || short_names.into_iter().any(|short| *short == typed)
-}
-
-/// Returns the English plural of a lower-case name, as Kubernetes forms it.
-fn plural(name: &str) -> String {
-    let is_sibilant = ["s", "x", "z", "ch", "sh"].iter().any(|end| name.ends_with(end));
-    match name.strip_suffix('y') {
-        Some(stem) if !stem.ends_with(['a', 'e', 'i', 'o', 'u']) => format!("{stem}ies"),
-        _ if is_sibilant => format!("{name}es"),
-        _ => format!("{name}s"),
-    }
-}
-
-/// `a`, `a and b`, `a, b and c`.
-fn listed(names: &[String]) -> String {
-    match names {
-        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
-        names => names.concat(),
-    }
+    typed == name || typed == resource_of_kind(&name) || short_names.into_iter().any(|short| *short == typed)
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use revoada::client::content::LastCopies;
 use revoada_core::error::ErrorKind;
+use revoada_core::text::byte_size;
 use tokio::time::{Instant, sleep};
 
-use super::status::bytes;
 use crate::failure::CliError;
 use crate::output::{FormattedOutput, note};
 
@@ -44,7 +44,7 @@ pub async fn wait(
 ) -> Result<(), CliError> {
     let mut left = count(&ask).await?;
     if left.blobs > 0 && !out.is_json() {
-        let size = bytes(left.size_bytes);
+        let size = byte_size(left.size_bytes);
         note(format!(
             "waiting for other nodes to copy {size} of files and images that only {node} has"
         ));
@@ -54,7 +54,7 @@ pub async fn wait(
         if Instant::now() >= deadline {
             let message = format!(
                 "{node} is not removed: it has the last copy of {}",
-                bytes(left.size_bytes)
+                byte_size(left.size_bytes)
             );
             return Err(CliError::new(ErrorKind::Unavailable, message).hint(format!(
                 "the leader's log shows why; to discard the data, stop the node, and run `revoada remove {node}`"

@@ -1,9 +1,10 @@
 //! `members` and `roles`: the nodes of the status. One table has their addresses and processes, the other their roles.
 
 use revoada::client::Members;
+use revoada_core::text::byte_size;
 use revoada_store::admin::{ClusterStatus, NodeStatus};
 
-use super::status::{address, bytes, lag_cell, membership_cell, raft, role_cell, state_cell, untrusted_nodes};
+use super::status::{address, lag_cell, membership_cell, raft, role_cell, state_cell, untrusted_nodes};
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::TextTable;
@@ -31,7 +32,7 @@ fn addresses(nodes: &[NodeStatus], colour: bool) -> String {
             membership_cell(node.membership),
             address(node).into(),
             node.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string()).into(),
-            node.rss_bytes.map_or_else(|| "-".to_owned(), bytes).into(),
+            node.rss_bytes.map_or_else(|| "-".to_owned(), byte_size).into(),
             node.version.as_str().into(),
             node.id.short().into(),
         ]);

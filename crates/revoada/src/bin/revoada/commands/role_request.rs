@@ -8,13 +8,14 @@ use clap::Args;
 use revoada::client::{Client, ClientError};
 use revoada::node::PodsLeft;
 use revoada_core::error::ErrorKind;
+use revoada_core::text::counted;
 use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
 
 use super::job::drain::{note_allocations, wait_until_empty};
 use super::last_copies;
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{counted, note};
+use crate::output::note;
 
 /// A node, by name or id.
 #[derive(Debug, Args)]

@@ -14,6 +14,7 @@ use revoada_core::FeatureLevel;
 use revoada_core::declaration::BackendKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::snapshot::SnapshotContent;
+use revoada_core::text::{byte_size, counted};
 use revoada_net::durable_file::{DurableFile, FileReaders};
 use revoada_store::{VerifiedSnapshot, describe_contents, verify_snapshot};
 use serde::Serialize;
@@ -21,11 +22,10 @@ use serde_json::json;
 
 use super::job::api::SWITCH_ON;
 use super::job::runners::WorkRunners;
-use super::status::bytes;
 use super::{backend_gaps, declare};
 use crate::connect::{CommandContext, RespondingNode, knows_levels};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{counted, note};
+use crate::output::note;
 
 /// Saves, inspects and restores snapshots
 #[derive(Debug, Args)]
@@ -186,7 +186,7 @@ fn show(context: &CommandContext, verified: VerifiedSnapshot) -> CommandOutcome 
             "{} at revision {} in {}, by {}\n  digest {}\n{}{}",
             held(shown.entries, shown.keys),
             shown.revision,
-            bytes(shown.bytes),
+            byte_size(shown.bytes),
             shown.created_by,
             shown.digest,
             users.unwrap_or_default(),

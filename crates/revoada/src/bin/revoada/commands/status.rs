@@ -318,21 +318,6 @@ pub fn raft(node: &NodeStatus) -> &'static str {
     }
 }
 
-/// A size in bytes for people.
-pub fn bytes(bytes: u64) -> String {
-    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
-    if bytes < 1024 {
-        return format!("{bytes} B");
-    }
-    let mut value = bytes as f64 / 1024.0;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    format!("{value:.1} {}", UNITS[unit])
-}
-
 /// A number of milliseconds for people.
 pub fn duration(ms: u64) -> String {
     let seconds = ms / 1000;
@@ -577,10 +562,7 @@ node-3  2026-12-24T03:00:01.250Z  quarantined (flapping: down 4 times within 10
     }
 
     #[test]
-    fn sizes_and_times_are_short() {
-        assert_eq!(bytes(1023), "1023 B");
-        assert_eq!(bytes(1536), "1.5 KiB");
-        assert_eq!(bytes(5 << 50), "5120.0 TiB");
+    fn durations_are_short() {
         assert_eq!(duration(59_999), "59s");
         assert_eq!(duration(3_600_000), "1h00m");
         assert_eq!(duration(90_000_000), "1d01h");

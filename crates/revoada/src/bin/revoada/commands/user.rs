@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use revoada_core::access::OPERATOR;
 use revoada_core::error::ErrorKind;
+use revoada_core::text::{counted, shell_word};
 use revoada_store::ApplyAction;
 use revoada_store::access::login::LoginInfo;
 use revoada_store::access::users::{
@@ -17,7 +18,7 @@ use serde_json::json;
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, TextTable, counted, note, printable, shell_word};
+use crate::output::{OutputFormat, TextTable, note, printable};
 
 /// Adds, lists and removes users
 #[derive(Debug, Args)]

@@ -16,6 +16,7 @@ use revoada::node::joining::{MemberDirectory, StoredDirectory, UntrustedMembersh
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::text::shell_word;
 use revoada_mesh::identity;
 use revoada_net::durable_file::{self, FileReaders};
 use rustix::process::Signal;
@@ -27,7 +28,6 @@ use super::service::{self, UNIT};
 use super::start;
 use crate::connect;
 use crate::failure::CliError;
-use crate::output::shell_word;
 
 /// The folder of the configuration, unless `--dir` names another one.
 pub const CONFIG_FOLDER: &str = "/etc/revoada";

@@ -1,9 +1,10 @@
 //! The differences between two versions of a resource, for people.
 
+use revoada_core::text::counted;
 use revoada_core::versions::{ContentDifferences, FieldDifference};
 use serde_json::Value;
 
-use super::{TextStyle, counted, paint, printable};
+use super::{TextStyle, paint, printable};
 
 /// Returns indented lines: `-` before a former value, and `+` before a new one.
 pub fn render_differences(differences: &ContentDifferences, colour: bool) -> String {

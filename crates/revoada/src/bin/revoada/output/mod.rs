@@ -179,19 +179,6 @@ fn unwritable(error: &serde_json::Error) -> CliError {
     CliError::because(ErrorKind::Invalid, "the response cannot be written as JSON", error)
 }
 
-/// Returns a count with its noun: `1 watch`, `2 watches`.
-pub fn counted(count: u64, one: &str, several: &str) -> String {
-    format!("{count} {}", if count == 1 { one } else { several })
-}
-
-/// Quotes a word unless every shell takes it as it is. The brackets of an IPv6 address are a pattern to zsh.
-pub fn shell_word(word: &str) -> String {
-    match word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
-}
-
 /// Prints a line for people, on stderr.
 pub fn note(text: impl AsRef<str>) {
     // Whoever closed stderr does not want to know; the command goes on.

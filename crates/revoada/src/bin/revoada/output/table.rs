@@ -6,6 +6,8 @@
 //!
 //! Control characters in a cell are escaped, because names come from others and a terminal obeys what it is sent.
 
+use revoada_core::text::is_hidden;
+
 use super::style::{TextStyle, paint};
 
 /// Width that a table of usual data fits.
@@ -157,15 +159,11 @@ fn push_row(text: &mut String, cells: &[TableCell], widths: &[usize], colour: bo
 
 /// `text` on one line, without what a terminal would obey.
 pub fn printable(text: &str) -> String {
-    // The marks, embeddings, overrides and isolates of Unicode's bidirectional algorithm reorder the text around them;
-    // the others are invisible, or break the line.
-    let reorders = |c| matches!(c, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
-    let obeyed = |c: char| c.is_control() || reorders(c);
-    if !text.contains(obeyed) {
+    if !text.contains(is_hidden) {
         return text.to_owned();
     }
     let escaped = |c: char| {
-        if obeyed(c) {
+        if is_hidden(c) {
             c.escape_default().to_string()
         } else {
             c.to_string()

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use revoada::client::Client;
 use revoada_core::Digest;
 use revoada_core::error::{ErrorChain, ErrorKind};
+use revoada_core::text::counted;
 use revoada_net::durable_file::{self, DurableFile, FileReaders};
 use revoada_store::admin::NodeStatus;
 use revoada_store::audit::{AuditLogKind, AuditQuery, CHANGES_LOG_FOLDER, FULL_LOG_FILE, log_files, verify_each};
@@ -18,7 +19,7 @@ use serde::Serialize;
 
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{TextStyle, counted, note, paint};
+use crate::output::{TextStyle, note, paint};
 
 /// The file of an export with the head of each valid log, by the name of its file.
 const HEADS_FILE: &str = "heads.json";

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use revoada::client::content::SharedFile;
 use revoada_core::error::ErrorKind;
+use revoada_core::text::byte_size;
 use revoada_net::backoff::Backoff;
 use revoada_net::durable_file::{DurableFile, FileReaders};
 
 use super::{described, progress_bar};
 use crate::commands::interruption::Interruption;
-use crate::commands::status::bytes;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 
@@ -35,7 +35,7 @@ pub async fn run(context: &CommandContext, asked: &str, to: Option<&Path>) -> Re
     match to.filter(|path| *path != Path::new("-")) {
         Some(path) => {
             save(context, &file, path).await?;
-            let (name, size) = (described(&file), bytes(file.size_bytes));
+            let (name, size) = (described(&file), byte_size(file.size_bytes));
             let saved = || format!("wrote {name} to {path:?}, {size}\n");
             context.out.value(&file, saved)
         }

@@ -1,10 +1,10 @@
 //! `content list`: the files and the images.
 
 use revoada::client::content::{SharedFile, TaggedImage};
+use revoada_core::text::byte_size;
 use serde_json::json;
 
 use super::shortened;
-use crate::commands::status::bytes;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::output::{TableCell, TextTable, note};
@@ -36,7 +36,7 @@ fn file_table(files: &[SharedFile], is_wide: bool) -> TextTable {
         let cells = [
             shown(&file.address, is_wide),
             names.next().unwrap_or_else(|| "-".to_owned()),
-            bytes(file.size_bytes),
+            byte_size(file.size_bytes),
             if file.pinned { "yes" } else { "no" }.to_owned(),
             file.copies.to_string(),
             day.map_or(&*file.added, |(day, _)| day).to_owned(),
@@ -61,7 +61,7 @@ fn image_table(images: &[TaggedImage], is_wide: bool) -> TextTable {
             image.repository.clone(),
             image.tag.clone(),
             shown(&image.digest, is_wide),
-            bytes(image.size_bytes),
+            byte_size(image.size_bytes),
         ];
         table.row(cells.map(TableCell::from));
     }

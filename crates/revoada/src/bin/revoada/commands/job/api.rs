@@ -5,12 +5,12 @@ use revoada::client::nomad::{NomadReply, NomadRequest};
 use revoada::client::nomad_json::{items, number, text};
 use revoada_core::error::ErrorKind;
 use revoada_core::jobs::DEFAULT_NAMESPACE;
+use revoada_core::text::shell_word;
 use serde_json::Value;
 
 use super::runners::WorkRunners;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
-use crate::output::shell_word;
 
 /// The kind under which jobs appear among resources.
 pub const KIND: &str = "Job";

@@ -6,6 +6,7 @@ use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_json::{items, text};
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::NodeState;
+use revoada_core::text::{counted, shell_word};
 use revoada_store::admin::QuorumState;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -14,7 +15,7 @@ use super::api::{self, has_ended, instance};
 use super::runners::WorkRunners;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
-use crate::output::{counted, note, printable, shell_word};
+use crate::output::{note, printable};
 
 /// Interval between two checks of the allocations.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

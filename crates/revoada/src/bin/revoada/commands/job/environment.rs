@@ -8,6 +8,7 @@ use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_json::items;
 use revoada::node::config::{JobsConfig, NodeConfig};
 use revoada_core::error::ErrorKind;
+use revoada_core::text::shell_word;
 use revoada_store::access::users::OperatorTokenState;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -22,7 +23,7 @@ use crate::local::machine::MachineFolders;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::LocalClusterRecord;
 use crate::logins::read_token;
-use crate::output::{note, shell_word};
+use crate::output::note;
 
 /// Time limit for the agents of nodes that run to register.
 const READY_LIMIT: Duration = Duration::from_secs(30);

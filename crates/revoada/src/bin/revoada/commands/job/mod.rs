@@ -22,12 +22,13 @@ use clap::{Args, Subcommand};
 use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_json::{items, number, text};
 use revoada_core::error::ErrorKind;
+use revoada_core::text::counted;
 use serde_json::{Value, json};
 
 use super::target::NamespaceFilterArguments;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, counted, note, printable};
+use crate::output::{OutputFormat, note, printable};
 use api::NamedJob;
 
 /// The remedy for a stopped job.

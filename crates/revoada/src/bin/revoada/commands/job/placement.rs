@@ -1,9 +1,10 @@
 //! Explains why groups have no node, from the `FailedTGAllocs` of an evaluation or a plan.
 
 use revoada::client::nomad_json::{fields, number, placement_failures};
+use revoada_core::text::counted;
 use serde_json::Value;
 
-use crate::output::{counted, printable};
+use crate::output::printable;
 
 /// Returns the reasons of each group, for JSON.
 pub fn reasons_by_group(failed: &Value) -> Value {

@@ -10,13 +10,14 @@ use std::path::Path;
 use revoada_bridges::etcd::{EtcdSnapshotSummary, FileError, SnapshotFile};
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::FIRST_REVISION;
+use revoada_core::text::counted;
 use revoada_net::task;
 
 use super::progress::MigrationProgress;
 use super::{KeyMigrationPlan, KeyMigrationResult, MigrateArguments, left_behind, must_know};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{counted, note};
+use crate::output::note;
 
 pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> CommandOutcome {
     let path = Path::new(&arguments.from);

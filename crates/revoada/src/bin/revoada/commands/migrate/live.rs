@@ -9,6 +9,7 @@ use revoada_bridges::etcd::{
     CopyError, CopyPassResult, EtcdAddress, EtcdCallError, EtcdChannel, EtcdClient, EtcdCopy, LeaseTime,
 };
 use revoada_core::error::{ErrorChain, ErrorKind};
+use revoada_core::text::counted;
 use revoada_net::backoff::Backoff;
 use revoada_net::tls::{CertificateFiles, ClientTls, ServerTrust, TlsRules};
 
@@ -16,7 +17,7 @@ use super::progress::MigrationProgress;
 use super::{GO_ON, KeyMigrationPlan, KeyMigrationResult, MigrateArguments, left_behind, must_know};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{counted, note};
+use crate::output::note;
 
 /// Most passes over the keys: a source that still differs after them is written to all the time.
 const PASSES_MAX: u32 = 10;

@@ -16,6 +16,7 @@ use std::path::PathBuf;
 use clap::Args;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::Revision;
+use revoada_core::text::{byte_size, counted};
 use serde::Serialize;
 
 pub use live::etcd_of;
@@ -25,7 +26,6 @@ pub use place::is_ours;
 use super::interruption::Interruption;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandOutcome};
-use crate::output::counted;
 
 /// The cluster that the other flags name.
 const HERE: &str = "cluster";
@@ -198,7 +198,7 @@ impl KeyMigrationPlan {
             "{}: {}, {}, {}, at revision {}\n",
             self.from,
             counted(self.keys, "key", "keys"),
-            super::status::bytes(self.bytes),
+            byte_size(self.bytes),
             counted(self.leases, "lease", "leases"),
             self.source_revision
         );

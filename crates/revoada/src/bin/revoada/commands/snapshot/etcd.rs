@@ -6,6 +6,7 @@ use std::path::Path;
 
 use revoada_bridges::etcd::{FileError, SnapshotFile};
 use revoada_core::error::ErrorKind;
+use revoada_core::text::counted;
 use revoada_faces::etcd::users_record;
 use revoada_net::durable_file::{DurableFile, FileReaders};
 use serde_json::json;
@@ -13,7 +14,6 @@ use serde_json::json;
 use crate::commands::migrate::{etcd_of, is_ours};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::counted;
 
 /// Writes what etcd's clients have stored in the cluster to a file, which is checked before it replaces another.
 pub async fn export(context: &CommandContext, path: &Path) -> CommandOutcome {

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use revoada::node::rollout::{RolloutNodeState, RolloutNodeStatus, RolloutPhase, RolloutStatus};
+use revoada_core::text::counted;
 
-use crate::output::{counted, printable};
+use crate::output::printable;
 
 /// The number of nodes that a summary names.
 const NAMES_MAX: usize = 5;

@@ -3,6 +3,7 @@
 use revoada::node::rollout::{RolloutPhase, RolloutStatus, version_order as order};
 use revoada_core::Role;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::text::counted;
 use revoada_store::admin::{ClusterStatus, UpgradeStatus};
 use serde::Serialize;
 
@@ -10,7 +11,7 @@ use super::super::status::upgrade_text;
 use super::{VERSION, progress, rollout};
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CommandExit, CommandOutcome};
-use crate::output::{TableCell, TextStyle, TextTable, counted};
+use crate::output::{TableCell, TextStyle, TextTable};
 
 /// `upgrade status -o json`.
 #[derive(Debug, Serialize)]
