@@ -222,19 +222,10 @@ impl UntrustedNode {
         let MemberReply { member: id, answer } = asked.map_err(|error| ErrorChain(&error).to_string())?;
         let name = self.member_name(&id);
         let name = name.ok_or_else(|| format!("the node at {address} is not in this node's list of members"))?;
-        let known = self.known.read().directory.version();
-        match serde_json::from_slice(&answer) {
-            Err(_) => Err(format!("{name} runs a different version of revoada")),
-            Ok(StandingAnswer::Later(why)) => Err(format!("{name} answers: {why}")),
-            Ok(StandingAnswer::Unknown { epoch }) if epoch <= known.epoch => {
-                Err(format!("{name} answers: {NO_RECORD}"))
-            }
-            Ok(StandingAnswer::Unknown { .. }) => Ok((ContactedNode { name, id, address }, StandingAnswer::Removed)),
-            Ok(StandingAnswer::Untrusted(received)) if received.directory.version() < known => {
-                Err(format!("{name} is behind"))
-            }
-            Ok(answer) => Ok((ContactedNode { name, id, address }, answer)),
-        }
+        let answer =
+            serde_json::from_slice(&answer).map_err(|_| format!("{name} runs a different version of revoada"))?;
+        let answer = validate_answer(answer, &self.known.read().directory, &name)?;
+        Ok((ContactedNode { name, id, address }, answer))
     }
 
     /// Uses what a member has told, and stores it if it is new.
@@ -285,6 +276,19 @@ impl UntrustedNode {
     }
 }
 
+/// Returns the meaning of a member's answer for a node that has the directory `known`, or the reason to ignore it.
+fn validate_answer(answer: StandingAnswer, known: &MemberDirectory, member: &str) -> Result<StandingAnswer, String> {
+    match answer {
+        StandingAnswer::Later(why) => Err(format!("{member} answers: {why}")),
+        StandingAnswer::Unknown { epoch } if epoch <= known.epoch => Err(format!("{member} answers: {NO_RECORD}")),
+        StandingAnswer::Unknown { .. } => Ok(StandingAnswer::Removed),
+        StandingAnswer::Untrusted(received) if received.directory.version() < known.version() => {
+            Err(format!("{member} is behind"))
+        }
+        answer => Ok(answer),
+    }
+}
+
 impl ConnectionGate for UntrustedNode {
     fn hello(&self, _: &NodeId) -> Hello {
         hello_for_work(self.options.cluster, &self.options.name, &self.options.address)
@@ -306,5 +310,23 @@ impl ConnectionGate for UntrustedNode {
         let name = self.member_name(peer);
         name.map(drop)
             .ok_or_else(|| self.refusal("has no member with this key"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_leader_of_a_later_recovery_removes_a_node_that_it_does_not_know() {
+        let known = MemberDirectory {
+            epoch: 2,
+            ..MemberDirectory::default()
+        };
+        let unknown_in = |epoch| validate_answer(StandingAnswer::Unknown { epoch }, &known, "node-1");
+        for epoch in [1, 2] {
+            assert_eq!(unknown_in(epoch), Err(format!("node-1 answers: {NO_RECORD}")));
+        }
+        assert_eq!(unknown_in(3), Ok(StandingAnswer::Removed));
     }
 }
