@@ -2,6 +2,12 @@
 //!
 //! This crate is the composition root: it puts nodes, APIs and backends together, as a library ([`Cluster`]) and as the
 //! program `revoada`. The decisions are made in [`core`]; see ARCHITECTURE.md for the map.
+//!
+//! # Example
+//!
+//! ```no_run
+#![doc = include_str!("../examples/embedded.rs")]
+//! ```
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
