@@ -17,6 +17,9 @@ use crate::{cargo, peers};
 /// The time limit of one test.
 const TEST_TIMEOUT: &str = "240s";
 
+/// The arguments of `unshare` that run the command after them in a new network, which has only a loopback interface.
+const OWN_NETWORK: [&str; 5] = ["--net", "sh", "-c", r#"ip link set lo up && exec "$@""#, "sh"];
+
 /// The tests that CI runs: some of every kind, in three minutes.
 pub const USUAL: &[&str] = &[
     "TestAlarm",
@@ -96,11 +99,25 @@ pub fn run(binary: &Path, names: &[&str]) -> Result<EtcdSuiteOutcome> {
     Ok(EtcdSuiteOutcome { ran, failed })
 }
 
+fn in_own_network(program: &Path) -> Command {
+    let mut command = Command::new("unshare");
+    command.args(OWN_NETWORK).arg(program);
+    command
+}
+
+fn can_create_network() -> bool {
+    let tried = in_own_network(Path::new("true")).output();
+    tried.is_ok_and(|output| output.status.success())
+}
+
 /// The folders that the tests expect around them.
 struct EtcdSuiteFolders {
     suite: PathBuf,
     bin: PathBuf,
     work: PathBuf,
+    /// The tests get a network of their own. They use fixed ports from 20000 on, which `revoada up` may choose in a test
+    /// beside them. Only root can create one.
+    has_own_network: bool,
 }
 
 impl EtcdSuiteFolders {
@@ -122,11 +139,15 @@ impl EtcdSuiteFolders {
             suite: peers.join(peers::ETCD_SUITE),
             bin,
             work,
+            has_own_network: can_create_network(),
         })
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(&self.suite);
+        let mut command = match self.has_own_network {
+            true => in_own_network(&self.suite),
+            false => Command::new(&self.suite),
+        };
         command
             .arg("-bin-dir")
             .arg(&self.bin)
