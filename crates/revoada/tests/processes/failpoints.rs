@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use revoada::core::error::ErrorKind;
@@ -14,7 +15,7 @@ use revoada::core::roles::{MemberLiveness, NodeState};
 use revoada::store::admin::RoleRequest;
 use revoada_mesh::failpoints::Point;
 
-use crate::support::{Chance, Load, PATIENCE, Recorder, TestCluster, WRITES, Written, config_map, until};
+use crate::support::{Chance, Load, NodeProcess, PATIENCE, Recorder, TestCluster, WRITES, Written, config_map, until};
 
 /// When an initial member meets the others.
 const BIRTHS: &[Point] = &[Point::BeforeFirstDisks, Point::AfterFirstDisks];
@@ -77,13 +78,19 @@ async fn dies_at(cluster: &mut TestCluster, victim: usize, point: Point) {
         cluster.nodes[victim].ended().ok_or_else(|| "it runs".to_owned())
     })
     .await;
-    assert_eq!(ended.signal(), Some(9), "{what}: {ended}");
-    let message = format!("killed at the failpoint {name}");
+    confirm_death(&cluster.nodes[victim], point, ended);
+}
+
+/// Asserts that a process has ended at this point, and disarms its node.
+fn confirm_death(node: &NodeProcess, point: Point, ended: ExitStatus) {
+    let message = format!("killed at the failpoint {}", point.name());
+    assert_eq!(ended.signal(), Some(9), "{} was not {message}: {ended}", node.name());
     assert!(
-        cluster.nodes[victim].log_text().contains(&message),
-        "{what}: it does not say so"
+        node.log_text().contains(&message),
+        "{} does not say: {message}",
+        node.name()
     );
-    cluster.nodes[victim].arm("");
+    node.arm("");
 }
 
 /// Starts nodes that died here again, and waits until all is as declared. That they died was the test's own doing.
@@ -100,22 +107,25 @@ async fn come_back(cluster: &mut TestCluster, victims: &[usize]) {
         .await;
         // Only the last death is excused. On a slow machine the leader also notices the kill that arms a node.
         until(&format!("{name} is active"), RESTORED_WITHIN, async || {
-            let (leader, status) = cluster.look_from_leader().await?;
-            let node = status.nodes.iter().find(|node| node.name == name).unwrap();
-            if node.state == NodeState::Quarantined {
-                let client = cluster.nodes[leader].client();
-                return Err(format!(
-                    "{:?}",
-                    client.request_role(&name, RoleRequest::Restore, false).await
-                ));
-            }
-            (node.membership == MemberLiveness::Alive)
+            (end_quarantine(cluster, &name).await? == MemberLiveness::Alive)
                 .then_some(())
                 .ok_or("it is down".to_owned())
         })
         .await;
     }
     cluster.settled().await;
+}
+
+/// Returns the liveness of a node that is not quarantined. For one that is, it requests the end of that, and fails.
+async fn end_quarantine(cluster: &TestCluster, name: &str) -> Result<MemberLiveness, String> {
+    let (leader, status) = cluster.look_from_leader().await?;
+    let node = status.nodes.iter().find(|node| node.name == name).unwrap();
+    if node.state != NodeState::Quarantined {
+        return Ok(node.membership);
+    }
+    let client = cluster.nodes[leader].client();
+    let requested = client.request_role(name, RoleRequest::Restore, false).await;
+    Err(format!("it was quarantined: {requested:?}"))
 }
 
 async fn judge(cluster: &TestCluster, written: Written) {
@@ -254,7 +264,18 @@ async fn restart_armed(cluster: &mut TestCluster, pairs: &[(usize, Point)]) {
         cluster.nodes[victim].start();
     }
     for &(victim, point) in pairs {
-        dies_at(cluster, victim, point).await;
+        // These kills can add up to flapping. A quarantined node does not replicate, so it reaches no failpoint.
+        let name = cluster.nodes[victim].name().to_owned();
+        let what = format!("{name} dies at {}", point.name());
+        let ended = until(&what, RESTORED_WITHIN, async || {
+            if let Some(ended) = cluster.nodes[victim].ended() {
+                return Ok(ended);
+            }
+            end_quarantine(cluster, &name).await?;
+            Err("it runs".to_owned())
+        })
+        .await;
+        confirm_death(&cluster.nodes[victim], point, ended);
     }
 }
 
