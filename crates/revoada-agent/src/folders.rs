@@ -142,6 +142,7 @@ pub(crate) fn unmount_below(folder: &Path) {
     let Ok(folder) = folder.canonicalize() else { return };
     let table = MountTable::read().unwrap_or_default();
     for point in table.newest_first().filter(|point| point.starts_with(&folder)) {
+        // A mount that stays makes `delete` fail, which never enters one.
         let _ = unmount(point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
     }
 }
