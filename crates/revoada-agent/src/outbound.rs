@@ -8,6 +8,7 @@ use axum::body::Body;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use revoada_core::error::ErrorChain;
+use revoada_core::host_port::without_brackets;
 use revoada_net::outbound_url::{self, OutboundHostError};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
 use revoada_net::{dial, http_client, task};
@@ -75,7 +76,7 @@ async fn secure(socket: TcpStream, host: &str, trust: ServerTrust) -> io::Result
     };
     let config = task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await?;
     let config = config.map_err(|error| io::Error::other(ErrorChain(&error).to_string()))?;
-    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
+    let name = ServerName::try_from(without_brackets(host).to_owned()).map_err(io::Error::other)?;
     TlsConnector::from(config).connect(name, socket).await
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use hyper::http::Uri;
 use revoada_core::error::ErrorKind;
+use revoada_core::host_port::without_brackets;
 
 use super::login::{ClusterLogin, LoginCredential};
 
@@ -150,11 +151,7 @@ fn host_and_port(url: &str, port_default: u16) -> Result<(String, u16), Endpoint
     if authority.as_str().contains('@') || !matches!(uri.path(), "" | "/") || uri.query().is_some() {
         return Err(not_a_url());
     }
-    let host = authority
-        .host()
-        .trim_start_matches('[')
-        .trim_end_matches(']')
-        .to_owned();
+    let host = without_brackets(authority.host()).to_owned();
     if host.is_empty() {
         return Err(not_a_url());
     }

@@ -12,6 +12,7 @@ pub mod feature_level;
 pub mod fencing;
 pub mod genesis;
 pub mod go_syntax;
+pub mod host_port;
 pub mod image_name;
 pub mod jobs;
 pub mod joining;

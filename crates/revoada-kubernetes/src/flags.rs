@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use revoada_core::declaration::{AddressRange, FaceSpec};
+use revoada_core::host_port::HostAndPort;
 
 use crate::config::KubernetesPlace;
 use crate::users::connections::USERS_DOMAIN;
@@ -182,8 +183,8 @@ pub(super) fn api_hosts(place: &KubernetesAddresses) -> Vec<String> {
     .into();
     let addresses = [place.api_server, place.api, place.controller_manager, place.scheduler];
     let addresses = addresses.map(|address| address.ip().to_string());
-    let outside = place.outside.as_ref().and_then(|outside| outside.rsplit_once(':'));
-    let outside = outside.map(|(host, _)| host.trim_matches(['[', ']']).to_owned());
+    let outside = place.outside.as_deref().and_then(HostAndPort::split);
+    let outside = outside.map(|address| address.bare_host().to_owned());
     for host in addresses.into_iter().chain([place.name.clone()]).chain(outside) {
         if !hosts.contains(&host) {
             hosts.push(host);

@@ -11,6 +11,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderName, Method, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use revoada_content::{ImageDigest, ImageReference};
+use revoada_core::host_port::without_brackets;
 
 use crate::limits::{NAME_BYTES_MAX, TAG_BYTES_MAX};
 use crate::{RegistryCode, RegistryError};
@@ -83,7 +84,7 @@ impl RegistryCall {
         let text = of_uri.or_else(|| self.header(header::HOST)).unwrap_or("localhost");
         let is_local = |authority: Authority| {
             let host = authority.host().to_ascii_lowercase();
-            host.rsplit('.').next() == Some("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            host.rsplit('.').next() == Some("localhost") || without_brackets(&host).parse::<IpAddr>().is_ok()
         };
         if !text.contains('@') && text.parse().is_ok_and(is_local) {
             return Ok(text);

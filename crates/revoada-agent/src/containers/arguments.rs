@@ -6,6 +6,7 @@
 
 use std::net::IpAddr;
 
+use revoada_core::host_port::without_brackets;
 use revoada_core::jobs::{AllocatedPort, NetworkDns};
 
 use super::engine::EngineClient;
@@ -333,7 +334,7 @@ pub(super) struct ExtraHost {
 pub(super) fn extra_hosts(options: ContainerOptions<'_>) -> Result<Vec<ExtraHost>, String> {
     let entry = |text: &String| {
         let pair = text.split_once([':', '=']);
-        pair.map(|(name, address)| (name.to_owned(), address.trim_matches(['[', ']']).to_owned()))
+        pair.map(|(name, address)| (name.to_owned(), without_brackets(address).to_owned()))
             .filter(|(name, address)| {
                 is_host_name(name) && (address == HOST_GATEWAY || address.parse::<IpAddr>().is_ok())
             })

@@ -12,6 +12,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, header};
 use revoada_core::declaration::UpstreamRegistry;
+use revoada_core::host_port::HostAndPort;
 use revoada_core::image_name::is_loopback_host;
 use revoada_net::task;
 use tokio::net::TcpStream;
@@ -105,11 +106,9 @@ impl ImageSource {
 
 impl LoopbackRegistry {
     fn is_named(&self, registry: &str) -> bool {
-        let (host, port) = registry.split_once(':').unwrap_or_default();
-        is_loopback_host(host)
-            && port
-                .parse()
-                .is_ok_and(|port: u16| port == self.port || port == USUAL_PORT)
+        HostAndPort::split(registry).is_some_and(|HostAndPort { host, port }| {
+            is_loopback_host(host) && (port == self.port || port == USUAL_PORT)
+        })
     }
 
     /// Returns true if it answers. An engine would find out only after its own attempts, or never. Another server that has the

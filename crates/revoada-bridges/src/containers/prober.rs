@@ -13,6 +13,7 @@ use hyper::Request;
 use hyper::body::Bytes;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
+use revoada_core::host_port::without_brackets;
 use revoada_net::backoff::Backoff;
 use revoada_net::http_client;
 use tokio::net::TcpStream;
@@ -226,7 +227,7 @@ async fn exec(engine: &ContainerEngine, name: &str, command: &[String], patience
 }
 
 async fn connect(host: &str, port: u16) -> Option<TcpStream> {
-    TcpStream::connect((host.trim_matches(['[', ']']), port)).await.ok()
+    TcpStream::connect((without_brackets(host), port)).await.ok()
 }
 
 /// Returns true for a response with a status from 200 to 399, and none if there is no response.

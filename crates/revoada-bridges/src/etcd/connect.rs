@@ -9,6 +9,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper::header::HeaderValue;
 use hyper::{Request, Response, Uri};
+use revoada_core::host_port::HostAndPort;
 use revoada_net::http_client::{Http2Settings, open_http2};
 use revoada_net::tls::{ClientTls, TlsError};
 use rustls::pki_types::ServerName;
@@ -79,17 +80,14 @@ impl EtcdAddress {
     /// # Errors
     /// Fails if the address is not valid.
     pub(super) fn one(given: &str, tls: Option<TlsConnector>) -> Result<Self, EtcdConnectError> {
-        let parts = || {
-            let (host, port) = given.trim().trim_end_matches('/').rsplit_once(':')?;
-            let host = host.trim_start_matches('[').trim_end_matches(']');
-            (!host.is_empty()).then_some((host, port.parse().ok()?))
-        };
-        let (host, port) = parts().ok_or_else(|| EtcdConnectError::Address {
+        let address = HostAndPort::split(given.trim().trim_end_matches('/'));
+        let address = address.filter(|address| !address.bare_host().is_empty());
+        let address = address.ok_or_else(|| EtcdConnectError::Address {
             given: given.to_owned(),
         })?;
         Ok(Self {
-            host: host.to_owned(),
-            port,
+            host: address.bare_host().to_owned(),
+            port: address.port,
             tls,
         })
     }

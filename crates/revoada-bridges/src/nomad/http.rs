@@ -15,6 +15,7 @@ use hyper::header::{CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
+use revoada_core::host_port::without_brackets;
 use revoada_net::http_client::{self, HttpCause, HttpFailure, KeptConnections};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsError, TlsRules};
 use rustls::pki_types::ServerName;
@@ -95,7 +96,7 @@ impl NomadHttpClient {
             return None;
         }
         Some(Self {
-            host: url.host()?.trim_matches(['[', ']']).to_owned(),
+            host: without_brackets(url.host()?).to_owned(),
             port: url.port_u16().unwrap_or(port),
             tls,
             connections: KeptConnections::new(HTTP_CONNECTIONS_MAX),

@@ -3,6 +3,7 @@
 //! The [`revoada_store::RaftGroup`] decides what a change means. In a declared cluster the topology decides who votes,
 //! so a change is an operator's request, and refused where an operator's would be.
 
+use revoada_core::host_port::HostAndPort;
 use revoada_etcd_api::etcdserverpb as pb;
 use revoada_etcd_api::etcdserverpb::cluster_server::Cluster;
 use revoada_etcd_api::etcdserverpb::{Member, MemberListRequest, MemberListResponse};
@@ -142,10 +143,8 @@ fn urls(mut given: Vec<String>) -> Result<Vec<String>, Status> {
         let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
         let authority = rest.map(|rest| rest.strip_suffix('/').unwrap_or(rest));
         authority
-            .and_then(|authority| authority.rsplit_once(':'))
-            .is_some_and(|(host, port)| {
-                !host.is_empty() && !host.contains(['/', '?', '#', '@']) && port.parse::<u16>().is_ok()
-            })
+            .and_then(HostAndPort::split)
+            .is_some_and(|address| !address.host.contains(['/', '?', '#', '@']))
     };
     if given.is_empty() || !given.iter().all(is_url) {
         return Err(Status::invalid_argument("etcdserver: given member URLs are invalid"));

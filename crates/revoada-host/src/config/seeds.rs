@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::str::FromStr;
 
+use revoada_core::host_port::HostAndPort;
 use serde::de::{Deserialize, Deserializer, Error};
 use serde::ser::{Serialize, Serializer};
 
@@ -60,10 +61,8 @@ impl FromStr for SeedName {
                     .chars()
                     .all(|letter| letter.is_ascii_alphanumeric() || "-._".contains(letter))
         };
-        match text.rsplit_once(':') {
-            Some((host, port)) if is_name(host) && port.parse::<u16>().is_ok_and(|port| port > 0) => {
-                Ok(Self(text.to_owned()))
-            }
+        match HostAndPort::split(text) {
+            Some(HostAndPort { host, port }) if is_name(host) && port > 0 => Ok(Self(text.to_owned())),
             _ => Err(InvalidSeed(text.to_owned())),
         }
     }

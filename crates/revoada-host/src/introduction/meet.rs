@@ -11,6 +11,7 @@ use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
 use revoada_attest::{NodeId, NodeKey};
 use revoada_core::error::ErrorChain;
+use revoada_core::host_port::HostAndPort;
 use revoada_core::roster::RosterMember;
 use revoada_core::{FeatureLevel, limits};
 use revoada_net::http_client;
@@ -322,9 +323,8 @@ async fn ask<Q: Serialize + Sync, A: DeserializeOwned>(
         .client
         .clone()
         .ok_or_else(|| failed(&"this member has no peer certificates"))?;
-    let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let name = ServerName::try_from(host).map_err(|error| failed(&error))?;
+    let host = HostAndPort::split(authority).map_or(authority, HostAndPort::bare_host);
+    let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
     let stream = TlsConnector::from(config).connect(name, tcp).await;
     let stream = stream.map_err(|error| failed(&error))?;
     exchange(stream, request).await.map_err(|what| what.at(url))

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use revoada_core::host_port::without_brackets;
 use revoada_net::tls::certificates;
 use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
@@ -55,7 +56,7 @@ impl WebOrigin {
 
 /// Returns a host as it is compared: in lower case, and an address in its shortest form.
 fn host(text: &str) -> String {
-    let text = text.trim_start_matches('[').trim_end_matches(']').to_ascii_lowercase();
+    let text = without_brackets(text).to_ascii_lowercase();
     text.parse::<IpAddr>().map_or(text, |address| address.to_string())
 }
 

@@ -1,6 +1,7 @@
 //! The container of a service, as a task of the driver `docker`.
 
 use revoada_core::go_syntax::SECOND_NS;
+use revoada_core::host_port::without_brackets;
 use revoada_core::jobs::StringMap;
 use serde_json::{Map, Value, json};
 
@@ -137,7 +138,7 @@ fn plain_options(service: &ComposeSection<'_>) -> Map<String, Value> {
 
 /// Returns `HOST:ADDRESS` for each entry.
 fn extra_hosts(hosts: &ComposeField<'_>) -> Vec<String> {
-    let entry = |host: &str, address: &str| format!("{host}:{}", address.trim_matches(['[', ']']));
+    let entry = |host: &str, address: &str| format!("{host}:{}", without_brackets(address));
     let mut entries = Vec::new();
     if hosts.value.is_object() {
         for (host, addresses) in hosts.entries() {

@@ -5,6 +5,7 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use revoada_core::host_port::without_brackets;
 use serde_json::{Value, json};
 
 use super::fields::ComposeField;
@@ -157,7 +158,7 @@ fn host_network(item: &ComposeField<'_>, address: &str) -> Result<&'static str, 
     if address.is_empty() {
         return Ok(ALL_ADDRESSES);
     }
-    match address.trim_matches(['[', ']']).parse::<IpAddr>() {
+    match without_brackets(address).parse::<IpAddr>() {
         Ok(address) if address.is_unspecified() => Ok(ALL_ADDRESSES),
         Ok(address) if address.is_loopback() => Ok(LOOPBACK),
         Ok(address) => {

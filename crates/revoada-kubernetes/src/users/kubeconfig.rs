@@ -15,6 +15,7 @@ use axum::routing::get;
 use axum::{Extension, Json, Router};
 use revoada_core::access::{AccessRequest, AccessSubject};
 use revoada_core::error::ErrorKind;
+use revoada_core::host_port::HostAndPort;
 use revoada_core::limits;
 use revoada_core::timestamp::Timestamp;
 use revoada_store::access::{AuthenticatedCaller, Credential};
@@ -145,7 +146,7 @@ async fn create(
 fn server_address(place: &KubernetesAddresses, reached_at: Option<&Authority>, outside: bool) -> Option<String> {
     if outside {
         // Its own port leads to the API servers, past every proxy.
-        let (host, _) = place.outside.as_ref()?.rsplit_once(':')?;
+        let host = HostAndPort::split(place.outside.as_ref()?)?.host;
         return Some(format!("{host}:{}", place.https?.port()));
     }
     Some(reached_at.map_or_else(|| place.https.unwrap_or(place.api).to_string(), Authority::to_string))

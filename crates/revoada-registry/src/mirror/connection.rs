@@ -14,6 +14,7 @@ use hyper::client::conn::http1::SendRequest;
 use hyper::header::{CONTENT_LENGTH, HOST, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
 use revoada_core::error::ErrorChain;
+use revoada_core::host_port::HostAndPort;
 use revoada_net::http_body::{BodyError, read_within};
 use revoada_net::outbound_url::{OutboundHostError, absolute_url, leads_to_loopback, resolve};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
@@ -72,10 +73,11 @@ impl UpstreamUrl {
     }
 
     fn host_and_port(&self) -> (&str, u16) {
-        let parts = self.authority.rsplit_once(':');
-        let parts = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let (host, port) = parts.unwrap_or((&self.authority, if self.has_tls { 443 } else { 80 }));
-        (host.trim_matches(['[', ']']), port)
+        let address = HostAndPort::split(&self.authority).unwrap_or(HostAndPort {
+            host: &self.authority,
+            port: if self.has_tls { 443 } else { 80 },
+        });
+        (address.bare_host(), address.port)
     }
 }
 

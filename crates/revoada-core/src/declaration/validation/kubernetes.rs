@@ -8,6 +8,7 @@ use crate::declaration::finding::FindingCode;
 use crate::declaration::kubernetes::{AddressRange, is_set_by_nodes, programs_with_flags};
 use crate::declaration::reader::{join, listed};
 use crate::declaration::tree::quoted;
+use crate::host_port::HostAndPort;
 
 const POD_CIDR: &str = "face.podCIDR";
 const SERVICE_CIDR: &str = "face.serviceCIDR";
@@ -128,9 +129,8 @@ impl DeclarationValidator<'_> {
     }
 }
 
-/// Returns true if the string is a host and a port.
+/// Returns true if the string is a host and a port. Stored declarations may have an IPv6 address without brackets.
 fn is_address(text: &str) -> bool {
-    let (host, port) = text.rsplit_once(':').unwrap_or_default();
     let is_host = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | ':' | '[' | ']');
-    !host.is_empty() && host.chars().all(is_host) && port.parse::<u16>().is_ok_and(|port| port > 0)
+    HostAndPort::split(text).is_some_and(|HostAndPort { host, port }| host.chars().all(is_host) && port > 0)
 }

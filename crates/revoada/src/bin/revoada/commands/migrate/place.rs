@@ -15,6 +15,7 @@ use revoada::client::message::{AppliedResource, ApplyDocuments, Document};
 use revoada::node::BackendPlace;
 use revoada_core::declaration::{BackendConfig, BackendSpec, DeclarationFormat, FaceSpec};
 use revoada_core::error::ErrorKind;
+use revoada_core::host_port::HostAndPort;
 use revoada_core::resource::{Resource, ResourceRef, parse_key, stored};
 use revoada_core::snapshot::{SnapshotError, SnapshotReader, inspect, section};
 use revoada_net::durable_file::{DurableFile, FileReaders, folder_of};
@@ -243,9 +244,7 @@ impl<'a> MigrationSide<'a> {
                 }
             }
             MigrationPlace::Kube(given) => {
-                let is_address = given
-                    .rsplit_once(':')
-                    .is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok());
+                let is_address = HostAndPort::split(given).is_some_and(|address| !address.host.contains('/'));
                 let config = BackendConfig::KubeApiserver {
                     endpoint: is_address.then(|| format!("https://{given}")),
                     kubeconfig: arguments.kubeconfig.as_ref().map(|path| path.display().to_string()),
