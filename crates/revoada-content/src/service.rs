@@ -37,6 +37,7 @@ use revoada_core::FeatureLevel;
 use revoada_core::declaration::ContentStrategy;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, RangeQuery, Revision, TxnOp};
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::transport::FramedStream;
 use revoada_store::Keyspace;
@@ -212,10 +213,6 @@ impl ContentService {
     fn retention_ms(&self) -> u64 {
         milliseconds(self.strategy().retention)
     }
-}
-
-fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Makes the error of a change whose attempts have all met other changes.

@@ -1,4 +1,4 @@
-//! Times since 1970, and their text in RFC 3339.
+//! Times since 1970, their text in RFC 3339, and durations in milliseconds.
 //!
 //! Rejected: giving stored times to `humantime` directly. It fails on times after the year 9999, which a document or another
 //! node can carry, and `to_string` turns that failure into a panic.
@@ -63,6 +63,11 @@ impl Timestamp {
     }
 }
 
+/// Returns the whole milliseconds of a duration, or `u64::MAX` if they do not fit.
+pub fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -85,5 +90,11 @@ mod tests {
             assert_eq!(time.rfc3339_nanos(), "9999-12-31T23:59:59.999999999Z");
             assert_eq!(time.rfc3339(), time.rfc3339_nanos());
         }
+    }
+
+    #[test]
+    fn milliseconds_round_down_and_do_not_wrap() {
+        assert_eq!(milliseconds(Duration::from_micros(1_999)), 1);
+        assert_eq!(milliseconds(Duration::from_secs(1 << 61)), u64::MAX);
     }
 }

@@ -10,7 +10,7 @@ use axum::{Json, Router};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_core::payloads::ProgramSeen;
-use revoada_core::timestamp::Timestamp;
+use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_mesh::consensus::ProposeError;
 use revoada_node::stored_value::ReplaceValueError;
 use revoada_store::admin::kubernetes::{AuthorityStatus, CERTS_PATH, CertsChange, CertsStatus, CertsWanted};
@@ -101,7 +101,7 @@ impl KubernetesHost {
     pub(super) fn is_next_trusted(&self, keys: &KubernetesKeys) -> bool {
         let is_first_half = keys.change.as_ref().is_some_and(|change| !change.is_signed_by_next);
         let age_ms = (self.clock_ms)().saturating_sub(keys.changed_ms);
-        is_first_half && age_ms >= limits::KUBERNETES_OVERLAP_MIN.as_millis() as u64 / 2 && self.has_nothing_outdated()
+        is_first_half && age_ms >= milliseconds(limits::KUBERNETES_OVERLAP_MIN) / 2 && self.has_nothing_outdated()
     }
 
     /// Returns the keys that sign a new kubeconfig. One that is created during a rotation of the CAs has to outlast that.

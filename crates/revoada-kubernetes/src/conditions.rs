@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use revoada_core::limits;
 use revoada_core::payloads::{ProgramSeen, ProgramState};
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::keyspace::WallClock;
 
 /// The conditions of one node.
@@ -53,7 +54,7 @@ impl ComponentConditions {
     /// Reports a problem that was repaired, with a remedy in case it comes again. It stays listed for a while.
     pub fn happened(&self, part: &'static str, what: &str) {
         self.fails(part, what);
-        let lasts_ms = limits::PROGRAM_STEADY.as_millis() as u64;
+        let lasts_ms = milliseconds(limits::PROGRAM_STEADY);
         self.until_ms.lock().insert(part, (self.clock_ms)() + lasts_ms);
     }
 

@@ -21,7 +21,7 @@ use revoada_core::limits;
 use revoada_core::machine::ClusterCommand;
 use revoada_core::payloads::{KUBE_APISERVER, ProgramState};
 use revoada_core::roles::NodeRecord;
-use revoada_core::timestamp::Timestamp;
+use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_mesh::consensus::{Consensus, LinearizableReadError, ProposeError};
 use revoada_mesh::runtime::Runtime;
 use revoada_net::task;
@@ -150,13 +150,13 @@ impl StoredKubernetesKeys {
     /// Returns true if a node that could open the keys was `removed`, and no rotation ends soon that replaces them.
     fn is_exposed(&self, now_ms: u64, removed: &BTreeSet<NodeId>) -> bool {
         // A leader whose clock was ahead may have taken the last step.
-        let soon_ms = now_ms.max(self.changed_ms) + limits::KUBERNETES_OVERLAP_REMOVED.as_millis() as u64;
+        let soon_ms = now_ms.max(self.changed_ms) + milliseconds(limits::KUBERNETES_OVERLAP_REMOVED);
         self.due_ms.is_none_or(|due_ms| due_ms > soon_ms) && !self.all_holders().is_disjoint(removed)
     }
 
     /// Returns true if the next step of a rotation is due, or if one has to begin because the CA expires soon.
     fn is_due(&self, now_ms: u64) -> bool {
-        let soon_ms = now_ms + limits::KUBERNETES_AUTHORITY_CHANGED.as_millis() as u64;
+        let soon_ms = now_ms + milliseconds(limits::KUBERNETES_AUTHORITY_CHANGED);
         match self.due_ms {
             Some(due_ms) => due_ms <= now_ms,
             None => self.valid_until_ms.is_some_and(|until_ms| until_ms < soon_ms),
@@ -195,7 +195,7 @@ pub(super) fn complaint<R: Runtime>(consensus: &Consensus<R>, now_ms: u64) -> Op
     let stored = read_stored::<StoredKubernetesKeys, R>(consensus, space::KUBERNETES_KEYS)?.value;
     let until_ms = stored.ok()?.valid_until_ms?;
     // The cluster rotates it a year before.
-    let is_late = now_ms + limits::KUBERNETES_AUTHORITY_CHANGED.as_millis() as u64 / 2 > until_ms;
+    let is_late = now_ms + milliseconds(limits::KUBERNETES_AUTHORITY_CHANGED) / 2 > until_ms;
     let until = Timestamp::from_ms(until_ms).rfc3339_seconds();
     is_late.then(|| {
         format!(

@@ -18,6 +18,7 @@ use rcgen::{
 };
 use revoada_attest::NodeId;
 use revoada_core::limits;
+use revoada_core::timestamp::milliseconds;
 use revoada_net::tls;
 use revoada_node::sealed::SealError;
 use rustls::pki_types::pem::PemObject as _;
@@ -171,7 +172,7 @@ impl KubernetesKeys {
 
     /// Begins a rotation, each half of which lasts for `half`, or shortens the halves of the present one.
     pub fn begin_change(&mut self, half: Duration, now: SystemTime) -> Result<(), KeysError> {
-        let half_ms = u64::try_from(half.as_millis()).unwrap_or(u64::MAX);
+        let half_ms = milliseconds(half);
         if let Some(change) = &mut self.change {
             if change.half_ms <= half_ms {
                 return Err(KeysError::Changing);
@@ -276,7 +277,7 @@ pub(super) fn is_foreign(stored: &str, now: &str) -> bool {
 
 fn since_1970_ms(time: SystemTime) -> u64 {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    milliseconds(since)
 }
 
 impl CertificateAuthority {

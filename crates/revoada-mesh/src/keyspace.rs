@@ -21,6 +21,7 @@ use revoada_core::keyspace::{
 use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandResult};
 use revoada_core::snapshot::section;
+use revoada_core::timestamp::milliseconds;
 use revoada_core::versions::{Authorship, ReportedChange, VersionTrails};
 use revoada_store::{
     Capabilities, Capability, Consistency, Exhausted, HealthCheck, Keyspace, KeyspaceBackend, KeyspaceError,
@@ -395,7 +396,7 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
         } else {
             Some(self.consensus.leader_silence())
         };
-        since_leader.map_or(0, |since| since.as_millis() as u64)
+        since_leader.map_or(0, milliseconds)
     }
 }
 

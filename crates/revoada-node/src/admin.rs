@@ -30,6 +30,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_core::policy::{OperatorRequest, OperatorRequestKind, OperatorRequestRefused, survives, voters_declared};
 use revoada_core::roles::{MemberLiveness, NodeState, RoleNote};
+use revoada_core::timestamp::milliseconds;
 use revoada_core::{Digest, FeatureLevel, Role, machine::ReplicatedState as Machine};
 use revoada_mesh::consensus::peers::PeerLinks;
 use revoada_mesh::consensus::{EXTRA_VERBS, ExtraRequestHandler, ProposeError};
@@ -460,7 +461,7 @@ impl<R: Runtime> NodeAdmin<R> {
                 .unwrap_or_else(|| id.short());
             let lost_since_ms = record.and_then(|record| record.lost_since_ms).or_else(|| {
                 let since = peer.map(|peer| peer.since).or(silent_since)?;
-                Some(now_ms.saturating_sub(elapsed::<R>(since).as_millis() as u64))
+                Some(now_ms.saturating_sub(milliseconds(elapsed::<R>(since))))
             });
             let address = if me {
                 driver.address.get()

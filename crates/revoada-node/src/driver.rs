@@ -24,6 +24,7 @@ use revoada_core::policy::{
     ReplicationStatus, RoleIntent, RolePlan, admissible, plan, recorded_drain,
 };
 use revoada_core::roles::{MemberLiveness, NodeLocation, RoleNote};
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::consensus::{Consensus, ExpiredLeases, ProposeError, RaftView};
 use revoada_mesh::failpoints::{self, Point};
@@ -271,7 +272,7 @@ impl<R: Runtime> Driver<R> {
             .read(|state| (state.roles().clone(), state.chain().head()));
         let now_ms = (self.clock_ms)();
         let now = InstantOf::<R>::now();
-        let at = |since: InstantOf<R>| now_ms.saturating_sub(now.saturating_duration_since(since).as_millis() as u64);
+        let at = |since: InstantOf<R>| now_ms.saturating_sub(milliseconds(now.saturating_duration_since(since)));
         let failsafe = self.genesis.declaration().strategy().membership.failsafe_timeout;
         let view = self.view.borrow();
         let mut membership: BTreeMap<NodeId, NodeObservation> = view
@@ -439,7 +440,7 @@ impl<R: Runtime> Driver<R> {
             standbys: strategy.standbys as usize,
             placement: strategy.placement,
             lingers_ms: match self.is_served() {
-                true => payloads::lingers(face.kind()).as_millis() as u64,
+                true => milliseconds(payloads::lingers(face.kind())),
                 false => u64::MAX,
             },
             declared_at_ms: self

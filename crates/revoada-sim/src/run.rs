@@ -14,6 +14,7 @@ use revoada_attest::{NodeKey, verdicts};
 use revoada_core::FeatureLevel;
 use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
 use revoada_core::genesis::{Genesis, InitialMember};
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::runtime::Runtime;
 
@@ -433,7 +434,7 @@ async fn whole(
         let mut waited = healed_ms;
         loop {
             SimRuntime::sleep(LOOK_SLOW).await;
-            waited += LOOK_SLOW.as_millis() as u64;
+            waited += milliseconds(LOOK_SLOW);
             if waited >= HEALS_MS_MAX || shape::lacks(&cluster, &cluster.lost()).is_none() {
                 break;
             }
@@ -443,7 +444,7 @@ async fn whole(
     cluster.trace.say(format_args!("{} messages", cluster.net.messages()));
     harness.kill();
     cluster.end_all();
-    (healed_ms, (SimInstant::now() - began).as_millis() as u64)
+    (healed_ms, milliseconds(SimInstant::now() - began))
 }
 
 /// Waits until the cluster has its declared topology again, which has to happen within a bound once there are no

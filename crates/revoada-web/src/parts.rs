@@ -9,7 +9,7 @@ use askama::Template;
 use askama::filters::HtmlSafe;
 use revoada_client::Failure;
 use revoada_core::error::ErrorKind;
-use revoada_core::timestamp::Timestamp;
+use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_core::versions::ContentDifferences;
 use serde_json::Value;
 
@@ -111,7 +111,7 @@ impl PageTime {
         let since = humantime::parse_rfc3339(text)
             .ok()
             .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        since.map_or_else(Self::default, |since| Self::at(since.as_millis() as u64, now_ms))
+        since.map_or_else(Self::default, |since| Self::at(milliseconds(since), now_ms))
     }
 
     /// Returns the date and the time of day.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::keyspace::WallClock;
 use tokio::runtime::{Builder, Runtime};
 
@@ -27,11 +28,7 @@ pub fn node_runtime() -> io::Result<Runtime> {
 
 /// The wall clock, in milliseconds since 1970; 0 for a clock that stands before it.
 pub fn clock() -> WallClock {
-    Arc::new(|| {
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |since| since.as_millis() as u64)
-    })
+    Arc::new(|| SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, milliseconds))
 }
 
 /// Fills `bytes` with the kernel's random bytes.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use revoada_core::jobs::StringMap;
 use revoada_core::jobs::limits::TASKS_OUTLIVE_NODE;
+use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use rustix::process::Signal;
@@ -25,7 +26,7 @@ use crate::driver::TaskLaunch;
 use crate::supervisor::link::HelperLink;
 use crate::supervisor::protocol::{
     LogRotation, SOCKET, SupervisorOrder, SupervisorPlan, SupervisorReport, SupervisorTerms, TaskEndCause, TaskExit,
-    TaskRun, line, milliseconds, now_ms,
+    TaskRun, line, now_ms,
 };
 use crate::supervisor::{guard, halt};
 use crate::task::RunningTask;

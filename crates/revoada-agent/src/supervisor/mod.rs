@@ -23,6 +23,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use revoada_core::jobs::limits::{TASK_MESSAGE_BYTES_MAX, TASKS_OUTLIVE_NODE};
+use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
 use revoada_net::listener::accept_waiting;
 use rustix::event::{PollFd, PollFlags, poll};
@@ -334,7 +335,7 @@ impl TaskSupervisor {
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(KILL_PAUSE_MS_MAX));
         self.reap();
         while self.kill() {
-            let pause_ms = u64::try_from(backoff.next_pause().as_millis()).unwrap_or(KILL_PAUSE_MS_MAX);
+            let pause_ms = milliseconds(backoff.next_pause());
             self.serve_while(now_ms() + pause_ms, &|_| true);
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use revoada_core::fencing::{BootTime, FenceTiming};
 use revoada_core::jobs::StringMap;
+use revoada_core::timestamp::milliseconds;
 use serde::{Deserialize, Serialize};
 
 use crate::cgroups;
@@ -25,11 +26,6 @@ pub(crate) const RECORD: &str = "run.json";
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// The longest time for which a supervisor or a guard waits to send a message.
 const SEND_TIME_MAX: Duration = Duration::from_millis(100);
-
-/// Returns a duration in milliseconds.
-pub(crate) fn milliseconds(time: Duration) -> u64 {
-    time.as_millis().try_into().unwrap_or(u64::MAX)
-}
 
 fn since_boot_ms(time: BootTime) -> u64 {
     milliseconds(time.since(BootTime::since_boot(Duration::ZERO)))

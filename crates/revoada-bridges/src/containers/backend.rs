@@ -1,6 +1,7 @@
 //! Opening the backend `supervised-systemd`.
 
 use futures::future::BoxFuture;
+use revoada_core::timestamp::milliseconds;
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -101,7 +102,7 @@ impl SupervisedSystemdBackend {
                 source,
             })?;
             let began = Instant::now();
-            let clock = Arc::new(move || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX));
+            let clock = Arc::new(move || milliseconds(began.elapsed()));
             let mirror = Arc::new(MirrorKeyspace::new("systemd", clock));
             let units = UnitFolder::new(&config.folders.units, NAME);
             let setting = Arc::new(TranslationContext {

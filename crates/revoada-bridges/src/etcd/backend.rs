@@ -1,6 +1,7 @@
 //! The backend `etcd`: its configuration, and opening it.
 
 use futures::future::BoxFuture;
+use revoada_core::timestamp::milliseconds;
 use revoada_net::task;
 use revoada_net::tls::{CertificateFiles, ClientTls, ServerTrust, TlsError, TlsRules};
 use std::path::PathBuf;
@@ -148,7 +149,7 @@ impl EtcdBackend {
             let answers = answers_and_is_not_old(&members).await?;
             let mirror = Arc::new(MirrorKeyspace::new(
                 format!("etcd at {}", config.endpoints.join(",")),
-                Arc::new(move || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX)),
+                Arc::new(move || milliseconds(began.elapsed())),
             ));
             let followed = Arc::new(FollowedEtcd {
                 members,

@@ -1,6 +1,7 @@
 //! The backend `kube-apiserver`: its configuration, and opening it.
 
 use futures::future::BoxFuture;
+use revoada_core::timestamp::milliseconds;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -197,7 +198,7 @@ impl KubeApiServerBackend {
             let began = Instant::now();
             let mirror = Arc::new(MirrorKeyspace::new(
                 format!("the API server at {}", access.url),
-                Arc::new(move || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX)),
+                Arc::new(move || milliseconds(began.elapsed())),
             ));
             let server = KubeServer::at(config.clone(), &access, speaker);
             let ended = CancellationToken::new();

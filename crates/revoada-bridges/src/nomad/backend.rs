@@ -1,6 +1,7 @@
 //! The backend `nomad-http`: its configuration, and opening it.
 
 use futures::future::BoxFuture;
+use revoada_core::timestamp::milliseconds;
 use revoada_net::task;
 use revoada_net::tls::TlsError;
 use std::path::PathBuf;
@@ -124,7 +125,7 @@ impl NomadHttpBackend {
             let began = Instant::now();
             let mirror = Arc::new(MirrorKeyspace::new(
                 format!("Nomad at {}", http.address()),
-                Arc::new(move || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX)),
+                Arc::new(move || milliseconds(began.elapsed())),
             ));
             let nomad = NomadClient {
                 http,

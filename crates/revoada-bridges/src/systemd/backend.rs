@@ -1,6 +1,7 @@
 //! The backend `systemd-dbus`: its configuration, and opening it.
 
 use futures::future::BoxFuture;
+use revoada_core::timestamp::milliseconds;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -100,7 +101,7 @@ impl SystemdDbusBackend {
                 return Err(OpenSystemdError::Address { address, source });
             }
             let began = Instant::now();
-            let clock = Arc::new(move || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX));
+            let clock = Arc::new(move || milliseconds(began.elapsed()));
             let mirror = Arc::new(MirrorKeyspace::new("systemd", clock));
             let book = Arc::new(UnitRecords::new(Arc::clone(&mirror), first_revision()));
             let shared = Arc::new(SystemdBridgeState::new(config.bus, config.folder, config.auto_reload));

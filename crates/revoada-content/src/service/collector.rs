@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, KeyspaceView, RangeQuery, Revision};
+use revoada_core::timestamp::milliseconds;
 use revoada_net::task;
 use revoada_store::Consistency;
 use tokio::time::Instant;
@@ -20,7 +21,7 @@ use self::plan::{CollectionPlan, RecordMark, plan_collection};
 use super::limits::{CLOCK_STEP_MS_MAX, CLOCK_STORED_EVERY_MS, NEEDS_WAIT_MAX, RECORDS_PAGE, REST_FACTOR};
 use super::reader::{page_of, read_view};
 use super::record::{ContentChange, RecordBody, RecordLife, RecordSlot, put_record};
-use super::{ContentService, keys, milliseconds};
+use super::{ContentService, keys};
 use crate::{ContentError, NeededImage};
 
 pub(super) async fn run(service: &ContentService) {

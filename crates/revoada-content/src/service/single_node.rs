@@ -9,10 +9,11 @@ use async_trait::async_trait;
 use revoada_attest::NodeId;
 use revoada_core::FeatureLevel;
 use revoada_core::declaration::ContentStrategy;
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::transport::FramedStream;
 use revoada_store::Keyspace;
 
-use super::{ContentService, ContentSettings, milliseconds};
+use super::{ContentService, ContentSettings};
 use crate::{ContentError, ContentNeeds, ContentPeers, NeededImage};
 
 struct OnlyNode;

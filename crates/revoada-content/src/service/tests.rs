@@ -16,11 +16,12 @@ use revoada_core::FeatureLevel;
 use revoada_core::declaration::ContentStrategy;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, KeyspaceOperation, KeyspaceOutcome, KeyspaceView, RangeQuery, Revision, space};
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::transport::FramedStream;
 use revoada_store::{Consistency, Keyspace, KeyspaceError, MemoryKeyspace};
 
 use super::collector::GarbageCollector;
-use super::{keys, milliseconds, sweeper};
+use super::{keys, sweeper};
 use crate::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BootTime, FenceLease, FenceTiming, GuardState};
 use crate::limits;
+use crate::timestamp::milliseconds;
 
 /// The version of the lease file that this version's guard reads.
 pub const LEASE_VERSION: u32 = 1;
@@ -153,10 +154,6 @@ impl GuardReport {
     pub fn ended(&self) -> Option<u64> {
         self.session.filter(|_| self.state.is_over())
     }
-}
-
-fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn text(file: &impl Serialize) -> String {

@@ -24,6 +24,7 @@ pub use guard::{FenceGuard, GuardOrder, GuardState};
 pub use records::{FenceChange, FenceRecord, FenceRecords, FenceRefused};
 
 use crate::limits;
+use crate::timestamp::milliseconds;
 
 /// Number of election timeouts in `hold`: an election, and renewals before and after it, fit into the time until `stop`.
 const ELECTIONS: u32 = 20;
@@ -68,7 +69,7 @@ impl FenceTiming {
 
     /// Returns `hold` in milliseconds, as records and files have it.
     pub fn hold_ms(&self) -> u64 {
-        u64::try_from(self.hold.as_millis()).unwrap_or(u64::MAX)
+        milliseconds(self.hold)
     }
 
     /// Returns the silence after which a leader marks a node as out of service.

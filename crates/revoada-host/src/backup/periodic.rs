@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use revoada_core::error::{ErrorChain, causes};
 use revoada_core::genesis::Genesis;
 use revoada_core::limits;
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::keyspace::WallClock;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
@@ -44,7 +45,7 @@ impl BackupBackoff {
 /// Returns the milliseconds until the next backup is due, if the newest was taken at `newest_ms`. If the clock was set
 /// back, the newest is in the future, and the next one is due immediately.
 pub fn next_due_ms(newest_ms: Option<u64>, every: Duration, now_ms: u64) -> u64 {
-    let every = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
+    let every = milliseconds(every);
     match newest_ms.and_then(|newest| now_ms.checked_sub(newest)) {
         Some(age) => every.saturating_sub(age),
         None => 0,

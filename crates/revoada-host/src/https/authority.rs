@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use revoada_attest::{NodeId, NodeKey};
 use revoada_core::limits;
+use revoada_core::timestamp::milliseconds;
 use revoada_net::tls;
 use revoada_node::sealed::SealedSecret;
 use serde::{Deserialize, Serialize};
@@ -83,7 +84,7 @@ impl HttpsAuthorityChange {
 impl StoredHttpsAuthority {
     /// Returns the change that these members and this time require.
     pub fn due(&self, members: &BTreeSet<NodeId>, now_ms: u64) -> Option<HttpsAuthorityChange> {
-        let soon_ms = now_ms + limits::HTTPS_AUTHORITY_REPLACED.as_millis() as u64;
+        let soon_ms = now_ms + milliseconds(limits::HTTPS_AUTHORITY_REPLACED);
         if !self.key.holders().is_subset(members) {
             Some(HttpsAuthorityChange::Exposed)
         } else if self.public.valid_until_ms < soon_ms {
@@ -108,7 +109,7 @@ impl StoredHttpsAuthority {
             }
             other => other,
         };
-        let (key, valid_until_ms) = (new_key()?, now_ms + limits::HTTPS_AUTHORITY_VALID.as_millis() as u64);
+        let (key, valid_until_ms) = (new_key()?, now_ms + milliseconds(limits::HTTPS_AUTHORITY_VALID));
         let signer = CertificateSigner::of_cluster(&key, valid_until_ms)?;
         let certificate = signer.certify(&signer)?;
         let sha256 = tls::fingerprint(&tls::certificates_in(&certificate)?[0]);

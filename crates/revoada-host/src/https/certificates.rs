@@ -12,6 +12,7 @@ use std::{fmt, fs, io};
 use parking_lot::{Mutex, RwLock};
 use revoada_attest::NodeKey;
 use revoada_core::limits;
+use revoada_core::timestamp::milliseconds;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::tls::{self, CertificateFiles, ReloadingCertificate};
 use revoada_store::access::login::CLUSTER_SERVER_NAME;
@@ -207,7 +208,7 @@ impl NodeCertificates {
     pub(super) fn renew(&self, announced: IpAddr, now_ms: u64) -> Result<(), HttpsCertificateError> {
         let stored = self.stored.lock();
         let (names, last) = (self.names.present(announced), self.issued());
-        let is_old = now_ms.abs_diff(last.issued_ms) >= limits::HTTPS_CERTIFICATE_RENEWED.as_millis() as u64;
+        let is_old = now_ms.abs_diff(last.issued_ms) >= milliseconds(limits::HTTPS_CERTIFICATE_RENEWED);
         if names != last.names || is_old {
             let issued = stored.issue(names, now_ms)?;
             *self.issued.write() = Arc::new(issued);

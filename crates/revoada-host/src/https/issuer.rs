@@ -7,6 +7,7 @@ use rcgen::{
     KeyUsagePurpose, PublicKeyData as _,
 };
 use revoada_core::limits;
+use revoada_core::timestamp::milliseconds;
 
 /// Number of hex digits of a key's digest in the name of its certificates.
 const NAME_DIGITS: usize = 16;
@@ -77,7 +78,7 @@ impl CertificateSigner {
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         if let Some(now_ms) = now_ms {
             // webpki reads no time before 1970.
-            let from_ms = now_ms.saturating_sub(limits::HTTPS_CERTIFICATE_BACKDATED.as_millis() as u64);
+            let from_ms = now_ms.saturating_sub(milliseconds(limits::HTTPS_CERTIFICATE_BACKDATED));
             parameters.not_before = time_of(from_ms).into();
             parameters.not_after = (time_of(now_ms) + limits::HTTPS_CERTIFICATE_VALID).into();
         }

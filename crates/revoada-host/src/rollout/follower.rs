@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use futures::FutureExt as _;
 use revoada_content::{BlobInfo, BlobStream, ContentError};
 use revoada_core::payloads::ProgramState;
+use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_node::member::RunsPrograms;
@@ -131,7 +132,7 @@ impl RolloutFollower {
         };
         let state = match choice.stage {
             ChoiceStage::Due | ChoiceStage::Trying => RolloutNodeState::Trying {
-                served_ms: u64::try_from(self.served.as_millis()).unwrap_or(u64::MAX),
+                served_ms: milliseconds(self.served),
             },
             ChoiceStage::Kept => RolloutNodeState::Upgraded,
             ChoiceStage::Failed => RolloutNodeState::Failed {

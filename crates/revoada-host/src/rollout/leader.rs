@@ -16,6 +16,7 @@ use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::keyspace::Revision;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::WallClock;
 use revoada_store::ClusterAdmin;
@@ -272,7 +273,7 @@ impl RolloutLeader {
 
     /// Notes a node's report, and returns its next step.
     pub async fn answer(&self, node: NodeId, report: RolloutReport) -> Result<RolloutOrder, ContentError> {
-        let pause_ms = u64::try_from(self.pause().as_millis()).unwrap_or(u64::MAX);
+        let pause_ms = milliseconds(self.pause());
         let Some(StoredRollout { record, .. }) = self.read().await? else {
             let step = RolloutStep::Rest;
             return Ok(RolloutOrder { step, pause_ms });

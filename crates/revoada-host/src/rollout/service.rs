@@ -20,6 +20,7 @@ use revoada_attest::NodeId;
 use revoada_content::{BlobInfo, BlobStream, ContentError};
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::consensus::{Consensus, ProposeError};
 use revoada_mesh::runtime::Runtime;
 use revoada_node::features::{NodeFeature, NodeFeatures};
@@ -252,7 +253,7 @@ impl RolloutService {
             // A leader that supports rollouts wakes the node.
             _ => Ok(RolloutOrder {
                 step: RolloutStep::Rest,
-                pause_ms: u64::try_from(REPORT_PAUSE_MAX.as_millis()).unwrap_or(u64::MAX),
+                pause_ms: milliseconds(REPORT_PAUSE_MAX),
             }),
         }
     }

@@ -14,6 +14,7 @@ use revoada_core::jobs::{
     Allocation, DesiredStatus, JobNamespace, JobRecord, JobRegistration, JobStatus, JobVariable, META_GROUP_NAMES,
     NamespacedName, NodeFingerprint, WorkCommand, WorkId, WorkNode, WorkNodeStatus, WorkRefused, WorkState,
 };
+use revoada_core::timestamp::milliseconds;
 use revoada_net::http_body::read_within;
 use revoada_nomad::{JobsCluster as _, WorkFailure, reader_with_host_options};
 use tokio::sync::watch;
@@ -147,8 +148,7 @@ impl TermState {
             epoch: self.storage.epoch,
             needs_fingerprint: known.is_none() && fingerprint.is_none(),
             is_unstored: false,
-            interval_ms: u64::try_from(self.heartbeats().interval.min(self.timing.renew).as_millis())
-                .unwrap_or(u64::MAX),
+            interval_ms: milliseconds(self.heartbeats().interval.min(self.timing.renew)),
             leased: Vec::new(),
             hold_ms: self.timing.hold_ms(),
         };

@@ -12,6 +12,7 @@ use revoada_core::keyspace::{
     Compare, CompareRelation, CompareTarget, KeyRange, KeyspaceView, RangeQuery, Revision, Txn, TxnOp, space,
 };
 use revoada_core::limits::TXN_OPS_MAX;
+use revoada_core::timestamp::milliseconds;
 use revoada_store::{Consistency, Keyspace, KeyspaceError, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -75,7 +76,7 @@ impl WorkStorage {
         let mut record: JobsLeaderRecord = former
             .and_then(|former| serde_json::from_slice(&former.value).ok())
             .unwrap_or_default();
-        record.hold_ms = record.hold_ms.max(u64::try_from(hold.as_millis()).unwrap_or(u64::MAX));
+        record.hold_ms = record.hold_ms.max(milliseconds(hold));
         let created = created_in(&before);
         if allows_leases == Some(created) {
             record.leased_for = created;

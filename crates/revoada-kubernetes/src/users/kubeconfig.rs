@@ -17,7 +17,7 @@ use revoada_core::access::{AccessRequest, AccessSubject};
 use revoada_core::error::ErrorKind;
 use revoada_core::host_port::HostAndPort;
 use revoada_core::limits;
-use revoada_core::timestamp::Timestamp;
+use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_store::access::{AuthenticatedCaller, Credential};
 use revoada_store::admin::kubernetes::{
     CERTS_PATH, KUBECONFIG_CREDENTIAL_PATH, USER_KUBECONFIG_PATH, UserKubeconfigWanted,
@@ -169,7 +169,7 @@ async fn sign(State(host): State<Arc<KubernetesHost>>, Query(wanted): Query<Kube
     let valid = Duration::from_secs(wanted.valid_s).min(limits::KUBERNETES_USER_VALID_MAX);
     let signed = keeper::keys(&host).and_then(|keys| {
         let signers = host.long_lived_signers(&keys);
-        let until_ms = (host.clock_ms)() + valid.as_millis() as u64;
+        let until_ms = (host.clock_ms)() + milliseconds(valid);
         Ok::<_, KeysError>(SignedKubeconfigToken {
             token: KubeconfigTokenKey::of(signers).sign(&wanted.label, until_ms),
             authorities: keys.authorities(),

@@ -57,6 +57,7 @@ use revoada_core::error::ErrorChain;
 use revoada_core::genesis::Genesis;
 use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandReply, ReplicatedState};
+use revoada_core::timestamp::milliseconds;
 use revoada_store::TrafficBytes;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -105,8 +106,8 @@ pub const fn election_ms_max(timeout_ms: u64) -> u64 {
 /// new. It is at most one heartbeat interval, and short enough that a heartbeat still arrives before the election
 /// timeout.
 fn heartbeat_spared_ms(config: &ConsensusConfig) -> u64 {
-    let heartbeat = config.heartbeat.as_millis() as u64;
-    let timeout = config.election_timeout.as_millis() as u64;
+    let heartbeat = milliseconds(config.heartbeat);
+    let timeout = milliseconds(config.election_timeout);
     // openraft's tick, which delays heartbeats, is a fifth of the heartbeat interval.
     heartbeat.min(timeout.saturating_sub(heartbeat + heartbeat / 4 + 2))
 }
@@ -292,10 +293,10 @@ impl<R: Runtime> OpenedConsensus<R> {
         let first_term = self.log.position().term;
         seats.note_term(first_term);
         let config = self.config;
-        let timeout = config.election_timeout.as_millis() as u64;
+        let timeout = milliseconds(config.election_timeout);
         let raft_config = Config {
             cluster_name: config.genesis.digest().short(),
-            heartbeat_interval: config.heartbeat.as_millis() as u64,
+            heartbeat_interval: milliseconds(config.heartbeat),
             heartbeat_min_interval: Some(heartbeat_spared_ms(&config)),
             election_timeout_min: timeout,
             // After a leader fails, an election starts after the lease (this maximum) and the random timeout. A narrow

@@ -1,10 +1,9 @@
 //! The clock by which leases expire: the leader's uptime. Wall clocks are not used, so none has to be right.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use openraft::Instant as _;
 use revoada_core::machine::ClusterCommand;
+use revoada_core::timestamp::milliseconds;
 
 use crate::runtime::{InstantOf, Runtime, elapsed};
 
@@ -38,9 +37,4 @@ impl<R: Runtime> Uptime<R> {
         let stamped = times.map(|time| *time = now_ms).count();
         (stamped > 0).then(|| ClusterCommand::encode_batch(commands))
     }
-}
-
-/// Converts a duration to milliseconds.
-pub fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

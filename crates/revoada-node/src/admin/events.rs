@@ -10,7 +10,7 @@ use revoada_core::keyspace::space;
 use revoada_core::limits;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::roles::MemberLiveness;
-use revoada_core::timestamp::Timestamp;
+use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_core::untrusted::{TrustState, UntrustedRecord};
 use revoada_mesh::runtime::{Runtime, elapsed};
 use revoada_store::admin::{ClusterEvent, ClusterEventKind, ClusterEvents};
@@ -72,7 +72,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let dead = view.iter().filter(|(_, peer)| peer.membership == MemberLiveness::Dead);
         let failures = dead.filter_map(|(id, peer)| {
             let record = roles.get(id).filter(|record| record.is_member())?;
-            let since_ms = now_ms.saturating_sub(elapsed::<R>(peer.since).as_millis() as u64);
+            let since_ms = now_ms.saturating_sub(milliseconds(elapsed::<R>(peer.since)));
             let is_new = record.lost_since_ms.is_none();
             is_new.then(|| node_down(record.id, &record.name, since_ms))
         });

@@ -8,6 +8,7 @@ use revoada_core::declaration::BackendKind;
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_core::text::byte_size;
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::untrusted::UntrustedNodeStatus;
 use revoada_store::admin::{ClusterStatus, ClusterSummary, HealthReport, NodeProblem, NodeStatus, QuorumState};
@@ -66,7 +67,7 @@ impl<R: Runtime> NodeAdmin<R> {
             }],
             resource_count: 0,
             subscriber_count: 0,
-            freshness_ms: u64::try_from(self.driver.consensus.leader_silence().as_millis()).unwrap_or(u64::MAX),
+            freshness_ms: milliseconds(self.driver.consensus.leader_silence()),
         }
     }
 

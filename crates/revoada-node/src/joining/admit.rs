@@ -12,7 +12,7 @@ use revoada_core::joining::{JoinPermit, JoinPermitChange, JoinTerms, NodeJoin};
 use revoada_core::machine::{ClusterCommand, CommandRefused, ReplicatedState};
 use revoada_core::policy::admission;
 use revoada_core::roles::{MemberLiveness, NodeLocation, NodeRecord, Roles, with_requester};
-use revoada_core::timestamp::Timestamp;
+use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_core::untrusted::{UntrustedChange, UntrustedNodes};
 use revoada_core::{FeatureLevel, limits};
 use revoada_mesh::consensus::ProposeError;
@@ -219,7 +219,7 @@ pub(crate) async fn permit<R: Runtime>(
             replaces: replaced.map(|record| record.id),
         },
         created_ms: now_ms,
-        expires_ms: now_ms.saturating_add(ttl.as_millis() as u64),
+        expires_ms: now_ms.saturating_add(milliseconds(ttl)),
         used_by: None,
         created_by,
     };

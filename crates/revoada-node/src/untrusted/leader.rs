@@ -9,7 +9,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::machine::{ClusterCommand, ReplicatedState};
 use revoada_core::policy::admission;
 use revoada_core::roles::{NodeLocation, with_requester};
-use revoada_core::timestamp::Timestamp;
+use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_core::untrusted::{
     DEFAULT_NAMES, SharedPermit, TrustState, UntrustedChange, UntrustedRecord, UntrustedRemoval,
 };
@@ -282,7 +282,7 @@ pub(crate) async fn permit<R: Runtime>(
         uses_max,
         uses: 0,
         created_ms: now_ms,
-        expires_ms: now_ms.saturating_add(ttl.as_millis() as u64),
+        expires_ms: now_ms.saturating_add(milliseconds(ttl)),
         created_by,
         is_revoked: false,
     };

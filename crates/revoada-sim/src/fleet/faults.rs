@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use revoada_core::timestamp::milliseconds;
 use serde::de::{self, Deserializer};
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -412,7 +413,7 @@ const fn happening(per_year: f64, duration: Duration) -> Happening {
 }
 
 fn to_ms<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_u64(duration.as_millis() as u64)
+    serializer.serialize_u64(milliseconds(*duration))
 }
 
 /// Parses a duration in the syntax of declarations: `150ms`, `2h`, `7d`, `3y`.

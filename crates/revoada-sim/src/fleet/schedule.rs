@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use revoada_core::timestamp::milliseconds;
+
 use super::faults::{Faults, YEAR};
 use crate::entropy::SeededRng;
 
@@ -112,14 +114,13 @@ impl FailureStream {
 
 /// Creates all streams of a cluster; `zones` is 0 if no machines share a zone.
 pub(super) fn streams(faults: &Faults, seed: u64, nodes: usize, zones: usize) -> Vec<FailureStream> {
-    let ms = |duration: Duration| duration.as_millis() as u64;
     let drawn = |between: Duration, away: Duration| FailureRate::Drawn {
-        between_ms: ms(between) as f64,
-        away_ms: ms(away) as f64,
+        between_ms: milliseconds(between) as f64,
+        away_ms: milliseconds(away) as f64,
     };
     let yearly = |per_year: f64, away: Duration| FailureRate::Drawn {
-        between_ms: ms(YEAR) as f64 / per_year,
-        away_ms: ms(away) as f64,
+        between_ms: milliseconds(YEAR) as f64 / per_year,
+        away_ms: milliseconds(away) as f64,
     };
     let mut streams = Vec::new();
     let mut each = |kind, count: usize, rate: &dyn Fn(usize) -> FailureRate| {
@@ -139,7 +140,7 @@ pub(super) fn streams(faults: &Faults, seed: u64, nodes: usize, zones: usize) ->
     if let Some(reboots) = faults.reboots {
         // The pause between two machines is as long as a downtime, or shorter if there are many. `Faults::check_for`
         // has checked that all of them fit into one round.
-        let (every_ms, away_ms) = (ms(reboots.every), ms(reboots.downtime));
+        let (every_ms, away_ms) = (milliseconds(reboots.every), milliseconds(reboots.downtime));
         let step_ms = (2 * away_ms).min(every_ms / nodes.max(1) as u64);
         each(MachineFailureKind::Reboot, nodes, &|subject| FailureRate::Turns {
             every_ms,

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use revoada_attest::NodeId;
 use revoada_core::genesis::Genesis;
 use revoada_core::roles::MemberLiveness;
+use revoada_core::timestamp::milliseconds;
 use revoada_mesh::consensus::election_ms_max;
 use revoada_mesh::membership::{DetectorThresholds, FailureDetector};
 use revoada_node::member::judgement;
@@ -52,17 +53,17 @@ impl Timing {
     pub(super) fn of(genesis: &Genesis) -> Self {
         let strategy = genesis.declaration().strategy();
         // The lease of the failed leader has to expire, and then a timeout is drawn.
-        let longest_ms = election_ms_max(strategy.consensus.election_timeout.as_millis() as u64);
+        let longest_ms = election_ms_max(milliseconds(strategy.consensus.election_timeout));
         let (dead, alive) = detection(judgement(genesis));
         Self {
-            dead_ms: dead.as_millis() as u64,
-            alive_ms: alive.as_millis() as u64,
+            dead_ms: milliseconds(dead),
+            alive_ms: milliseconds(alive),
             election_ms: 2 * longest_ms + ELECTED_MS,
             change_ms: CHANGE_MS,
             starts_ms: STARTS_MS,
             catches_up_ms: CATCHES_UP_MS,
             operator_ms: OPERATOR_MS,
-            tick_ms: (strategy.reconciliation.as_millis() as u64).max(1),
+            tick_ms: milliseconds(strategy.reconciliation).max(1),
         }
     }
 }

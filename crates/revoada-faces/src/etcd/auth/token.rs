@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use revoada_core::timestamp::milliseconds;
 use revoada_store::LoginSecret;
 
 use super::users::AuthStore;
@@ -38,7 +39,7 @@ impl UsedTokens {
 }
 
 fn after(now_ms: u64, ttl: Duration) -> u64 {
-    now_ms.saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
+    now_ms.saturating_add(milliseconds(ttl))
 }
 
 fn signature(secret: &LoginSecret, signed: &str) -> blake3::Hash {

@@ -15,7 +15,7 @@ use revoada::client::{Client, ClientError};
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::MemberLiveness;
 use revoada_core::text::counted;
-use revoada_core::timestamp::Timestamp;
+use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_core::{Digest, NodeId};
 use revoada_store::admin::NodeStatus;
 use revoada_store::audit::{AuditLine, AuditQuery};
@@ -105,8 +105,8 @@ pub enum AuditSince {
     At(SystemTime),
 }
 
-fn milliseconds(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+fn since_1970_ms(time: SystemTime) -> u64 {
+    milliseconds(time.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 fn parse_since(text: &str) -> Result<AuditSince, String> {
@@ -143,7 +143,7 @@ impl NodeAuditFeed {
     async fn fill(&mut self, client: &Client) -> Result<(), ClientError> {
         let name = self.node.name.escape_debug();
         while self.lines.is_empty() && std::mem::take(&mut self.more) {
-            self.query.client_ms = self.query.client_ms.map(|_| milliseconds(SystemTime::now()));
+            self.query.client_ms = self.query.client_ms.map(|_| since_1970_ms(SystemTime::now()));
             let page = match self.node.membership {
                 MemberLiveness::Dead => Err("it is down".to_owned()),
                 _ => match client.audit_page(&self.node.id.to_string(), &self.query).await {
@@ -194,14 +194,14 @@ async fn show(context: &CommandContext, arguments: AuditArguments) -> CommandOut
     }
     let now = SystemTime::now();
     let (since, client_ms) = match arguments.since {
-        Some(AuditSince::Ago(ago)) => (now.checked_sub(ago), Some(milliseconds(now))),
+        Some(AuditSince::Ago(ago)) => (now.checked_sub(ago), Some(since_1970_ms(now))),
         Some(AuditSince::At(time)) => (Some(time), None),
         None => (None, None),
     };
     let query = AuditQuery {
         user: arguments.user,
         kind: arguments.kind.map(kind_of),
-        since_ms: since.map(milliseconds),
+        since_ms: since.map(since_1970_ms),
         client_ms,
         ..AuditQuery::default()
     };

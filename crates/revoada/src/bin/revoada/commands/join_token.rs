@@ -7,6 +7,7 @@ use revoada::attest::NodeKey;
 use revoada::node::joining::JoinToken;
 use revoada_core::NodeId;
 use revoada_core::error::ErrorKind;
+use revoada_core::timestamp::milliseconds;
 use revoada_core::untrusted::SourceRange;
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use serde_json::json;
@@ -120,7 +121,7 @@ impl JoinPermitArguments {
             zone: self.zone.clone(),
             rack: self.rack.clone(),
             replace: self.replace.clone(),
-            ttl_ms: Some(u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX)),
+            ttl_ms: Some(milliseconds(self.ttl)),
             uses: None,
             from: Vec::new(),
         }

@@ -9,6 +9,7 @@ use futures::stream;
 use indicatif::{ProgressBar, ProgressStyle};
 use revoada::client::message::{GetResource, ListResources};
 use revoada::client::{ClientError, Endpoint};
+use revoada_core::timestamp::milliseconds;
 use revoada_net::task;
 use tokio::time::Instant;
 
@@ -97,7 +98,7 @@ pub async fn run(plan: &BenchPlan, endpoint: &Endpoint) -> Result<BenchReport, C
 /// Returns a number that no other run has: a put of unchanged content would write nothing.
 fn seed() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as u64 % 1_000_000_000_000)
+    since.map_or(0, |since| milliseconds(since) % 1_000_000_000_000)
 }
 
 /// Creates the resources for a benchmark of reads.
@@ -179,10 +180,7 @@ async fn request(shared: &BenchRunState, connection: &BenchConnection, number: u
 
 /// A bar on a terminal, and nothing elsewhere.
 pub fn progress_bar(plan: &BenchPlan) -> ProgressBar {
-    let length = plan
-        .total
-        .or_else(|| plan.lasts.map(|lasts| lasts.as_millis() as u64))
-        .unwrap_or_default();
+    let length = plan.total.or_else(|| plan.lasts.map(milliseconds)).unwrap_or_default();
     let style = ProgressStyle::with_template("{bar:40} {percent:>3}% {msg}");
     let bar = ProgressBar::new(length);
     bar.set_style(style.expect("the template is one"));
@@ -195,7 +193,7 @@ pub async fn show(bar: ProgressBar, by_total: bool, counts: BenchCounters, began
         tokio::time::sleep(PROGRESS_EVERY).await;
         let ops = counts.ops();
         let elapsed = began.elapsed();
-        bar.set_position(if by_total { ops } else { elapsed.as_millis() as u64 });
+        bar.set_position(if by_total { ops } else { milliseconds(elapsed) });
         bar.set_message(format!(
             "{:.0} per second",
             ops as f64 / elapsed.as_secs_f64().max(1e-9)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use revoada::client::message::{LineType, WatchLine, WatchResources};
 use revoada::client::{Client, ClientError, Endpoint};
+use revoada_core::timestamp::milliseconds;
 use revoada_net::task;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -84,7 +85,7 @@ pub async fn run(plan: &BenchPlan, endpoint: &Endpoint) -> Result<BenchReport, C
 
 fn began_seed() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as u64)
+    since.map_or(0, milliseconds)
 }
 
 fn lock(sent: &ContentSendTimes) -> std::sync::MutexGuard<'_, BTreeMap<String, Instant>> {

@@ -14,6 +14,7 @@ use revoada::node::rollout::{
 use revoada_content::ContentError;
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
+use revoada_core::timestamp::milliseconds;
 use revoada_store::admin::ClusterStatus;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -87,7 +88,7 @@ pub async fn start(context: &CommandContext, program: &Path, arguments: &Rollout
     let request = RolloutRequest {
         address: address.map_err(|error: ContentError| CliError::new(error.kind, error.message))?,
         signature,
-        trial_ms: u64::try_from(trial.as_millis()).unwrap_or(u64::MAX),
+        trial_ms: milliseconds(trial),
         allow_older: arguments.allow_older,
     };
     let request = json!(request);
