@@ -98,8 +98,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-client",
             "revoada-store",
             "revoada-core",
+            // Only the tests use these two: for keys and blocks, and as the API behind the page.
             "revoada-attest",
-            // Only the tests use it, as the API behind the page.
             "revoada-faces",
         ],
     ),
