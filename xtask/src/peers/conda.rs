@@ -16,8 +16,8 @@ pub fn pinned_text(packages: &[&str]) -> String {
     format!("{}\n", packages.join(" "))
 }
 
-/// Installs packages, each as `NAME=VERSION`, into `folder`, and links their programs `names` into `bin`.
-pub fn install(packages: &[&str], folder: &Path, names: &[&str], bin: &Path) -> Result<()> {
+/// Installs packages, each as `NAME=VERSION`, into `folder`.
+pub fn install(packages: &[&str], folder: &Path) -> Result<()> {
     let wanted = packages.join(", ");
     if cargo::on_path("micromamba").is_none() {
         bail!("{wanted} comes from conda-forge, and there is no `micromamba` on the search path");
@@ -47,14 +47,11 @@ pub fn install(packages: &[&str], folder: &Path, names: &[&str], bin: &Path) -> 
     if !status.success() {
         bail!("micromamba ended with {status}, and did not install {wanted}");
     }
-    for name in names {
-        link(&folder.join("bin").join(name), bin, name)?;
-    }
     Ok(())
 }
 
 /// Links a program into the folder of the peers, in place of an earlier one.
-fn link(program: &Path, bin: &Path, name: &str) -> Result<()> {
+pub fn link(program: &Path, bin: &Path, name: &str) -> Result<()> {
     if !program.is_file() {
         bail!("the packages have no program {name}");
     }

@@ -49,6 +49,8 @@ enum PeerBuild {
     Debian(&'static str, &'static str),
     /// From packages of conda-forge, each as `NAME=VERSION`: programs in `bin`.
     Conda(&'static [&'static str]),
+    /// From one package of conda-forge, as `NAME=VERSION`: this program in `bin`, which gets the name of the peer.
+    CondaProgram(&'static str, &'static str),
     /// From a package of the npm registry: one file.
     Npm(npm::NpmFile),
 }
@@ -75,6 +77,20 @@ const fn programs(
         name,
         puts,
         made,
+    }
+}
+
+/// One version of a client of Kubernetes, from a package of conda-forge.
+const fn ready_made_client(
+    puts: &'static [&'static str; 1],
+    package: &'static str,
+    program: &'static str,
+) -> PeerRecipe {
+    PeerRecipe {
+        module: puts[0],
+        name: KUBERNETES_CLIENTS,
+        puts,
+        made: PeerBuild::CondaProgram(package, program),
     }
 }
 
@@ -191,34 +207,28 @@ const PEERS: &[PeerRecipe] = &[
             ..go::GoModule::of(&["k8s.io/kubernetes/test/e2e"])
         }),
     },
+    // Go takes minutes for each version, so only the newest ones are built.
     PeerRecipe {
         module: "kubectl",
         name: KUBERNETES_CLIENTS,
-        puts: &[
-            "kubectl-1.32",
-            "kubectl-1.33",
-            "kubectl-1.34",
-            "kubectl-1.35",
-            "kubectl-1.36",
-            "kubectl-1.37",
-        ],
+        puts: &["kubectl-1.35", "kubectl-1.36", "kubectl-1.37"],
         made: PeerBuild::Go(go::GoModule {
-            pins: &["1.32.mod", "1.33.mod", "1.34.mod", "1.35.mod", "1.36.mod", "go.mod"],
-            ..go::GoModule::of(&["./src"; 6])
+            pins: &["1.35.mod", "1.36.mod", "go.mod"],
+            ..go::GoModule::of(&["./src"; 3])
         }),
     },
-    programs(
-        "helm",
-        KUBERNETES_CLIENTS,
-        &["helm-3", "helm-4"],
-        &["helm.sh/helm/v3/cmd/helm", "helm.sh/helm/v4/cmd/helm"],
-    ),
     PeerRecipe {
         module: "kubernetes-python",
         name: KUBERNETES_CLIENTS,
         puts: &["kubernetes-python"],
         made: PeerBuild::Python,
     },
+    // These come last, so that a machine without micromamba still gets the other clients.
+    ready_made_client(&["kubectl-1.32"], "kubernetes-client=1.32.3", "kubectl"),
+    ready_made_client(&["kubectl-1.33"], "kubernetes-client=1.33.4", "kubectl"),
+    ready_made_client(&["kubectl-1.34"], "kubernetes-client=1.34.3", "kubectl"),
+    ready_made_client(&["helm-3"], "kubernetes-helm=3.19.0", "helm"),
+    ready_made_client(&["helm-4"], "kubernetes-helm=4.2.0", "helm"),
     PeerRecipe {
         module: "etcd-gateway-python",
         name: "etcd-gateway-python",
@@ -319,6 +329,7 @@ impl PeerRecipe {
             PeerBuild::Go(_) | PeerBuild::GoOrConda(..) | PeerBuild::Rust | PeerBuild::Python => pinned_text(&module)?,
             PeerBuild::Debian(package, program) => format!("{package} {program}\n"),
             PeerBuild::Conda(packages) => conda::pinned_text(packages),
+            PeerBuild::CondaProgram(package, _) => conda::pinned_text(&[package]),
             PeerBuild::Npm(file) => format!("{} {}\n", file.package, file.sha256),
         };
         let ready_made = match &self.made {
@@ -336,9 +347,14 @@ impl PeerRecipe {
         let _ = fs::remove_file(&stamp);
         let write_stamp =
             |text: String| fs::write(&stamp, text).with_context(|| format!("cannot write {}", stamp.display()));
-        let install = |packages| conda::install(packages, &peers.join(self.module), self.puts, bin);
+        let folder = peers.join(self.module);
+        let install = |packages: &[&str], programs: &[&str]| {
+            conda::install(packages, &folder)?;
+            let mut links = programs.iter().zip(self.puts);
+            links.try_for_each(|(program, name)| conda::link(&folder.join("bin").join(program), bin, name))
+        };
         if let Some(packages) = ready_made {
-            match install(packages) {
+            match install(packages, self.puts) {
                 Ok(()) => return write_stamp(conda::pinned_text(packages)),
                 Err(error) => eprintln!("{error:#}; Go builds {} instead", self.module),
             }
@@ -351,8 +367,9 @@ impl PeerRecipe {
                 let files = debian::unpack(&[package], None, &peers.join(package))?;
                 put(&files.join("usr/bin").join(program), bin, self.puts[0])?;
             }
-            PeerBuild::Conda(packages) => install(packages)?,
-            PeerBuild::Npm(file) => file.fetch(self.puts[0], &peers.join(self.module), bin)?,
+            PeerBuild::Conda(packages) => install(packages, self.puts)?,
+            PeerBuild::CondaProgram(package, program) => install(&[package], &[program])?,
+            PeerBuild::Npm(file) => file.fetch(self.puts[0], &folder, bin)?,
         }
         write_stamp(pinned)
     }
