@@ -124,7 +124,9 @@ impl Gossip {
             },
             marked_for_deletion_grace_period: DEAD_NODE_GRACE,
             catchup_callback: None,
-            extra_liveness_predicate: None,
+            // It only filters chitchat's own list of live nodes, which nothing here reads. chitchat copies all facts of all
+            // nodes into that list in every round in which one fact has changed.
+            extra_liveness_predicate: Some(Box::new(|_| false)),
         };
         let chitchat = spawn_chitchat(chitchat_config, facts.to_pairs(), &wire)
             .await
