@@ -2,12 +2,13 @@
 //!
 //! chitchat answers a SYN with one message, which holds its digest of all nodes and the facts that the sender lacks. It
 //! was written for datagrams, and panics when the digest fills one, with some 560 nodes. Links between nodes have no such
-//! limit. So a node that knows many others answers in two messages: an ACK with the facts at once, and a SYN-ACK with
-//! the digest alone when it next sends a digest to anyone. Released versions read both.
+//! limit. So a node that knows many others answers in two messages: an ACK with the facts, if any, at once, and a
+//! SYN-ACK with the digest alone when it next sends a digest to anyone. Released versions read both.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use bytes::Bytes;
 use chitchat::{ChitchatMessage, Deserializable, Serializable};
 
 /// Length of the longest digest up to which chitchat answers by itself. The union of two such digests still fits in a
@@ -16,6 +17,13 @@ const DIGEST_BYTES_MAX: usize = 30_000;
 
 /// An ACK without facts: chitchat's magic number, the version of its protocol, the kind, and the end of the facts.
 const EMPTY_ACK: [u8; 5] = [0x53, 0xb0, 0, 2, 0];
+
+/// Returns the bytes of a message; none for an ACK without facts. No node waits for an ACK, and in an idle cluster nearly
+/// all are empty, which is a third of all messages.
+pub(super) fn bytes_to_send(message: &ChitchatMessage) -> Option<Bytes> {
+    let bytes = message.serialize_to_vec();
+    (bytes != EMPTY_ACK).then(|| bytes.into())
+}
 
 /// Splits the answers of a node that knows many others.
 #[derive(Debug, Default)]
@@ -86,9 +94,9 @@ mod tests {
     #[async_trait::async_trait]
     impl Socket for MemorySocket {
         async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-            let bytes = message.serialize_to_vec();
-            let read = || ChitchatMessage::deserialize(&mut &bytes[..]);
-            self.0.send(to, read()?).await?;
+            if let Some(bytes) = bytes_to_send(&message) {
+                self.0.send(to, ChitchatMessage::deserialize(&mut &bytes[..])?).await?;
+            }
             if let Some((waiting, answer)) = self.1.sent(message) {
                 let bytes = answer.serialize_to_vec();
                 for node in waiting {

@@ -216,3 +216,17 @@ async fn gossip_of_a_released_version_is_read() {
     );
     assert_eq!(NodeFacts::from_pairs(state.key_values()), facts());
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_ack_is_sent_only_if_it_has_facts() {
+    let is_syn = |message: &ChitchatMessage| matches!(message, ChitchatMessage::Syn { .. });
+    let is_syn_ack = |message: &ChitchatMessage| matches!(message, ChitchatMessage::SynAck { .. });
+    let is_ack = |message: &ChitchatMessage| matches!(message, ChitchatMessage::Ack { .. });
+    let (_first, syn) = gossip(1, Vec::new(), None, is_syn).await;
+    let (_second, syn_ack) = gossip(2, Vec::new(), Some(&syn), is_syn_ack).await;
+    for (pairs, is_sent) in [(Vec::new(), false), (facts().to_pairs(), true)] {
+        let (_third, ack) = gossip(3, pairs, Some(&syn_ack), is_ack).await;
+        let message = ChitchatMessage::deserialize(&mut &ack[..]).unwrap();
+        assert_eq!(exchange::bytes_to_send(&message), is_sent.then(|| ack.into()));
+    }
+}

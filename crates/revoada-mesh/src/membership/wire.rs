@@ -11,7 +11,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::exchange::LargeExchanges;
+use super::exchange::{LargeExchanges, bytes_to_send};
 use super::routes::GossipRoutes;
 use super::sender::{GossipSender, QUEUE};
 use crate::runtime::Tokio;
@@ -86,7 +86,9 @@ impl Socket for GossipSocket {
             ChitchatMessage::Syn { .. } => self.routes.partner(to),
             _ => self.routes.present(to),
         };
-        self.sender.send(to, Bytes::from(message.serialize_to_vec()));
+        if let Some(bytes) = bytes_to_send(&message) {
+            self.sender.send(to, bytes);
+        }
         if let Some((waiting, digest)) = self.exchanges.sent(message) {
             let digest = Bytes::from(digest.serialize_to_vec());
             for node in waiting {
