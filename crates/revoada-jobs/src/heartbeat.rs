@@ -15,12 +15,11 @@ use revoada_net::backoff::Backoff;
 use tokio::sync::{Notify, watch};
 
 use crate::assignment::StreamedAssignment;
-use crate::limits::{
-    HEARTBEAT_FULL_BYTES, HEARTBEAT_STATES_MAX, HEARTBEAT_WAIT_MAX, LEADER_DOUBT_AFTER, LEADER_LOOK, SILENCE_MIN,
-};
+use crate::limits::{HEARTBEAT_FULL_BYTES, HEARTBEAT_STATES_MAX, HEARTBEAT_WAIT_MAX, LEADER_LOOK, SILENCE_MIN};
 use crate::links::WorkLinks;
 use crate::message::{Heartbeat, HeartbeatAnswer, NOT_LEADER, encode, path, post, read_json};
 use crate::roster::WorkRoster;
+use crate::successor::{LeaderQueries, successor_of};
 
 /// The leader that answered the last heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,19 +107,9 @@ impl AgentLink {
     /// Sends one heartbeat, and grants its lease. The error is the node to ask instead, if one is known.
     async fn send(&self, to: NodeId, heartbeat: Bytes) -> Result<HeartbeatAnswer, Option<NodeId>> {
         let sent = NodeAgent::boot_time();
-        let exchange = async {
-            let response = self.links.send(to, post(path::HEARTBEAT, heartbeat)).await;
-            match response.map_err(|_| None)? {
-                response if response.status() == NOT_LEADER => {
-                    Err(read_json(response.into_body()).await.unwrap_or(None))
-                }
-                response if response.status().is_success() => read_json(response.into_body()).await.map_err(|_| None),
-                _ => Err(None),
-            }
-        };
-        let answer: HeartbeatAnswer = tokio::select! {
-            answer = tokio::time::timeout(HEARTBEAT_WAIT_MAX, exchange) => answer.map_err(|_| None)??,
-            leader = self.successor_of(to) => return Err(Some(leader)),
+        let answer = tokio::select! {
+            answer = tokio::time::timeout(HEARTBEAT_WAIT_MAX, self.exchange(to, heartbeat)) => answer.map_err(|_| None)??,
+            leader = successor_of(to, self.links.me(), &*self.roster, self) => return Err(Some(leader)),
         };
         if !answer.leased.is_empty() {
             self.agent.grant(&TaskLease {
@@ -132,43 +121,13 @@ impl AgentLink {
         Ok(answer)
     }
 
-    /// Waits until another node leads than the one that does not answer. A node that knows no leader, as an untrusted one,
-    /// asks the other members: a machine without power ends no connection, and the leases would run out before the ping.
-    async fn successor_of(&self, silent: NodeId) -> NodeId {
-        let before = self.roster.leader();
-        let is_new = |leader: &NodeId| *leader != silent && Some(*leader) != before;
-        let known = async {
-            loop {
-                tokio::time::sleep(LEADER_LOOK).await;
-                if let Some(leader) = self.roster.leader().filter(is_new) {
-                    return leader;
-                }
-            }
-        };
-        let named = async {
-            let mut turn = usize::from(self.links.me().as_bytes()[0]);
-            loop {
-                tokio::time::sleep(LEADER_DOUBT_AFTER).await;
-                let mut others = self.roster.trusted();
-                others.retain(|other| *other != silent && self.roster.leader().is_none());
-                turn += 1;
-                if let Some(at) = turn.checked_rem(others.len())
-                    && let Ok(named) = tokio::time::timeout(SILENCE_MIN, self.ask_for_leader(others[at])).await
-                    && let Some(leader) = named.filter(is_new)
-                {
-                    return leader;
-                }
-            }
-        };
-        tokio::select! {
-            leader = known => leader,
-            leader = Box::pin(named) => leader,
+    async fn exchange(&self, to: NodeId, heartbeat: Bytes) -> Result<HeartbeatAnswer, Option<NodeId>> {
+        let response = self.links.send(to, post(path::HEARTBEAT, heartbeat)).await;
+        match response.map_err(|_| None)? {
+            response if response.status() == NOT_LEADER => Err(read_json(response.into_body()).await.unwrap_or(None)),
+            response if response.status().is_success() => read_json(response.into_body()).await.map_err(|_| None),
+            _ => Err(None),
         }
-    }
-
-    async fn ask_for_leader(&self, member: NodeId) -> Option<NodeId> {
-        let response = self.links.send(member, post(path::LEADER, Bytes::new())).await.ok()?;
-        read_json(response.into_body()).await.ok()?
     }
 
     /// Receives the assignment from the leader that answers the heartbeats, and from no other.
@@ -216,6 +175,17 @@ impl AgentLink {
             }
         }
         Ok(())
+    }
+}
+
+impl LeaderQueries for AgentLink {
+    async fn leader_of(&self, member: NodeId) -> Option<NodeId> {
+        let response = self.links.send(member, post(path::LEADER, Bytes::new())).await.ok()?;
+        read_json(response.into_body()).await.ok()?
+    }
+
+    async fn takes_heartbeats(&self, node: NodeId) -> bool {
+        self.exchange(node, encode(&Heartbeat::default())).await.is_ok()
     }
 }
 

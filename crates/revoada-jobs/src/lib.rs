@@ -20,6 +20,7 @@ mod resources;
 mod roster;
 mod service;
 mod stale;
+mod successor;
 
 pub use extension::{AskingNode, ExtensionHandler};
 pub use forwarding::{NOMAD_PATH, nomad_refusal};

@@ -14,7 +14,7 @@ pub const HEARTBEAT_WAIT_MAX: Duration = Duration::from_secs(5);
 pub const HEARTBEAT_STATES_MAX: usize = 128;
 /// The size at which a heartbeat takes no further state.
 pub const HEARTBEAT_FULL_BYTES: usize = 128 << 10;
-/// The wait for the answer to a heartbeat after which a node that knows no leader asks another member for one.
+/// The wait for the answer to a heartbeat after which a node whose roster has another leader, or none, asks for the leader.
 pub const LEADER_DOUBT_AFTER: Duration = Duration::from_millis(300);
 /// The interval at which a node looks for a new leader while it has none, or while it waits for one.
 pub const LEADER_LOOK: Duration = Duration::from_millis(25);
