@@ -9,6 +9,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use bytes::BytesMut;
 use cbor4ii::core::dec::Read as _;
 use cbor4ii::core::utils::SliceReader;
 use revoada_core::error::ErrorKind;
@@ -87,7 +88,7 @@ impl FrameError {
 /// Reads frames into one buffer, of which `start..end` is not taken yet.
 #[derive(Debug)]
 pub struct FrameReader {
-    buffer: Vec<u8>,
+    buffer: BytesMut,
     start: usize,
     end: usize,
 }
@@ -95,7 +96,7 @@ pub struct FrameReader {
 impl Default for FrameReader {
     fn default() -> Self {
         Self {
-            buffer: vec![0; READ_BUFFER_BYTES],
+            buffer: BytesMut::zeroed(READ_BUFFER_BYTES),
             start: 0,
             end: 0,
         }
@@ -152,7 +153,7 @@ impl FrameReader {
             self.start = 0;
             self.end = 0;
             if self.buffer.len() > 4 * READ_BUFFER_BYTES {
-                self.buffer = vec![0; READ_BUFFER_BYTES];
+                self.buffer = BytesMut::zeroed(READ_BUFFER_BYTES);
             }
         } else if self.start > 0 && self.buffer.len() - self.end < self.buffer.len() / 2 {
             self.buffer.copy_within(self.start..self.end, 0);

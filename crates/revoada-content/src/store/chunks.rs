@@ -10,7 +10,7 @@ use std::time::SystemTime;
 
 use bao_tree::io::outboard::PostOrderOutboard;
 use bao_tree::io::sync::{OutboardMut as _, WriteAt as _};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use revoada_core::error::{ErrorChain, ErrorKind};
 
 use super::chunk_set::ChunkSet;
@@ -202,11 +202,11 @@ impl OpenBlob {
         }
     }
 
-    fn buffer_for(&self, chunk: u32) -> Vec<u8> {
-        Vec::with_capacity(PROOF_BYTES_MAX + self.layout.bytes_of(chunk))
+    fn buffer_for(&self, chunk: u32) -> BytesMut {
+        BytesMut::with_capacity(PROOF_BYTES_MAX + self.layout.bytes_of(chunk))
     }
 
-    fn read_now(&self, chunk: u32, buffer: Vec<u8>) -> Result<ChunkLookup, ContentError> {
+    fn read_now(&self, chunk: u32, buffer: BytesMut) -> Result<ChunkLookup, ContentError> {
         if !self.expects(chunk) {
             return Ok(ChunkLookup::Missing);
         }
@@ -237,11 +237,11 @@ impl OpenBlob {
         }
     }
 
-    fn encode(&self, chunk: u32, mut encoded: Vec<u8>) -> io::Result<Bytes> {
+    fn encode(&self, chunk: u32, mut encoded: BytesMut) -> io::Result<Bytes> {
         let files = self.files(false)?;
         proof::encode(&self.layout, chunk, &files.data, &files.outboard, &mut encoded)?;
         self.record_use(&files.data);
-        Ok(encoded.into())
+        Ok(encoded.freeze())
     }
 
     fn record_use(&self, data: &BlobFile) {

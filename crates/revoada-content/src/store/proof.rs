@@ -11,6 +11,7 @@ use bao_tree::io::sync::{Outboard, ReadAt};
 use bao_tree::iter::BaoChunk;
 use blake3::Hash;
 use blake3::hazmat::{HasherExt as _, Mode, merge_subtrees_non_root, merge_subtrees_root};
+use bytes::BytesMut;
 
 use super::files::BlobLayout;
 
@@ -30,7 +31,7 @@ pub(super) fn encode(
     chunk: u32,
     data: &impl ReadAt,
     outboard: &impl Outboard,
-    encoded: &mut Vec<u8>,
+    encoded: &mut BytesMut,
 ) -> io::Result<()> {
     let mismatch = || io::Error::new(io::ErrorKind::InvalidData, "a chunk does not match its hashes");
     let ranges = layout.ranges_of(chunk);
@@ -110,7 +111,7 @@ mod tests {
                 encode_ranges_validated(&data[..], &outboard, &layout.ranges_of(index), &mut encoded).unwrap();
                 let own = data.chunks(2048).nth(index as usize).unwrap_or_default();
                 assert_eq!(verify(&layout, index, &encoded).unwrap().data, own);
-                let mut made = Vec::new();
+                let mut made = BytesMut::new();
                 encode(&layout, index, &data, &outboard, &mut made).unwrap();
                 assert_eq!(made, encoded, "{size} {index}");
 
