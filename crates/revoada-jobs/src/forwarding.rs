@@ -15,6 +15,7 @@ use base64::prelude::BASE64_STANDARD;
 use futures::StreamExt as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use revoada_attest::NodeId;
 use revoada_core::Digest;
 use revoada_core::error::ErrorKind;
 use revoada_core::jobs::WorkId;
@@ -165,7 +166,7 @@ impl JobsService {
     async fn read_stale(&self, caller: &AuthenticatedCaller, parts: &Parts) -> Option<Response> {
         let request = Request::from_parts(parts.clone(), Body::empty());
         if let Some(leader) = self.roster().leader()
-            && let Ok(response) = self.links().send(leader, request).await
+            && let Ok(response) = self.send_to_leader(leader, request, true).await
             && response.status() != NOT_LEADER
             && !has_lost_lead(&response)
         {
@@ -185,7 +186,7 @@ impl JobsService {
         while Instant::now() < deadline {
             if let Some(leader) = self.leader() {
                 let began = Instant::now();
-                match self.links().send(leader, request()).await {
+                match self.send_to_leader(leader, request(), is_repeatable).await {
                     Ok(response) if response.status() != NOT_LEADER && !(is_repeatable && has_lost_lead(&response)) => {
                         return response;
                     }
@@ -194,6 +195,7 @@ impl JobsService {
                             "the outcome is unknown: the connection to the leader was lost before it responded";
                         return nomad_refusal(ErrorKind::OutcomeUnknown, message);
                     }
+                    Err(WorkLinkError::Replaced) => deadline = Instant::now() + LEADER_WAIT_MAX,
                     // A blocking query has had a leader until now.
                     _ if is_repeatable && began.elapsed() > LEADER_WAIT_MAX => {
                         deadline = Instant::now() + LEADER_WAIT_MAX
@@ -204,6 +206,20 @@ impl JobsService {
             tokio::time::sleep(LEADER_LOOK).await;
         }
         no_leader()
+    }
+
+    /// Sends a request. A repeatable one fails as soon as another node leads, because a machine without power ends no connection.
+    async fn send_to_leader(
+        &self,
+        leader: NodeId,
+        request: Request,
+        is_repeatable: bool,
+    ) -> Result<Response, WorkLinkError> {
+        tokio::select! {
+            biased;
+            () = self.replaced(leader), if is_repeatable => Err(WorkLinkError::Replaced),
+            sent = self.links().send(leader, request) => sent,
+        }
     }
 
     async fn open_websocket(&self, parts: &Parts, upgrade: OnUpgrade, key: &HeaderValue) -> Response {

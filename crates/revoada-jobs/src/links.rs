@@ -56,6 +56,9 @@ pub enum WorkLinkError {
     /// It may have arrived.
     #[error("the connection to the node was lost")]
     Broken(#[source] hyper::Error),
+    /// It may have arrived at a former leader.
+    #[error("another node has become the leader")]
+    Replaced,
 }
 
 impl From<WorkLinkError> for io::Error {

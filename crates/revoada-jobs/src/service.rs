@@ -163,6 +163,12 @@ impl JobsService {
         self.roster().leader().or_else(answering)
     }
 
+    /// Resolves when a node other than `leader` begins to answer this node's heartbeats. Cancel-safe.
+    pub(crate) async fn replaced(&self, leader: NodeId) {
+        let mut answering = self.0.link.leader.subscribe();
+        while answering.changed().await.is_ok() && answering.borrow().is_some_and(|now| now.node == leader) {}
+    }
+
     async fn answer_node(&self, peer: NodeId, request: Request) -> Response {
         let standing = self.roster().standing(&peer);
         if request.uri().path().starts_with(path::AGENT) {

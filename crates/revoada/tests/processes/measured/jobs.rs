@@ -53,8 +53,16 @@ async fn a_job_runs_within_300_ms_of_its_submission() {
     assert!(median <= Duration::from_millis(300));
 }
 
-/// Takes the power and the network from the machine of a task again and again, and returns the longest time to the next start.
-async fn longest_move(count: usize, topology: &str, rounds: usize) -> Option<Duration> {
+/// The longest times from the death of a machine.
+struct LongestAfterDeath {
+    /// Until its task runs elsewhere.
+    start: Duration,
+    /// Until another node answers a read of Nomad's API.
+    read: Duration,
+}
+
+/// Takes the power and the network from the machine of a task again and again.
+async fn longest_after_death(count: usize, topology: &str, rounds: usize) -> Option<LongestAfterDeath> {
     if let Some(why) = Hosts::missing() {
         not_run("measured::jobs", &why);
         return None;
@@ -68,14 +76,20 @@ async fn longest_move(count: usize, topology: &str, rounds: usize) -> Option<Dur
         .for_each(|node| node.config.operator = true);
     rig.start().await;
     let (starts, mut times, mut leaders) = (rig.file("starts", ""), Vec::new(), 0);
+    let mut read = Duration::ZERO;
     rig.submit(0, &raw_job("web", &timed_script(&starts))).await;
     start_after(&starts, 0, UNIX_EPOCH).await;
     for round in 1..=rounds {
         let lost = rig.node_of(&rig.runs(0, "web", 1).await[0]);
         leaders += usize::from(rig.cluster.leader().await == lost);
+        // The first read opens the connection to the leader on which the second one waits.
+        let reader = (lost + 1) % count;
+        rig.call_patiently(reader, "GET", "/v1/jobs", &Value::Null).await;
         let since = SystemTime::now();
         hosts.cut(&[lost]);
         rig.power_off(lost);
+        rig.call_patiently(reader, "GET", "/v1/jobs", &Value::Null).await;
+        read = read.max(since.elapsed().unwrap());
         times.push(start_after(&starts, round, since).await);
         hosts.heal();
         rig.cluster.nodes[lost].start();
@@ -85,19 +99,26 @@ async fn longest_move(count: usize, topology: &str, rounds: usize) -> Option<Dur
     println!(
         "{rounds} machines died, {leaders} as the leader; the task ran again: median {median:?}, longest {longest:?}"
     );
-    Some(longest)
+    println!("the longest read took {read:?}");
+    Some(LongestAfterDeath { start: longest, read })
 }
 
 #[tokio::test]
 async fn work_of_a_dead_machine_does_not_wait_as_for_a_dead_process() {
     // A dead process is waited for 31 s.
-    assert!(longest_move(3, "quorum-3m", 1).await < Some(Duration::from_secs(28)));
+    if let Some(longest) = longest_after_death(3, "quorum-3m", 1).await {
+        assert!(longest.start < Duration::from_secs(28));
+    }
 }
 
 #[tokio::test]
 #[ignore = "long: needs REVOADA_BIN"]
 async fn work_of_a_dead_machine_runs_elsewhere_within_three_seconds() {
-    assert!(longest_move(5, "cluster-3m-nw", 40).await <= Some(Duration::from_secs(3)));
+    if let Some(longest) = longest_after_death(5, "cluster-3m-nw", 40).await {
+        assert!(longest.start <= Duration::from_secs(3));
+        // A connection to a dead machine times out after 3 s.
+        assert!(longest.read < Duration::from_secs(3));
+    }
 }
 
 /// Sends one request on a connection that stays open, and returns the answer's status line.
