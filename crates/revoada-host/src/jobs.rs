@@ -16,7 +16,7 @@ use std::sync::Arc;
 use revoada_core::declaration::UpstreamRegistry;
 use revoada_core::genesis::Genesis;
 use revoada_mesh::membership::GossipView;
-use revoada_node::joining::directory::StoredDirectory;
+use revoada_node::directory::StoredDirectory;
 use revoada_node::member::ClusterMember;
 use revoada_store::Keyspace;
 use revoada_store::access::AccessControl;

@@ -10,7 +10,7 @@ use revoada_mesh::transport::NodeTransport;
 use revoada_net::task::SpawnBoxed;
 use revoada_node::joining::machine::{ClosedGate, ask_to_join};
 
-pub use revoada_node::joining::directory::{MemberDirectory, StoredDirectory};
+pub use revoada_node::directory::{MemberDirectory, StoredDirectory};
 pub use revoada_node::joining::machine::{JoinClusterError, JoinProgress, JoiningMachine};
 pub use revoada_node::joining::message::JoinedNode;
 pub use revoada_node::joining::token::{JoinToken, JoinTokenError};

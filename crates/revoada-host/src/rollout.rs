@@ -34,8 +34,9 @@ use std::sync::Arc;
 
 use axum::Router;
 use futures::future::BoxFuture;
+use revoada_node::hooks::RunsPrograms;
 
-use revoada_node::member::{ClusterMember, RunsPrograms};
+use revoada_node::member::ClusterMember;
 use revoada_store::ClusterAdmin;
 
 #[cfg(not(feature = "content"))]

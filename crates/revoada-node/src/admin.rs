@@ -14,7 +14,6 @@ mod pinned;
 mod problems;
 mod progress;
 mod recovery;
-mod refusal;
 mod role_request;
 mod status;
 mod untrusted;
@@ -26,16 +25,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use revoada_attest::NodeId;
-use revoada_core::error::ErrorKind;
 use revoada_core::limits;
-use revoada_core::policy::{OperatorRequest, OperatorRequestKind, OperatorRequestRefused, survives, voters_declared};
+use revoada_core::policy::{survives, voters_declared};
 use revoada_core::roles::{MemberLiveness, NodeState, RoleNote};
 use revoada_core::timestamp::milliseconds;
-use revoada_core::{Digest, FeatureLevel, Role, machine::ReplicatedState as Machine};
+use revoada_core::{Digest, FeatureLevel, Role, machine::ReplicatedState};
+use revoada_mesh::consensus::ExtraRequestHandler;
 use revoada_mesh::consensus::peers::PeerLinks;
-use revoada_mesh::consensus::{EXTRA_VERBS, ExtraRequestHandler, ProposeError};
 use revoada_mesh::membership::NodeFacts;
-use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, Tokio, elapsed};
+use revoada_mesh::runtime::{Runtime, Tokio, elapsed};
 use revoada_mesh::transport::NodeProtocol;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
@@ -45,49 +43,27 @@ use revoada_store::admin::{
     HealthReport, NodeStatus, QuorumState, Redundancy, RoleRequest, TransitionHistory, UpgradeFinished,
 };
 use revoada_store::audit::{AuditPage, AuditQuery};
-use revoada_store::{ClusterAdmin, GroupChangeError, HealthCheck, OutcomeUnknown, StoreBackend, Unavailable};
+use revoada_store::{ClusterAdmin, GroupChangeError, OutcomeUnknown, StoreBackend, Unavailable};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::api_token;
 use crate::backend_health::BackendHealthCache;
-use crate::driver::{Driver, GrantError, NamedMember, StepError};
+use crate::directory::{NamedMember, StoredDirectory};
+use crate::driver::{Driver, StepError};
 use crate::events::StoredEvents;
 use crate::features::NodeFeatures;
-use crate::joining::directory::StoredDirectory;
-use crate::joining::{admit, directory, handler};
-use crate::member::LooksForRoom;
+use crate::hooks::{BackupReports, LooksForRoom, StopReason};
+use crate::joining::admit;
 use crate::redeclared::AGAIN;
+use crate::role_grant::{RefusalKind, RoleRequestAnswer, grant};
 use crate::roster;
 use crate::upgrade;
-
-const ROLE_REQUEST: u8 = EXTRA_VERBS;
-const STATUS: u8 = EXTRA_VERBS + 1;
-const SHAPE: u8 = EXTRA_VERBS + 2;
-pub(crate) const ROSTER: u8 = EXTRA_VERBS + 3;
-/// Numbers of the requests that features answer.
-pub const FEATURE_VERBS: [u8; 6] = [
-    EXTRA_VERBS + 4,
-    EXTRA_VERBS + 5,
-    EXTRA_VERBS + 14,
-    EXTRA_VERBS + 15,
-    EXTRA_VERBS + 18,
-    EXTRA_VERBS + 19,
-];
-const FINISH_UPGRADE: u8 = EXTRA_VERBS + 6;
-pub(crate) const JOIN: u8 = EXTRA_VERBS + 7;
-const PERMIT: u8 = EXTRA_VERBS + 8;
-pub(crate) const MEMBERS: u8 = EXTRA_VERBS + 9;
-const EVENTS: u8 = EXTRA_VERBS + 10;
-const DECLARE: u8 = EXTRA_VERBS + 11;
-pub(crate) const RESTART: u8 = EXTRA_VERBS + 12;
-const AUDIT: u8 = EXTRA_VERBS + 16;
-pub(crate) const UNTRUSTED: u8 = EXTRA_VERBS + 17;
+use crate::verbs::{
+    DECLARE, EVENTS, FINISH_UPGRADE, JOIN, MEMBERS, PERMIT, RESTART, ROLE_REQUEST, ROSTER, SHAPE, STATUS, UNTRUSTED,
+};
+use crate::{api_token, directory_sync, join_handler};
 
 pub use audit::AuditPages;
-pub(crate) use problems::lacks_quorum;
-pub(crate) use refusal::LeaderRefusal;
-pub(crate) use untrusted::remove_member;
 
 /// The status of a cluster and its nodes, as one node computes it.
 pub(crate) struct StatusReadings {
@@ -95,31 +71,6 @@ pub(crate) struct StatusReadings {
     pub nodes: Vec<NodeStatus>,
     /// The cluster.
     pub cluster: ClusterSummary,
-}
-
-/// Reason for stopping a node's services.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum StopReason {
-    /// An operator stops the node.
-    Shutdown,
-    /// An operator makes the node the only voter. It starts again for that.
-    Recover {
-        /// The operator's reason.
-        reason: String,
-    },
-    /// The declaration has changed, and the node's services start again with it.
-    Redeclared,
-}
-
-/// The backups that a node makes, as its health checks and its metrics report them.
-pub trait BackupReports: Send + Sync {
-    /// Reports the backups as a health check. It fails if the last attempt failed, or if the newest backup is older
-    /// than twice the interval.
-    fn check(&self, now_ms: u64) -> HealthCheck;
-
-    /// Returns the age of the newest backup in seconds, if there is one, and the number of attempts that failed since
-    /// the start.
-    fn figures(&self, now_ms: u64) -> (Option<u64>, u64);
 }
 
 /// The admin port of one node.
@@ -149,35 +100,6 @@ struct ForwardedRoleRequest {
     user: Option<String>,
 }
 
-/// The leader's answer to a request, as sent between nodes.
-#[derive(Serialize, Deserialize)]
-enum RoleRequestAnswer {
-    Granted(Option<u64>),
-    /// Nothing to do, because the node is in the requested state already. The text explains that.
-    Already(String),
-    Refused {
-        kind: RefusalKind,
-        why: String,
-    },
-}
-
-#[derive(Serialize, Deserialize, Clone, Copy)]
-enum RefusalKind {
-    Unknown,
-    Refused,
-    Unavailable,
-    OutcomeUnknown,
-}
-
-impl From<&ProposeError> for RefusalKind {
-    fn from(error: &ProposeError) -> Self {
-        match error {
-            ProposeError::OutcomeUnknown(_) => Self::OutcomeUnknown,
-            ProposeError::Unavailable(_) | ProposeError::TooLarge { .. } => Self::Unavailable,
-        }
-    }
-}
-
 /// Handles the requests of other nodes, most of which only the leader can answer.
 pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler {
     Arc::new(move |verb, body| {
@@ -202,7 +124,7 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
                 return finish_upgrade::answer(&driver).await;
             }
             if verb == JOIN {
-                return handler::answer_member(&driver, &body).await;
+                return join_handler::answer_member(&driver, &body).await;
             }
             if verb == PERMIT {
                 return joining::answer(&driver, &body).await;
@@ -221,7 +143,7 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
                 return bytes::Bytes::new();
             }
             if verb == MEMBERS {
-                return directory::answer(&driver, &admin.directory, &body);
+                return directory_sync::answer(&driver, &admin.directory, &body);
             }
             if verb == ROSTER {
                 let unread = |error: serde_json::Error| Err(GroupChangeError::Invalid(error.to_string()));
@@ -245,69 +167,6 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
                 .into()
         })
     })
-}
-
-async fn grant<R: Runtime>(
-    driver: &Driver<R>,
-    node: NodeId,
-    wish: RoleRequest,
-    user: Option<String>,
-) -> RoleRequestAnswer {
-    let kind = match wish {
-        RoleRequest::Promote => OperatorRequestKind::Promote,
-        RoleRequest::Demote => OperatorRequestKind::Demote,
-        RoleRequest::Drain | RoleRequest::MayDrain => OperatorRequestKind::Drain,
-        RoleRequest::Quarantine => OperatorRequestKind::Quarantine,
-        RoleRequest::Restore => OperatorRequestKind::Restore,
-        RoleRequest::Remove => OperatorRequestKind::Remove,
-    };
-    if !driver.consensus.view().leads {
-        return RoleRequestAnswer::Refused {
-            kind: RefusalKind::Unavailable,
-            why: "this node is no longer the leader".to_owned(),
-        };
-    }
-    let refused = |kind, why| RoleRequestAnswer::Refused { kind, why };
-    let level = driver.consensus.read(|state| state.feature_level());
-    if wish == RoleRequest::Remove && level < FeatureLevel::JOINS {
-        let why = "older nodes do not support removing a node: run `revoada upgrade finish` first";
-        return refused(RefusalKind::Refused, why.to_owned());
-    }
-    if wish == RoleRequest::Remove
-        && let Some(why) = lacks_quorum(driver).await
-    {
-        return refused(RefusalKind::Unavailable, why);
-    }
-    let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::ROLE_REQUEST_SETTLE_MS_MAX);
-    let granted = loop {
-        let asked = OperatorRequest { node, kind };
-        let granted = match wish {
-            RoleRequest::MayDrain => driver.judge(&asked),
-            _ => driver.grant(asked, user.clone()).await,
-        };
-        match granted {
-            Err(GrantError::Refused(error)) if error.is_passing() && InstantOf::<R>::now() < deadline => {
-                R::sleep(Duration::from_millis(limits::ROLE_REQUEST_POLL_MS)).await;
-            }
-            granted => break granted,
-        }
-    };
-    match granted {
-        Ok(block) => RoleRequestAnswer::Granted(block),
-        Err(GrantError::Refused(error)) if error.kind() == ErrorKind::Unavailable => {
-            refused(RefusalKind::Unavailable, error.to_string())
-        }
-        Err(GrantError::Refused(error @ OperatorRequestRefused::UnknownNode { .. })) => {
-            refused(RefusalKind::Unknown, error.to_string())
-        }
-        // A repeated request succeeds, because the first answer may have been lost.
-        Err(GrantError::Refused(
-            error @ (OperatorRequestRefused::AlreadySo { .. } | OperatorRequestRefused::NothingToRestore { .. }),
-        )) => RoleRequestAnswer::Already(error.to_string()),
-        Err(GrantError::Refused(error)) => refused(RefusalKind::Refused, error.to_string()),
-        Err(GrantError::Step(StepError::Propose(error))) => refused((&error).into(), error.to_string()),
-        Err(GrantError::Step(error)) => refused(RefusalKind::Unavailable, error.to_string()),
-    }
 }
 
 /// Converts the leader's refusal to an error for the operator.
@@ -355,7 +214,7 @@ impl<R: Runtime> NodeAdmin<R> {
             .ok_or_else(|| AdminError::UnknownNode { node: node.to_owned() })
     }
 
-    fn name_of(&self, state: &Machine, id: &NodeId) -> String {
+    fn name_of(&self, state: &ReplicatedState, id: &NodeId) -> String {
         let initial = || {
             self.driver
                 .genesis

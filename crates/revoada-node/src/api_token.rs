@@ -16,8 +16,8 @@ use revoada_store::admin::AdminError;
 use revoada_store::{OutcomeUnknown, Unavailable};
 use serde::{Deserialize, Serialize};
 
+use crate::directory::StoredDirectory;
 use crate::driver::Driver;
-use crate::joining::directory::StoredDirectory;
 
 /// Returns the digest of the token that opens the API, given the record of its last renewal; or the reason why none does.
 pub type ApiTokenInForce = Arc<dyn Fn(Option<&[u8]>) -> Result<Digest, String> + Send + Sync>;

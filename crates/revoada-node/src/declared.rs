@@ -11,7 +11,7 @@ use revoada_core::genesis::Genesis;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::runtime::Runtime;
 
-use crate::joining::directory::StoredDirectory;
+use crate::directory::StoredDirectory;
 
 /// Reads each declaration once. Its users ask for it each time, so a leader never plans with one that was replaced.
 pub(crate) struct DeclarationInForce {

@@ -34,18 +34,9 @@ use revoada_mesh::runtime::{Instant as _, InstantOf, PeriodicTimer, Runtime, Tok
 use revoada_mesh::transport::DurablePosition;
 use tokio::sync::{Notify, watch};
 
-use crate::admin::StopReason;
 use crate::declared::DeclarationInForce;
-use crate::member::{DeclarationCheck, RunsPrograms};
+use crate::hooks::{DeclarationCheck, RunsPrograms, StopReason};
 use crate::positions::PeerPositions;
-
-/// A member with its name.
-pub(crate) struct NamedMember {
-    /// Its key.
-    pub id: NodeId,
-    /// Its name.
-    pub name: String,
-}
 
 /// The next steps of the policy.
 pub(crate) struct PlanPreview {
@@ -102,7 +93,7 @@ pub(crate) struct Driver<R: Runtime = Tokio> {
     /// The highest feature level that this program supports.
     pub supports: FeatureLevel,
     /// The untrusted nodes, which the policy never sees.
-    pub untrusted: Arc<crate::untrusted::UntrustedPeers>,
+    pub untrusted: Arc<crate::untrusted_peers::UntrustedPeers>,
 }
 
 /// Contacts with nodes that gossip has not reported yet.

@@ -20,9 +20,9 @@ use revoada_mesh::transport::{
     ConnectionGate, DurablePosition, Hello, KnownPositions, NodeRefusal, NodeRefusalKind, NodeTransport,
 };
 
-use crate::joining::directory::{ListedStanding, StoredDirectory};
+use crate::directory::{ListedStanding, StoredDirectory};
 use crate::positions::{DistrustReason, PeerPositions, went_back};
-use crate::untrusted::UntrustedPeers;
+use crate::untrusted_peers::UntrustedPeers;
 
 pub(crate) struct NodeGate<R: Runtime = Tokio> {
     pub me: NodeId,

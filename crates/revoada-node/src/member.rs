@@ -17,11 +17,8 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use revoada_attest::{NodeId, NodeKey};
 use revoada_core::FeatureLevel;
-use revoada_core::declaration::ClusterDeclaration;
 use revoada_core::genesis::Genesis;
-use revoada_core::keyspace::KeyspaceView;
 use revoada_core::limits;
-use revoada_core::payloads::ProgramSeen;
 use revoada_mesh::addresses::{AddressBook, OwnAddress};
 use revoada_mesh::consensus::peers::PeerLinks;
 use revoada_mesh::consensus::{Consensus, ConsensusConfig, ConsensusOpenError, OpenedConsensus};
@@ -29,23 +26,25 @@ use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::{AnnounceFacts, DetectorThresholds, GossipView, NodeFacts};
 use revoada_mesh::runtime::{Instant as _, InstantOf, PeriodicTimer, Runtime, Tokio, elapsed};
 use revoada_mesh::transport::{ConnectionGate, ConnectionHandler, NodeProtocol, NodeTransport};
-use revoada_store::{ClusterAdmin, KeyspaceRoom, StoreBackend};
+use revoada_store::{ClusterAdmin, StoreBackend};
 use tokio::sync::{Notify, watch};
 
-use crate::admin::{self, BackupReports, NodeAdmin, StopReason};
+use crate::admin::{self, NodeAdmin};
 use crate::api_token::{self, ApiTokenInForce};
 use crate::backend_health::BackendHealthCache;
 use crate::contacts::{self, RememberedAddresses, SeedSource};
 use crate::declared::DeclarationInForce;
+use crate::directory::StoredDirectory;
+use crate::directory_sync;
 use crate::driver::{self, DirectContacts, Driver};
 use crate::events::StoredEvents;
 use crate::features::NodeFeatures;
 use crate::gate::NodeGate;
-use crate::joining::directory::{self, StoredDirectory};
-use crate::joining::handler;
+use crate::hooks::{BackupReports, DeclarationCheck, LooksForRoom, RunsPrograms, StopReason};
+use crate::join_handler;
 use crate::positions::PeerPositions;
 use crate::roster::RosterAccess;
-use crate::untrusted::UntrustedPeers;
+use crate::untrusted_peers::UntrustedPeers;
 use crate::{bootstrap, gate, metrics, positions, recovery, upgrade, witness};
 
 /// Identity and settings of a member.
@@ -241,10 +240,6 @@ pub struct MemberSurroundings<R: Runtime = Tokio> {
     pub check_declaration: DeclarationCheck,
 }
 
-/// Finds out whether a node can start with a declaration, as far as that is possible while it runs. The error is the reason
-/// why it cannot.
-pub type DeclarationCheck = Arc<dyn Fn(ClusterDeclaration) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
-
 /// Resources that a node uses or has left on its machine.
 #[derive(Debug, Clone, Copy)]
 pub struct ResourceUsage {
@@ -253,12 +248,6 @@ pub struct ResourceUsage {
     /// Free space on the disk that holds its folder, in bytes, if known.
     pub disk_free_bytes: Option<u64>,
 }
-
-/// Compares the size of the keyspace with its quota.
-pub type LooksForRoom = Arc<dyn Fn(&KeyspaceView) -> KeyspaceRoom + Send + Sync>;
-
-/// Components that a node runs for its role. Their supervisor keeps the list up to date.
-pub type RunsPrograms = Arc<Mutex<Vec<ProgramSeen>>>;
 
 /// The services and tasks of a running member.
 pub struct WorkingMember<R: Runtime = Tokio> {
@@ -364,7 +353,7 @@ impl<R: Runtime> ClusterMember<R> {
             directory: self.gate.directory.clone(),
         });
         let shared_driver = Arc::new(driver.clone());
-        handler::open(&shared_driver, self.peers.transport());
+        join_handler::open(&shared_driver, self.peers.transport());
         let forward = self.consensus.forward_handler(admin::extra(admin.clone()));
         let (me, genesis, seeds) = (self.key.id(), self.genesis.clone(), self.seeds.clone());
         let (peers, consensus, view) = (self.peers.clone(), self.consensus.clone(), surroundings.view);
@@ -393,7 +382,7 @@ impl<R: Runtime> ClusterMember<R> {
                 self.peers.transport().clone(),
                 self.gate.untrusted.clone(),
             )),
-            Box::pin(directory::keep(
+            Box::pin(directory_sync::keep(
                 shared_driver,
                 self.gate.directory.clone(),
                 self.peers.transport().clone(),
@@ -512,7 +501,7 @@ async fn announce_facts<R: Runtime>(
 
 #[cfg(test)]
 mod tests {
-    use revoada_core::declaration::prescribed_for;
+    use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
     use revoada_core::genesis::InitialMember;
 
     use super::*;

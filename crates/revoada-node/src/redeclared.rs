@@ -19,8 +19,10 @@ use revoada_core::roles::MemberLiveness;
 use revoada_mesh::membership::GossipPeer;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 
-use crate::admin::{RESTART, StopReason};
-use crate::driver::{Driver, NamedMember, RequestedRestart};
+use crate::directory::NamedMember;
+use crate::driver::{Driver, RequestedRestart};
+use crate::hooks::StopReason;
+use crate::verbs::RESTART;
 
 /// The body of the request to forget a refusal instead of restarting.
 pub(crate) const AGAIN: &[u8] = b"again";

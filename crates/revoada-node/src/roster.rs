@@ -17,9 +17,9 @@ use revoada_mesh::runtime::{Runtime, Tokio, elapsed};
 use revoada_store::{GroupChange, GroupChangeError};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::ROSTER;
 use crate::driver::Driver;
 use crate::member_ids::number;
+use crate::verbs::ROSTER;
 
 /// A change, as sent to the leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]

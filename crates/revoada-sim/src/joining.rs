@@ -16,7 +16,7 @@ use revoada_core::genesis::Genesis;
 use revoada_mesh::files::{NodeFileSystem, read_whole, replace_durably};
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::transport::NodeTransport;
-use revoada_node::joining::directory::StoredDirectory;
+use revoada_node::directory::StoredDirectory;
 use revoada_node::joining::machine::{ClosedGate, JoiningMachine, ask_to_join};
 use revoada_node::joining::token::JoinToken;
 use revoada_store::ClusterAdmin;

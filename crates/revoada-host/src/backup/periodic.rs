@@ -12,7 +12,7 @@ use revoada_core::timestamp::milliseconds;
 use revoada_mesh::keyspace::WallClock;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
-use revoada_node::BackupReports;
+use revoada_node::hooks::BackupReports;
 use revoada_store::{HealthCheck, StoreBackend};
 use tokio::runtime::Handle;
 

@@ -3,7 +3,7 @@ use std::io::{BufReader, Seek as _, SeekFrom, Write as _};
 use std::time::Duration;
 
 use revoada_core::snapshot::{SnapshotHeader, SnapshotWriter};
-use revoada_node::BackupReports as _;
+use revoada_node::hooks::BackupReports as _;
 
 use super::*;
 

@@ -12,9 +12,10 @@ use revoada_mesh::addresses::{AddressBook, OwnAddress};
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::membership::GossipView;
 use revoada_mesh::transport::NodeTransport;
-use revoada_node::joining::directory::StoredDirectory;
+use revoada_node::directory::StoredDirectory;
 use revoada_node::member::ClusterMember;
-use revoada_node::untrusted::{UntrustedNode, UntrustedPeers};
+use revoada_node::untrusted::UntrustedNode;
+use revoada_node::untrusted_peers::UntrustedPeers;
 use tokio::sync::watch;
 
 use super::present::{AgentPlace, NodeJobs};

@@ -17,13 +17,13 @@ use revoada_mesh::keyspace::RaftKeyspace;
 use revoada_mesh::membership::{Gossip, GossipConfig, NodeFacts};
 use revoada_mesh::transport::{NodeProtocol, NodeTransport};
 use revoada_net::task::{self, SpawnBoxed};
-use revoada_node::joining::directory::StoredDirectory;
+use revoada_node::directory::StoredDirectory;
+use revoada_node::hooks::{BackupReports, LooksForRoom, RunsPrograms, StopReason};
 use revoada_node::member::{
-    ClusterMember, LooksForRoom, MemberOptions, MemberSurroundings, OpenedMember, ResourceUsage, RunsPrograms,
-    WorkingMember, judgement,
+    ClusterMember, MemberOptions, MemberSurroundings, OpenedMember, ResourceUsage, WorkingMember, judgement,
 };
 use revoada_node::tasks::panicked;
-use revoada_node::{BackupReports, StopReason, VERSION, generation};
+use revoada_node::{VERSION, generation};
 use revoada_store::access::CallerBackends;
 use revoada_store::audit::AuditTrail;
 use tokio::sync::watch;

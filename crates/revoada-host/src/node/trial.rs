@@ -15,8 +15,8 @@ use revoada_core::limits::RESTART_MS_MAX;
 use revoada_core::payloads::{ProgramSeen, ProgramState};
 use revoada_net::task;
 use revoada_node::backend_health::check_reachability;
-use revoada_node::joining::directory::StoredDirectory;
-use revoada_node::member::{DeclarationCheck, RunsPrograms};
+use revoada_node::directory::StoredDirectory;
+use revoada_node::hooks::{DeclarationCheck, RunsPrograms};
 use revoada_store::StoreBackend;
 
 use super::NodeOptions;

@@ -15,7 +15,7 @@ use revoada_core::payloads::ProgramState;
 use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
-use revoada_node::member::RunsPrograms;
+use revoada_node::hooks::RunsPrograms;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 

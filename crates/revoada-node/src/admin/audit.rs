@@ -15,9 +15,10 @@ use revoada_store::admin::AdminError;
 use revoada_store::audit::{AuditPage, AuditQuery};
 use revoada_store::limits::AUDIT_PAGE_MS_MAX;
 
-use super::{AUDIT, NodeAdmin};
-use crate::driver::NamedMember;
+use super::NodeAdmin;
+use crate::directory::NamedMember;
 use crate::features::NodeFeature;
+use crate::verbs::AUDIT;
 
 /// A page, or the reason why the node cannot read it.
 type AuditAnswer = Result<AuditPage, String>;

@@ -15,8 +15,10 @@ use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::AdminError;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 
-use super::{DECLARE, LeaderRefusal, NodeAdmin, forwarding};
+use super::{NodeAdmin, forwarding};
 use crate::driver::Driver;
+use crate::refusal::LeaderRefusal;
+use crate::verbs::DECLARE;
 
 /// Number of nodes of a pair with a witness.
 const PAIR_AND_WITNESS: usize = 3;

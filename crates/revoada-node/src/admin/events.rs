@@ -15,8 +15,9 @@ use revoada_core::untrusted::{TrustState, UntrustedRecord};
 use revoada_mesh::runtime::{Runtime, elapsed};
 use revoada_store::admin::{ClusterEvent, ClusterEventKind, ClusterEvents};
 
-use super::{EVENTS, NodeAdmin};
+use super::NodeAdmin;
 use crate::events::{FreeDiskSpace, OutOfServiceNode, node_down};
+use crate::verbs::EVENTS;
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Looks for new events. `is_thorough` includes those that take longer to find.

@@ -5,9 +5,11 @@ use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::{AdminError, UpgradeFinished};
 use serde::{Deserialize, Serialize};
 
-use super::{FINISH_UPGRADE, NodeAdmin, RefusalKind, refused};
+use super::{NodeAdmin, refused};
 use crate::driver::Driver;
+use crate::role_grant::RefusalKind;
 use crate::upgrade::{self, RaiseError};
+use crate::verbs::FINISH_UPGRADE;
 
 /// The leader's answer, as sent between nodes.
 #[derive(Serialize, Deserialize)]

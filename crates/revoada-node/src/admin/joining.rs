@@ -9,9 +9,11 @@ use revoada_store::admin::AdminError;
 use revoada_store::admin::joining::{JoinPermitRequest, PermittedJoin};
 use serde::{Deserialize, Serialize};
 
-use super::{LeaderRefusal, NodeAdmin, PERMIT, forwarding};
+use super::{NodeAdmin, forwarding};
 use crate::driver::Driver;
 use crate::joining::admit;
+use crate::refusal::LeaderRefusal;
+use crate::verbs::PERMIT;
 
 /// A request about permits, as sent to the leader.
 #[derive(Serialize, Deserialize)]

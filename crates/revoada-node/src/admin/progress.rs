@@ -13,9 +13,10 @@ use revoada_store::Unavailable;
 use revoada_store::admin::{AdminError, NodeStatus, QuorumState, RoleRequest};
 use serde::{Deserialize, Serialize};
 
-use super::problems::silent_voters;
-use super::{NodeAdmin, SHAPE, StatusReadings};
+use super::{NodeAdmin, StatusReadings};
 use crate::driver::PlanPreview;
+use crate::quorum::silent_voters;
+use crate::verbs::SHAPE;
 
 /// Progress towards the desired topology, as the leader reports it.
 #[derive(Serialize, Deserialize, Default)]

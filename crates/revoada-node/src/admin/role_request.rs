@@ -3,8 +3,10 @@
 use revoada_mesh::runtime::Runtime;
 use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
 
-use super::{ForwardedRoleRequest, NodeAdmin, ROLE_REQUEST, RoleRequestAnswer, forwarding, grant, refused};
-use crate::driver::NamedMember;
+use super::{ForwardedRoleRequest, NodeAdmin, forwarding, refused};
+use crate::directory::NamedMember;
+use crate::role_grant::{RoleRequestAnswer, grant};
+use crate::verbs::ROLE_REQUEST;
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Requests the change for `user`, whom its blocks then name.

@@ -10,9 +10,10 @@ use revoada_mesh::runtime::Runtime;
 use revoada_store::Unavailable;
 use revoada_store::admin::{ClusterStatus, QuorumState};
 
-use super::problems::silent_voters;
-use super::{NodeAdmin, STATUS, StatusReadings};
-use crate::driver::NamedMember;
+use super::{NodeAdmin, StatusReadings};
+use crate::directory::NamedMember;
+use crate::quorum::silent_voters;
+use crate::verbs::STATUS;
 
 /// The request for the status of a node that need not lead. Older versions ignore it, and answer only as the leader.
 const OF_ANY_NODE: &[u8] = b"any";

@@ -1,6 +1,5 @@
 //! Requests about untrusted nodes: they go to the leader, whichever node is asked.
 
-use revoada_attest::NodeId;
 use revoada_core::FeatureLevel;
 use revoada_core::declaration::FaceKind;
 use revoada_mesh::runtime::Runtime;
@@ -8,17 +7,11 @@ use revoada_store::OutcomeUnknown;
 use revoada_store::admin::untrusted::{RevokedWithNodes, TrustedNode};
 use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
 
-use super::{LeaderRefusal, NodeAdmin, RoleRequestAnswer, UNTRUSTED, forwarding, grant};
-use crate::driver::Driver;
-use crate::untrusted::leader::{UntrustedAnswer, UntrustedQuery, ask_leader, unfinished_upgrade};
-
-/// Commits the removal of a member on the leader. The error is the reason why it is refused.
-pub(crate) async fn remove_member<R: Runtime>(driver: &Driver<R>, node: NodeId, user: &str) -> Result<(), String> {
-    match Box::pin(grant(driver, node, RoleRequest::Remove, Some(user.to_owned()))).await {
-        RoleRequestAnswer::Granted(_) | RoleRequestAnswer::Already(_) => Ok(()),
-        RoleRequestAnswer::Refused { why, .. } => Err(why),
-    }
-}
+use super::{NodeAdmin, forwarding};
+use crate::joining::shared_permit::unfinished_upgrade;
+use crate::refusal::LeaderRefusal;
+use crate::untrusted::leader::{UntrustedAnswer, UntrustedQuery, ask_leader};
+use crate::verbs::UNTRUSTED;
 
 fn other_answer() -> AdminError {
     OutcomeUnknown::new("the leader sent an unexpected response").into()

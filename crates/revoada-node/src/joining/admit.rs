@@ -23,11 +23,12 @@ use revoada_store::admin::joining::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::directory::MemberDirectory;
 use super::message::{JoinRefusal, JoinRefusalKind};
-use crate::admin::{LeaderRefusal, lacks_quorum};
+use super::shared_permit;
+use crate::directory::{MemberContacts, MemberDirectory};
 use crate::driver::Driver;
-use crate::untrusted::{MemberContacts, leader as untrusted};
+use crate::quorum::lacks_quorum;
+use crate::refusal::LeaderRefusal;
 
 /// Number of living members whose addresses a machine gets when it joins.
 const SEEDS_MAX: usize = 8;
@@ -185,7 +186,7 @@ pub(crate) async fn permit<R: Runtime>(
     if let Some(uses) = request.uses {
         name.map_or(Ok(()), |name| refuse_taken(&roles, name))?;
         return Ok(permitted(
-            untrusted::permit(driver, request, uses, ttl, created_by).await?,
+            shared_permit::permit(driver, request, uses, ttl, created_by).await?,
         ));
     }
     if !request.from.is_empty() {
@@ -232,7 +233,7 @@ pub(crate) async fn permit<R: Runtime>(
 pub(crate) async fn revoke<R: Runtime>(driver: &Driver<R>, id: &str) -> Result<(), LeaderRefusal> {
     let key = driver.consensus.read(|state| permit_by_id(state, id))?;
     match driver.consensus.read(|state| state.untrusted().permit(&key).is_some()) {
-        true => untrusted::commit(driver, UntrustedChange::Revoke { key, removal: None }).await,
+        true => shared_permit::commit(driver, UntrustedChange::Revoke { key, removal: None }).await,
         false => commit(driver, ClusterCommand::Permit(JoinPermitChange::Revoke { key })).await,
     }
 }
@@ -284,7 +285,7 @@ pub(crate) fn list(state: &ReplicatedState, now_ms: u64) -> JoinPermitList {
     for permit in state.untrusted().permits() {
         let nodes = nodes.get(&permit.key).copied().unwrap_or_default();
         if nodes > 0 || !permit.is_revoked {
-            let status = untrusted::permit_status(permit, nodes, now_ms);
+            let status = shared_permit::permit_status(permit, nodes, now_ms);
             newest_first.insert((Reverse(permit.created_ms), permit.key), status);
         }
     }
@@ -373,8 +374,11 @@ pub(crate) async fn admit<R: Runtime>(
             &"the cluster is starting: not all of its initial members are admitted yet",
         ));
     }
-    if driver.consensus.read(|state| untrusted::is_for_work(state, &newcomer)) {
-        return Box::pin(untrusted::admit(driver, newcomer)).await;
+    if driver
+        .consensus
+        .read(|state| shared_permit::is_for_work(state, &newcomer))
+    {
+        return Box::pin(shared_permit::admit(driver, newcomer)).await;
     }
     let now_ms = (driver.clock_ms)();
     let permits = &observed.roles.permits;

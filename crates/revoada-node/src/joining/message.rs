@@ -6,8 +6,7 @@ use revoada_attest::{Digest, NodeId, NodeKey, Signature};
 use revoada_mesh::transport::ChannelBinding;
 use serde::{Deserialize, Serialize};
 
-use super::directory::MemberDirectory;
-use crate::untrusted::MemberContacts;
+use crate::directory::{MemberContacts, MemberDirectory};
 
 /// Version of these messages. A member refuses others, and names its own program's version.
 pub const PROTOCOL: u32 = 1;

@@ -1,31 +1,26 @@
-//! The leader's decisions about untrusted nodes and their permits.
+//! The leader's decisions about untrusted nodes that have joined, and about revoking their permits.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use revoada_attest::NodeId;
-use revoada_core::declaration::FaceKind;
 use revoada_core::error::ErrorKind;
-use revoada_core::machine::{ClusterCommand, ReplicatedState};
+use revoada_core::limits;
 use revoada_core::policy::admission;
-use revoada_core::roles::{NodeLocation, with_requester};
-use revoada_core::timestamp::{Timestamp, milliseconds};
-use revoada_core::untrusted::{
-    DEFAULT_NAMES, SharedPermit, TrustState, UntrustedChange, UntrustedRecord, UntrustedRemoval,
-};
-use revoada_core::{FeatureLevel, limits};
+use revoada_core::roles::with_requester;
+use revoada_core::untrusted::{UntrustedChange, UntrustedRecord, UntrustedRemoval};
 use revoada_mesh::runtime::Runtime;
-use revoada_store::admin::joining::{JoinPermitRequest, JoinPermitState, JoinPermitStatus, SharedPermitStatus};
 use revoada_store::admin::untrusted::{RevokedWithNodes, TrustedNode};
 use revoada_store::admin::{GrantedRoleRequest, RoleRequest};
 use serde::{Deserialize, Serialize};
 
-use super::MemberContacts;
-use crate::admin::{LeaderRefusal, UNTRUSTED, lacks_quorum, remove_member};
 use crate::driver::Driver;
-use crate::joining::admit::{self, AdmittedNode, CheckedNewcomer, NOT_LEADING};
-use crate::joining::directory::MemberDirectory;
-use crate::joining::message::{JoinRefusal, JoinRefusalKind};
+use crate::joining::admit::{self, NOT_LEADING};
+use crate::joining::shared_permit::commit;
+use crate::quorum::lacks_quorum;
+use crate::refusal::LeaderRefusal;
+use crate::role_grant::remove_member;
+use crate::verbs::UNTRUSTED;
 
 /// A request that only the leader can decide. A `node` is a name or a key: a member without the log knows neither.
 #[derive(Serialize, Deserialize)]
@@ -54,21 +49,6 @@ pub(crate) enum UntrustedAnswer {
     Granted(GrantedRoleRequest),
     Revoked(RevokedWithNodes),
     Left,
-}
-
-/// Returns the reason why no machine can join this cluster as an untrusted node, if there is one.
-fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
-    if driver.declaration().face().kind() != FaceKind::Nomad {
-        let why = "untrusted nodes only run jobs, and this cluster does not declare the Nomad API: create one token for \
-                   each machine, without --uses";
-        return Some(LeaderRefusal::new(ErrorKind::Unsupported, why));
-    }
-    (driver.consensus.read(ReplicatedState::feature_level) < FeatureLevel::JOBS).then(unfinished_upgrade)
-}
-
-pub(crate) fn unfinished_upgrade() -> LeaderRefusal {
-    let why = "this needs a finished upgrade of the cluster: run `revoada upgrade finish`";
-    LeaderRefusal::new(ErrorKind::Conflict, why)
 }
 
 /// Lets the leader decide, which may be this node.
@@ -124,10 +104,6 @@ async fn decide<R: Runtime>(driver: &Driver<R>, query: UntrustedQuery) -> Result
             UntrustedAnswer::Left
         }
     })
-}
-
-pub(crate) async fn commit<R: Runtime>(driver: &Driver<R>, change: UntrustedChange) -> Result<(), LeaderRefusal> {
-    admit::commit(driver, ClusterCommand::Untrusted(Box::new(change))).await
 }
 
 fn removal<R: Runtime>(driver: &Driver<R>, reason: &str, user: Option<&str>) -> UntrustedRemoval {
@@ -255,132 +231,4 @@ async fn revoke_with_nodes<R: Runtime>(
         admit::revoke(driver, id).await?;
     }
     Ok(done)
-}
-
-/// Creates a permit for `uses_max` machines.
-pub(crate) async fn permit<R: Runtime>(
-    driver: &Driver<R>,
-    request: JoinPermitRequest,
-    uses_max: u32,
-    ttl: Duration,
-    created_by: Option<String>,
-) -> Result<JoinPermitStatus, LeaderRefusal> {
-    if let Some(refusal) = closed(driver) {
-        return Err(refusal);
-    }
-    if request.replace.is_some() {
-        let why = "an untrusted node cannot replace another node: pass either --uses or --replace";
-        return Err(LeaderRefusal::new(ErrorKind::Invalid, why));
-    }
-    let now_ms = (driver.clock_ms)();
-    let permit = SharedPermit {
-        key: request.key,
-        names: request.name.unwrap_or_else(|| DEFAULT_NAMES.to_owned()),
-        zone: request.zone,
-        rack: request.rack,
-        from: request.from,
-        uses_max,
-        uses: 0,
-        created_ms: now_ms,
-        expires_ms: now_ms.saturating_add(milliseconds(ttl)),
-        created_by,
-        is_revoked: false,
-    };
-    let status = permit_status(&permit, 0, now_ms);
-    commit(driver, UntrustedChange::Permit(permit)).await?;
-    Ok(status)
-}
-
-/// Describes a permit that has this number of `nodes` in the cluster.
-pub(crate) fn permit_status(permit: &SharedPermit, nodes: usize, now_ms: u64) -> JoinPermitStatus {
-    JoinPermitStatus {
-        id: permit.key.short(),
-        state: match permit {
-            _ if permit.uses >= permit.uses_max => JoinPermitState::Used,
-            _ if permit.is_revoked || now_ms >= permit.expires_ms => JoinPermitState::Expired,
-            _ => JoinPermitState::Open,
-        },
-        name: Some(permit.names.clone()),
-        zone: permit.zone.clone(),
-        rack: permit.rack.clone(),
-        replaces: None,
-        created: Timestamp::from_ms(permit.created_ms).rfc3339_seconds(),
-        expires: Timestamp::from_ms(permit.expires_ms).rfc3339_seconds(),
-        used_by: None,
-        shared: Some(SharedPermitStatus {
-            uses: permit.uses,
-            uses_max: permit.uses_max,
-            nodes: nodes as u32,
-            from: permit.from.clone(),
-            revoked: permit.is_revoked,
-        }),
-    }
-}
-
-/// Returns true if a machine that is no member asks with a permit for untrusted nodes, or has joined with one.
-pub(crate) fn is_for_work(state: &ReplicatedState, newcomer: &CheckedNewcomer) -> bool {
-    let untrusted = state.untrusted();
-    untrusted.record(&newcomer.node).is_some() || untrusted.permit(&newcomer.permit).is_some()
-}
-
-/// Adds a machine as an untrusted node; see [`admit::admit`], which holds the lock.
-pub(crate) async fn admit<R: Runtime>(
-    driver: &Driver<R>,
-    newcomer: CheckedNewcomer,
-) -> Result<Option<AdmittedNode>, JoinRefusal> {
-    let denied = |why: &dyn std::fmt::Display| JoinRefusal::new(JoinRefusalKind::Denied, why.to_string());
-    let (roles, untrusted) = driver
-        .consensus
-        .read(|state| (state.roles().clone(), state.untrusted().clone()));
-    let permit = match (untrusted.record(&newcomer.node), untrusted.permit(&newcomer.permit)) {
-        (Some(record), _) if record.is_untrusted() => return Ok(Some(admitted(driver, record))),
-        (None, Some(permit)) => permit,
-        _ => {
-            let why = "this machine was removed from the cluster: it can join again with a new key, after `revoada leave \
-                       --force`";
-            return Err(denied(&why));
-        }
-    };
-    if let Some(refusal) = closed(driver) {
-        return Err(denied(&refusal.why));
-    }
-    let source = newcomer.source.ok_or_else(|| denied(&unfinished_upgrade().why))?;
-    let now_ms = (driver.clock_ms)();
-    permit.admits(source, now_ms).map_err(|refused| denied(&refused))?;
-    if !newcomer.is_reached {
-        return Ok(None);
-    }
-    let record = UntrustedRecord {
-        id: newcomer.node,
-        name: untrusted.next_name(permit, &roles),
-        location: NodeLocation {
-            address: newcomer.address.to_string(),
-            zone: permit.zone.clone().or(newcomer.zone),
-            rack: permit.rack.clone().or(newcomer.rack),
-        },
-        permit: permit.key,
-        source,
-        joined_ms: now_ms,
-        is_drained: false,
-        state: TrustState::Untrusted,
-    };
-    // With a second reference, applying the entry would copy all records.
-    drop(untrusted);
-    let committed = commit(driver, UntrustedChange::Join(record.clone())).await;
-    committed.map_err(|refusal| match refusal.kind {
-        ErrorKind::Unavailable | ErrorKind::OutcomeUnknown => JoinRefusal::new(JoinRefusalKind::Later, refusal.why),
-        _ => denied(&refusal.why),
-    })?;
-    tracing::info!(name = record.name, node = %record.id.short(), %source, "a machine has joined as an untrusted node");
-    Ok(Some(admitted(driver, &record)))
-}
-
-fn admitted<R: Runtime>(driver: &Driver<R>, record: &UntrustedRecord) -> AdmittedNode {
-    AdmittedNode {
-        name: record.name.clone(),
-        location: record.location.clone(),
-        directory: MemberDirectory::since(&driver.consensus, 0),
-        seeds: admit::seeds(driver, &record.id),
-        untrusted: Some(MemberContacts::of(driver, driver.consensus.book())),
-    }
 }

@@ -19,11 +19,11 @@ use revoada_mesh::transport::{
 };
 use revoada_store::admin::ContactedNode;
 
-use super::standing::{MemberContacts, NO_RECORD, StandingAnswer, StandingRequest, UntrustedMembership};
+use super::standing::{NO_RECORD, StandingAnswer, StandingRequest, UntrustedMembership};
 use crate::contacts::SeedSource;
+use crate::directory::{MemberContacts, MemberDirectory, StoredDirectory};
 use crate::file_warning::FileWarning;
 use crate::gate::hello_for_work;
-use crate::joining::directory::{MemberDirectory, StoredDirectory};
 
 /// Identity and files of an untrusted node.
 pub struct UntrustedOptions {

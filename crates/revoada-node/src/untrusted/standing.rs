@@ -4,22 +4,18 @@
 //! The member delays the answer until something has changed. Rejected: the answer to a heartbeat, which only a leader with
 //! a majority gives.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
-
 use bytes::Bytes;
 use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::untrusted::TrustState;
-use revoada_mesh::addresses::AddressBook;
 use revoada_mesh::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
-use super::UntrustedPeers;
 use super::leader::{UntrustedQuery, ask_leader};
+use crate::directory::{MemberContacts, MemberDirectory};
 use crate::driver::Driver;
-use crate::joining::directory::MemberDirectory;
+use crate::untrusted_peers::UntrustedPeers;
 
 /// The reason of a member that does not know the node.
 pub(super) const NO_RECORD: &str = "it has no record of this node";
@@ -58,15 +54,6 @@ pub(super) enum StandingAnswer {
     Later(String),
 }
 
-/// The ways to the members.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberContacts {
-    /// Their addresses.
-    pub addresses: BTreeMap<NodeId, SocketAddr>,
-    /// The members that replicate the log. Only they know the untrusted nodes.
-    pub replicas: BTreeSet<NodeId>,
-}
-
 /// Everything that an untrusted node knows about its cluster besides the cluster file. None of it is secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UntrustedMembership {
@@ -81,22 +68,6 @@ pub struct UntrustedMembership {
 impl UntrustedMembership {
     /// The name of its file. A node whose folder has one starts as an untrusted node.
     pub const FILE: &str = "untrusted.json";
-}
-
-impl MemberContacts {
-    /// Returns the ways to the members that this node knows.
-    pub(crate) fn of<R: Runtime>(driver: &Driver<R>, book: &AddressBook) -> Self {
-        let raft = driver.consensus.view();
-        let mut addresses = book.addresses_of(|_| true);
-        addresses.extend(driver.own_address().map(|address| (driver.me, address)));
-        driver
-            .consensus
-            .read(|state| addresses.retain(|id, _| state.is_member(id)));
-        Self {
-            addresses,
-            replicas: raft.voters.union(&raft.learners).copied().collect(),
-        }
-    }
 }
 
 /// A node's place among those that wait, given up on drop.

@@ -11,12 +11,12 @@ use revoada_core::limits;
 use revoada_mesh::runtime::Runtime;
 use revoada_mesh::transport::{NewcomerRequest, NodeConnectError, NodeTransport};
 
-use super::admit::{AdmittedNode, CheckedNewcomer, admit, closed};
-use super::message::{JoinAnswer, JoinRefusal, JoinRefusalKind, JoinRequest, JoinedNode, PROTOCOL};
-use crate::admin::JOIN;
 use crate::driver::Driver;
 use crate::gate::VERSION;
+use crate::joining::admit::{AdmittedNode, CheckedNewcomer, admit, closed};
+use crate::joining::message::{JoinAnswer, JoinRefusal, JoinRefusalKind, JoinRequest, JoinedNode, PROTOCOL};
 use crate::untrusted::answer_standing;
+use crate::verbs::JOIN;
 
 /// Answers join requests on the port for other nodes. The handler holds only weak references, because consensus owns the
 /// transport, which owns the handler.

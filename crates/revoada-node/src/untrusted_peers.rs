@@ -27,9 +27,9 @@ pub struct UntrustedPeers {
     versions: Mutex<BTreeMap<NodeId, String>>,
     liveness: RwLock<Option<LivenessSource>>,
     /// Wakes all waiters when the members or the untrusted nodes have changed.
-    pub(super) changed: Notify,
+    pub(crate) changed: Notify,
     /// The nodes that wait for such a change.
-    pub(super) waiting: Mutex<BTreeSet<NodeId>>,
+    pub(crate) waiting: Mutex<BTreeSet<NodeId>>,
 }
 
 impl UntrustedPeers {
