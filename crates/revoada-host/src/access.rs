@@ -13,7 +13,7 @@ use revoada_net::task;
 use revoada_node::api_token::ApiTokenInForce;
 use revoada_store::access::{AccessControl, AccessSurroundings};
 
-use crate::node::NodeOptions;
+use crate::options::NodeOptions;
 
 /// The file in a node's folder with the users and roles that it saw last.
 pub(crate) const ACCESS_FILE: &str = "access.cbor";

@@ -1,31 +1,18 @@
-//! Storage backends of a node: the built-in ones, which it opens itself, and external systems.
+//! The port through which a node opens backends that are external systems.
 //!
 //! This crate opens Raft, memory and folders. Everything else is a bridge, which it must not depend on: the composition
-//! root opens it through [`Backends`], as it builds the APIs through [`crate::Faces`]. Rejected: passing in a backend
+//! root opens it through [`Backends`], as it builds the APIs through [`crate::NodeApis`]. Rejected: passing in a backend
 //! that is open already. A node that starts its services again has to open it again, and its caller does not know when
 //! that is.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::Router;
-use revoada_core::declaration::{BackendConfig, ClusterDeclaration};
-use revoada_core::genesis::Genesis;
-use revoada_mesh::keyspace::{RAFT_CAPABILITIES, RaftKeyspace, WallClock};
-use revoada_net::task;
-use revoada_node::AuditPages;
-use revoada_node::backend_health::check_reachability;
-use revoada_node::features::{NodeFeature, NodeFeatures};
-use revoada_store::audit::{AuditLog, AuditedBackend, CHANGES_LOG_FOLDER, FULL_LOG_FILE, read_page};
-use revoada_store::{FolderBackend, FolderConfig, KeyspaceBackend, MemoryBackend, StoreBackend};
-
-use crate::boot::BootError;
-use crate::node::NodeOptions;
-use crate::served::unserved;
-
-/// The file in a node's folder that holds the audit log of `audit: true`.
-pub(crate) const AUDIT_LOG: &str = FULL_LOG_FILE;
+use revoada_core::declaration::ClusterDeclaration;
+use revoada_mesh::keyspace::WallClock;
+use revoada_store::StoreBackend;
 
 /// The error of a backend that could not be opened.
 pub type BackendFailure = Box<dyn std::error::Error + Send + Sync>;
@@ -39,16 +26,6 @@ pub struct BackendPlace {
     pub folder: PathBuf,
     /// The time, in milliseconds since 1970.
     pub clock_ms: WallClock,
-}
-
-impl BackendPlace {
-    pub(crate) fn of(options: &NodeOptions) -> Self {
-        Self {
-            node: options.config.name.clone(),
-            folder: options.config.folder.clone(),
-            clock_ms: options.clock_ms.clone(),
-        }
-    }
 }
 
 /// A backend that was opened.
@@ -90,104 +67,4 @@ pub trait Backends: Send + Sync + 'static {
     async fn close(&self, folder: &Path) {
         let _ = folder;
     }
-}
-
-/// The backend of a running node, and its audit log.
-pub(crate) struct NodeBackend {
-    /// The resources, for the APIs, which record their callers themselves.
-    pub plain: Arc<dyn StoreBackend>,
-    /// The resources, for the node itself and the program that embeds it.
-    pub store: Arc<dyn StoreBackend>,
-    pub routes: Router,
-    pub audit: AuditLog,
-}
-
-/// The backend `memory` of a node. It outlives restarts of the node's services, as after a change of the declaration.
-pub(crate) type KeptMemory = OnceLock<Arc<MemoryBackend>>;
-
-/// Opens the declared backend, or uses the one that several nodes share.
-pub(crate) async fn open(
-    options: &NodeOptions,
-    genesis: &Genesis,
-    keyspace: Arc<RaftKeyspace>,
-    memory: &KeptMemory,
-) -> Result<NodeBackend, BootError> {
-    let declaration = genesis.declaration();
-    let opened = match &options.store {
-        Some(store) => OpenedBackend::plain(store.clone()),
-        None => open_declared(options, genesis, keyspace, memory).await?,
-    };
-    if declaration.backend().kind().is_foreign() {
-        let seen = check_reachability(&*opened.store).await;
-        if !seen.ok {
-            tracing::warn!(
-                backend = seen.name,
-                why = seen.detail,
-                "the backend is unreachable: this node keeps trying to connect"
-            );
-        }
-    }
-    let clock = options.clock_ms.clone();
-    if !declaration.audit() {
-        return Ok(NodeBackend {
-            plain: opened.store.clone(),
-            store: opened.store,
-            routes: opened.routes,
-            audit: AuditLog::of_changes(&options.config.folder.join(CHANGES_LOG_FOLDER), clock),
-        });
-    }
-    let path = options.config.folder.join(AUDIT_LOG);
-    let log = task::spawn_blocking(move || AuditLog::open(path, clock))
-        .await
-        .map_err(|error| BootError::Backend(error.into()))?
-        .map_err(|error| BootError::Backend(error.into()))?;
-    Ok(NodeBackend {
-        plain: opened.store.clone(),
-        audit: log.clone(),
-        routes: opened.routes,
-        store: Arc::new(AuditedBackend::new(opened.store, log, &options.config.name)),
-    })
-}
-
-/// Adds the feature that serves the audit logs in `folder` to all nodes.
-pub(crate) fn with_audit_pages(features: &NodeFeatures, folder: &Path, clock_ms: WallClock) -> NodeFeatures {
-    let folder: Arc<Path> = folder.into();
-    let pages: Arc<dyn NodeFeature> = Arc::new(AuditPages(Box::new(move |query| {
-        let (folder, query) = (Arc::clone(&folder), query.by_clock(clock_ms()));
-        let read = task::spawn_blocking(move || read_page(&folder, &query));
-        Box::pin(async move { read.await.unwrap_or_else(|error| Err(std::io::Error::other(error))) })
-    })));
-    features.iter().cloned().chain([pages]).collect()
-}
-
-async fn open_declared(
-    options: &NodeOptions,
-    genesis: &Genesis,
-    keyspace: Arc<RaftKeyspace>,
-    memory: &KeptMemory,
-) -> Result<OpenedBackend, BootError> {
-    let declaration = genesis.declaration();
-    if let Some(what) = unserved(declaration, genesis.initial_members().len()) {
-        return Err(BootError::Unsupported { what });
-    }
-    let store: Arc<dyn StoreBackend> = match &declaration.backend().config {
-        BackendConfig::Openraft => Arc::new(KeyspaceBackend::on("openraft", RAFT_CAPABILITIES, keyspace)),
-        BackendConfig::Memory => memory.get_or_init(|| Arc::new(MemoryBackend::new())).clone(),
-        BackendConfig::Folder { path } => {
-            let path = options.config.folder.join(path);
-            let opened = task::spawn_blocking(move || FolderBackend::open(&FolderConfig { path }))
-                .await
-                .map_err(|error| BootError::Backend(error.into()))?;
-            Arc::new(opened.map_err(|error| BootError::Backend(error.into()))?)
-        }
-        BackendConfig::KubeApiserver { .. }
-        | BackendConfig::NomadHttp { .. }
-        | BackendConfig::SystemdDbus { .. }
-        | BackendConfig::SupervisedSystemd { .. }
-        | BackendConfig::Etcd { .. } => {
-            let opened = options.backends.open(declaration, &BackendPlace::of(options)).await;
-            return opened.map_err(BootError::Backend);
-        }
-    };
-    Ok(OpenedBackend::plain(store))
 }

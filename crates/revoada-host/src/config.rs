@@ -14,7 +14,7 @@ use std::time::Duration;
 use revoada_core::limits;
 use serde::{Deserialize, Serialize};
 
-pub use crate::listen::{AllowedOrigins, InvalidOrigin};
+pub use crate::web_origin::{AllowedOrigins, InvalidOrigin};
 pub use etcd::{CompactionRule, EtcdApiConfig, EtcdBounds, EtcdTls};
 pub use jobs::{JobsConfig, VolumeConfig};
 pub use registry::RegistryConfig;

@@ -42,7 +42,7 @@ pub(crate) use reads::with_record_reads;
 #[cfg(all(feature = "content", feature = "jobs"))]
 pub(crate) use untrusted::forward_registry;
 
-use crate::node::NodeOptions;
+use crate::options::NodeOptions;
 
 /// The folder of the blobs, in a node's folder.
 pub(crate) const CONTENT_FOLDER: &str = "content";

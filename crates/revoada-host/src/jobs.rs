@@ -29,7 +29,7 @@ pub(crate) use absent::NoJobs as NodeJobs;
 pub(crate) use present::NodeJobs;
 
 use crate::https::NodeCertificates;
-use crate::node::NodeOptions;
+use crate::options::NodeOptions;
 
 /// Returns the registries that the cluster mirrors. It may block.
 pub(crate) type MirroredRegistries = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Send + Sync>;

@@ -16,6 +16,7 @@ pub use revoada_node::joining::message::JoinedNode;
 pub use revoada_node::joining::token::{JoinToken, JoinTokenError};
 pub use revoada_node::untrusted::UntrustedMembership;
 
+use crate::bind::bind;
 use crate::boot::BootError;
 
 /// Asks the members of a cluster to let a machine join, until one of them does or refuses. Waits without a limit for an
@@ -31,7 +32,7 @@ pub async fn join_cluster(
     let gate = Arc::new(ClosedGate::of(machine));
     let transport = NodeTransport::new(&machine.key, gate);
     let transport = Arc::new(transport.map_err(|error| listen(BootError::Tls(error)))?);
-    let listener = crate::node::bind(machine.listen).await.map_err(|source| {
+    let listener = bind(machine.listen).await.map_err(|source| {
         let (address, hint) = (machine.listen, "");
         listen(BootError::Listen { address, hint, source })
     })?;

@@ -8,6 +8,7 @@ mod access;
 mod addresses;
 mod backends;
 pub mod backup;
+mod bind;
 mod boot;
 pub mod config;
 mod content;
@@ -22,6 +23,7 @@ mod kubernetes;
 mod listen;
 mod login_secret;
 mod node;
+mod options;
 mod page;
 #[cfg(test)]
 mod pinned_file;
@@ -30,6 +32,7 @@ pub mod rollout;
 mod roster;
 mod served;
 mod versions;
+mod web_origin;
 
 pub use addresses::JOINED_AT;
 pub use backends::{BackendFailure, BackendPlace, Backends, OpenedBackend};
@@ -39,9 +42,9 @@ pub use listen::{
     ETCD_PATH, EtcdListen, EtcdListenAddress, EtcdRequestHandler, EtcdServes, ListenError, PeerCertificate,
 };
 pub use node::{
-    ClusterNode, NodeOptions, NodeOutcome, REMOVED_FILE, RunningNode, START_LOG_TARGET, declare_planned_start,
-    is_node_entry,
+    ClusterNode, NodeOutcome, REMOVED_FILE, RunningNode, START_LOG_TARGET, declare_planned_start, is_node_entry,
 };
+pub use options::NodeOptions;
 pub use page::PageContext;
 #[cfg(feature = "kubernetes")]
 pub use revoada_kubernetes::{

@@ -40,8 +40,7 @@ pub(crate) use etcd::EtcdListener;
 #[cfg(feature = "kubernetes")]
 pub(crate) use etcd::serve_socket as serve_etcd_socket;
 pub use etcd::{EtcdListen, EtcdListenAddress, EtcdRequestHandler, EtcdServes, PeerCertificate};
-pub(crate) use origin::ListenerOrigins;
-pub use origin::{AllowedOrigins, InvalidOrigin};
+pub(crate) use origin::{ListenerOrigins, ServedChain};
 #[cfg(any(feature = "content", feature = "jobs"))]
 pub(crate) use shared::take_over;
 

@@ -1,7 +1,9 @@
 //! Lifecycle of a node: lock the folder, open the control socket, start, serve, stop; and start again after a recovery.
 
+mod backend;
 mod folder;
 mod listeners;
+mod page_context;
 #[cfg(test)]
 mod pinned;
 mod retry;
@@ -16,54 +18,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
-use revoada_core::topology::TopologyStrategy;
-use revoada_mesh::keyspace::{EntropySource, WallClock};
-use revoada_mesh::log::RaftLogOptions;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::locked_file::LockedFile;
 use revoada_store::{ClusterAdmin, StoreBackend};
 use tokio_util::sync::CancellationToken;
 
+use backend::KeptMemory;
 pub use folder::is_node_entry;
 use folder::{REMOVED, close_to_others, lock, note_removal};
-pub(crate) use listeners::{bind, bind_etcd};
 use retry::{NodeRetry, ServicesFailure};
 use services::NodeServices;
 pub use start_log::START_LOG_TARGET;
 use trial::AlternateStarts;
 use untrusted::UntrustedOutcome;
 
-use crate::backends::{Backends, KeptMemory};
 use crate::boot::BootError;
-use crate::config::NodeConfig;
-use crate::faces::NodeApis;
-use crate::listen::{self, ControlSocket, ListenerOrigins, ServiceSlot};
-use crate::roster::EtcdMemberSettings;
+use crate::listen::{self, ControlSocket, ServiceSlot};
+use crate::options::NodeOptions;
 
 /// The file in a node's folder that says that the node was removed from its cluster. Its key is refused from then on.
 pub const REMOVED_FILE: &str = "removed";
-
-/// Settings and services of a node.
-pub struct NodeOptions {
-    /// Its configuration.
-    pub config: NodeConfig,
-    /// Implementation of the APIs.
-    pub faces: Arc<dyn NodeApis>,
-    /// Opens backends that are external systems.
-    pub backends: Arc<dyn Backends>,
-    /// The time, in milliseconds since 1970.
-    pub clock_ms: WallClock,
-    /// Random bytes.
-    pub entropy: EntropySource,
-    /// Settings of the Raft log, including injected faults.
-    pub log: RaftLogOptions,
-    /// Custom topologies.
-    pub topologies: Vec<Arc<dyn TopologyStrategy>>,
-    /// An open backend that several nodes share; by default each node opens the declared one.
-    pub store: Option<Arc<dyn StoreBackend>>,
-    /// Settings of a node that is a member in the sense of etcd.
-    pub as_member: Option<EtcdMemberSettings>,
-}
 
 static IS_PLANNED_START: AtomicBool = AtomicBool::new(false);
 
@@ -153,7 +127,7 @@ impl ClusterNode {
                     .faces
                     .unavailable("this node is starting: try again in a moment", Vec::new()),
             ));
-            let mut control = ControlSocket::serve(control, slot.clone(), ListenerOrigins::of(&options));
+            let mut control = ControlSocket::serve(control, slot.clone(), options.listener_origins());
             let mut reason = NodeStartReason::Started;
             let mut retry = NodeRetry::new(&options, &slot);
             let mut starts = AlternateStarts::default();
@@ -225,7 +199,7 @@ impl ClusterNode {
                         options.backends.close(&options.config.folder).await;
                         // It was closed as in any clean stop, so that no request went unanswered.
                         control = match listen::bind_control(&options.config.control_socket()) {
-                            Ok(listener) => ControlSocket::serve(listener, slot.clone(), ListenerOrigins::of(&options)),
+                            Ok(listener) => ControlSocket::serve(listener, slot.clone(), options.listener_origins()),
                             Err(error) => break NodeOutcome::NeverBooted(error),
                         };
                         reason = NodeStartReason::Redeclared;

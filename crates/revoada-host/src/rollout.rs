@@ -59,7 +59,7 @@ pub use {
 
 use crate::content::NodeContent;
 use crate::jobs::NodeJobs;
-use crate::node::NodeOptions;
+use crate::options::NodeOptions;
 
 /// The folder of the programs that rollouts have brought, in a node's folder.
 pub(crate) const PROGRAMS_FOLDER: &str = "programs";

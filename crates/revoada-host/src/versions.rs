@@ -14,7 +14,7 @@ use revoada_store::access::AccessControl;
 use revoada_store::versions::{ClusterVersions, ResourceHome, ResourceVersions, VersionLog};
 use revoada_store::{Consistency, Keyspace as _, KeyspaceError, StoreBackend};
 
-use crate::node::NodeOptions;
+use crate::options::NodeOptions;
 
 struct NodeVersionLog {
     keyspace: Arc<RaftKeyspace>,

@@ -66,7 +66,7 @@ impl NodeContent {
             registry,
             address: config.registry.clone().unwrap_or_default().address(),
             cluster: node.genesis.digest(),
-            origins: ListenerOrigins::of(node.options),
+            origins: node.options.listener_origins(),
             runtime,
         }))
     }

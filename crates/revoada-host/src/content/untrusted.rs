@@ -19,8 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::image_names::needed;
 use super::listener;
-use crate::listen::ListenerOrigins;
-use crate::node::NodeOptions;
+use crate::options::NodeOptions;
 
 /// The prefix of the forwarded requests.
 const FORWARDED_PATH: &str = "/content/registry";
@@ -49,7 +48,7 @@ pub(crate) fn forward_registry(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let address = options.config.registry.clone().unwrap_or_default().address();
-    let (origins, jobs) = (ListenerOrigins::of(options), jobs.clone());
+    let (origins, jobs) = (options.listener_origins(), jobs.clone());
     let answer: listener::RegistryHandler = Arc::new(move |_, request| Box::pin(forward(jobs.clone(), request)));
     Box::pin(async move {
         if let Some(address) = address {

@@ -25,6 +25,7 @@ use super::HttpsCertificateError;
 use super::authority::{HttpsAuthority, StoredHttpsAuthority};
 use super::issuer::{CertificateSigner, new_key};
 use super::names::CertificateNames;
+use crate::listen::ServedChain;
 
 const CERTIFICATE: &str = "http.crt";
 const KEY: &str = "http.key";
@@ -78,6 +79,12 @@ pub(crate) struct NodeCertificates {
 impl fmt::Debug for NodeCertificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the certificates in {}", self.folder.display())
+    }
+}
+
+impl ServedChain for NodeCertificates {
+    fn served_chain(&self) -> Vec<CertificateDer<'static>> {
+        self.chain_for(None).cert.clone()
     }
 }
 

@@ -32,7 +32,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::authority::{HttpsAuthority, HttpsAuthorityChange, StoredHttpsAuthority};
 use super::{HttpsCertificateError, HttpsListener, NodeCertificates};
-use crate::node::NodeOptions;
+use crate::options::NodeOptions;
 
 /// Number of the requests about the HTTPS API between nodes.
 const HTTPS: u8 = FEATURE_VERBS[3];

@@ -16,12 +16,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::names::CertificateNames;
 use super::{HttpsCertificateError, NodeCertificates};
+use crate::bind::bind;
 use crate::boot::BootError;
 use crate::kubernetes::KubernetesEntrance;
 use crate::listen::{
     ConnectionCredentials, HANDSHAKE_MAX, ListenerCaller, ListenerOrigins, ServiceSlot, answer, http_server,
 };
-use crate::node::NodeOptions;
+use crate::options::NodeOptions;
 use crate::page::PageSlot;
 
 /// The HTTP API on TCP.
@@ -51,7 +52,7 @@ impl HttpsListener {
         })?);
         let server = tls::server_with(certificates.clone(), http.client_ca.as_deref(), &[b"http/1.1"])?;
         let (address, hint) = (http.listen, "");
-        let listener = crate::node::bind(address).await;
+        let listener = bind(address).await;
         Ok(Some(Self {
             listener: listener.map_err(|source| BootError::Listen { address, hint, source })?,
             acceptor: TlsAcceptor::from(server),

@@ -47,6 +47,7 @@ use super::messages::{
     MembershipQuery, MembershipStatus, PROTOCOL, STANDING,
 };
 use super::{MemberIdentity, node_name};
+use crate::bind::bind_etcd;
 use crate::boot::BootError;
 use crate::listen::http_server::serve_once;
 use crate::listen::{HANDSHAKE_MAX, ListenerOrigins};
@@ -286,7 +287,7 @@ impl PeerPort {
         for (address, secure) in listen.iter().copied() {
             let hint = "";
             let failed = |source| BootError::Listen { address, hint, source };
-            let listener = crate::node::bind_etcd(address).await.map_err(failed)?;
+            let listener = bind_etcd(address).await.map_err(failed)?;
             let door = PeerPortListener {
                 acceptor: introductions
                     .tls

@@ -20,10 +20,11 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
+use crate::bind::bind;
 use crate::boot::BootError;
 use crate::https::NodeCertificates;
 use crate::listen::{HANDSHAKE_MAX, ListenerOrigins, http_server, take_over};
-use crate::node::NodeOptions;
+use crate::options::NodeOptions;
 
 /// The addresses at which a node serves Nomad's API.
 pub(super) struct NomadListeners {
@@ -46,7 +47,7 @@ impl NomadListeners {
         certificates: Option<Arc<NodeCertificates>>,
     ) -> Result<Self, BootError> {
         let entrance = |address: SocketAddr| {
-            let (origins, access) = (ListenerOrigins::of(options), access.clone());
+            let (origins, access) = (options.listener_origins(), access.clone());
             let (acceptor, origins) = match &certificates {
                 _ if address.ip().is_loopback() => (None, origins.on(address, None)),
                 Some(certificates) => {
@@ -75,7 +76,7 @@ impl NomadListeners {
         let mut own = None;
         if let Some(address) = config.listen {
             let (entrance, hint) = (entrance(address)?, "");
-            let listener = crate::node::bind(address).await;
+            let listener = bind(address).await;
             own = Some((
                 listener.map_err(|source| BootError::Listen { address, hint, source })?,
                 entrance,

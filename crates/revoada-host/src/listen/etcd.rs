@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::authority::LenientConnection;
 use super::{HANDSHAKE_MAX, ListenerOrigins, bind_socket, http_server, who_calls};
+use crate::bind::bind_etcd;
 use crate::boot::BootError;
 use crate::config::EtcdApiConfig;
 
@@ -164,7 +165,7 @@ impl EtcdListener {
         let socket = match &listen.address {
             EtcdListenAddress::Tcp(address) => {
                 let address = *address;
-                let listener = crate::node::bind_etcd(address).await;
+                let listener = bind_etcd(address).await;
                 EtcdOpenSocket::Tcp(listener.map_err(|source| BootError::Listen { address, hint, source })?)
             }
             EtcdListenAddress::Unix(path) => EtcdOpenSocket::Unix(bind_socket(path)?, SocketFile(path.clone())),

@@ -8,122 +8,22 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::sync::Arc;
 
-use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use revoada_core::host_port::without_brackets;
 use revoada_net::tls::certificates;
 use rustls::client::verify_server_name;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
-use serde::{Deserialize, Serialize};
 
 use super::refused;
-use crate::https::NodeCertificates;
-use crate::node::NodeOptions;
+use crate::config::NodeConfig;
+use crate::web_origin::{AllowedOrigins, WebOrigin, host};
 use revoada_store::StoreError;
-
-/// The origin of a web page: scheme, host and port (RFC 6454).
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct WebOrigin {
-    secure: bool,
-    host: String,
-    port: u16,
-}
-
-impl WebOrigin {
-    fn parse(text: &str) -> Option<Self> {
-        let uri: Uri = text.parse().ok()?;
-        let secure = match uri.scheme_str()? {
-            "http" => false,
-            "https" => true,
-            _ => return None,
-        };
-        let authority = uri.authority()?;
-        let is_bare = matches!(uri.path(), "" | "/") && uri.query().is_none() && !authority.as_str().contains('@');
-        is_bare.then(|| Self {
-            secure,
-            host: host(authority.host()),
-            port: authority.port_u16().unwrap_or(if secure { 443 } else { 80 }),
-        })
-    }
-}
-
-/// Returns a host as it is compared: in lower case, and an address in its shortest form.
-fn host(text: &str) -> String {
-    let text = without_brackets(text).to_ascii_lowercase();
-    text.parse::<IpAddr>().map_or(text, |address| address.to_string())
-}
-
-/// Origins whose pages may use the HTTP APIs (etcd: `--cors`): none, a list, or `*` for all.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct AllowedOrigins {
-    text: String,
-    any: bool,
-    origins: Vec<WebOrigin>,
-}
-
-/// A text is no list of origins.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not an origin such as https://example.org:8443, nor *")]
-pub struct InvalidOrigin(String);
-
-impl FromStr for AllowedOrigins {
-    type Err = InvalidOrigin;
-
-    fn from_str(text: &str) -> Result<Self, InvalidOrigin> {
-        let mut allowed = Self {
-            text: text.to_owned(),
-            ..Self::default()
-        };
-        for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-            match part {
-                "*" => allowed.any = true,
-                _ => allowed
-                    .origins
-                    .push(WebOrigin::parse(part).ok_or_else(|| InvalidOrigin(part.to_owned()))?),
-            }
-        }
-        Ok(allowed)
-    }
-}
-
-impl TryFrom<String> for AllowedOrigins {
-    type Error = InvalidOrigin;
-
-    fn try_from(text: String) -> Result<Self, InvalidOrigin> {
-        text.parse()
-    }
-}
-
-impl From<AllowedOrigins> for String {
-    fn from(allowed: AllowedOrigins) -> Self {
-        allowed.text
-    }
-}
-
-impl fmt::Display for AllowedOrigins {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl AllowedOrigins {
-    /// Returns true if no origin is allowed.
-    pub fn is_empty(&self) -> bool {
-        !self.any && self.origins.is_empty()
-    }
-
-    fn has(&self, origin: Option<&WebOrigin>) -> bool {
-        self.any || origin.is_some_and(|origin| self.origins.contains(origin))
-    }
-}
 
 /// The origins that one listener serves.
 #[derive(Debug, Clone, Default)]
@@ -141,7 +41,13 @@ pub(crate) struct ListenerOrigins {
 #[derive(Debug, Clone)]
 enum ListenerCertificate {
     File(PathBuf),
-    Https(Arc<NodeCertificates>),
+    Https(Arc<dyn ServedChain>),
+}
+
+/// The certificates of a listener that renews them in memory.
+pub(crate) trait ServedChain: fmt::Debug + Send + Sync {
+    /// Returns the chain for a client that names no server.
+    fn served_chain(&self) -> Vec<CertificateDer<'static>>;
 }
 
 /// The headers that let a page read the response.
@@ -149,9 +55,8 @@ enum ListenerCertificate {
 pub(crate) struct CorsHeaders(HeaderMap);
 
 impl ListenerOrigins {
-    /// Returns the origins of a node's Unix sockets.
-    pub fn of(options: &NodeOptions) -> Self {
-        let config = &options.config;
+    /// Returns the origins of a node's Unix sockets. `client_urls` are those that it advertises as a member of etcd.
+    pub fn of(config: &NodeConfig, client_urls: &[String]) -> Self {
         let addresses = [
             Some(config.listen),
             config.advertise,
@@ -159,7 +64,7 @@ impl ListenerOrigins {
             config.etcd.as_ref().map(|etcd| etcd.listen),
         ];
         let urls = config.etcd.iter().filter_map(|etcd| etcd.advertise.as_ref());
-        let urls = urls.chain(options.as_member.iter().flat_map(|member| &member.client_urls));
+        let urls = urls.chain(client_urls);
         let hosts = addresses.into_iter().flatten().map(|address| address.ip().to_string());
         let hosts = hosts.chain([host(&config.name)]);
         let hosts = hosts.chain(urls.filter_map(|url| Some(WebOrigin::parse(url)?.host)));
@@ -190,7 +95,7 @@ impl ListenerOrigins {
 
     /// Returns the origins of the same node's HTTPS API on this address.
     #[must_use]
-    pub fn on_https(&self, address: SocketAddr, certificates: Arc<NodeCertificates>) -> Self {
+    pub fn on_https(&self, address: SocketAddr, certificates: Arc<dyn ServedChain>) -> Self {
         Self {
             place: Some((address.port(), true)),
             certificate: Some(ListenerCertificate::Https(certificates)),
@@ -243,7 +148,7 @@ impl ListenerOrigins {
         let found = self.certificate.as_ref().and_then(|source| {
             let chain = match source {
                 ListenerCertificate::File(path) => certificates(path).ok()?,
-                ListenerCertificate::Https(node) => node.chain_for(None).cert.clone(),
+                ListenerCertificate::Https(node) => node.served_chain(),
             };
             let certificate = ParsedCertificate::try_from(chain.first()?).ok()?;
             verify_server_name(&certificate, &ServerName::try_from(host).ok()?).ok()
@@ -256,7 +161,7 @@ impl ListenerOrigins {
         CorsHeaders(HeaderMap::from_iter([
             (
                 header::ACCESS_CONTROL_ALLOW_ORIGIN,
-                if self.allowed.any { any } else { origin.clone() },
+                if self.allowed.has_all() { any } else { origin.clone() },
             ),
             (
                 header::ACCESS_CONTROL_ALLOW_METHODS,

@@ -17,10 +17,10 @@ use revoada_net::task;
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 
-use super::NodeOptions;
 use crate::boot::BootError;
 use crate::faces::NodeApis;
 use crate::listen::ServiceSlot;
+use crate::options::NodeOptions;
 
 /// Failure of a node that was running.
 #[derive(Debug)]

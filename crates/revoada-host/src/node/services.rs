@@ -31,12 +31,12 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
+use super::backend::{self, KeptMemory, NodeBackend};
 use super::folder::{check_cluster, check_key, has_cluster, read_genesis};
 use super::listeners::{NodeListener, etcd_listeners};
 use super::retry::ServicesFailure;
 
 use crate::addresses::{self, ConfiguredAddresses};
-use crate::backends::{self, KeptMemory, NodeBackend};
 use crate::backup;
 use crate::boot::BootError;
 use crate::config::{EtcdApiConfig, EtcdBounds};
@@ -47,8 +47,9 @@ use crate::https::{self, HttpsKeeper, HttpsListener};
 use crate::introduction::port::AdmittingMember;
 use crate::jobs::{JobsSurroundings, NodeJobs};
 use crate::kubernetes::{self, Kubernetes, KubernetesSettings, KubernetesSurroundings};
-use crate::listen::{self, ControlSocket, EtcdListener, ListenerOrigins, ServiceSlot};
+use crate::listen::{self, ControlSocket, EtcdListener, ServiceSlot};
 use crate::login_secret;
+use crate::options::NodeOptions;
 use crate::page::{PageContext, PageSlot};
 use crate::process_metrics;
 use crate::rollout::{NodeRollout, RolloutSurroundings};
@@ -56,7 +57,7 @@ use crate::roster::{self, EtcdMemberSettings};
 use crate::served::unserved;
 use crate::{access, versions};
 
-use super::{NodeOptions, NodeStartReason, RunningNode, ServicesOutcome, start_log, trial};
+use super::{NodeStartReason, RunningNode, ServicesOutcome, start_log, trial};
 
 /// Everything that is open before the node serves requests.
 struct OpenedNode {
@@ -218,7 +219,7 @@ impl NodeServices {
         }
 
         let listener = NodeListener::open(as_member, config.listen).await?;
-        let origins = ListenerOrigins::of(options);
+        let origins = options.listener_origins();
         let https = HttpsListener::bind(options, address.ip(), &origins).await?;
         let mut etcd = Vec::new();
         for listen in etcd_listeners(options, declaration.face().kind())? {
@@ -313,7 +314,7 @@ impl NodeServices {
             store,
             mut routes,
             audit,
-        } = backends::open(options, &genesis, keyspace.clone(), memory).await?;
+        } = backend::open(options, &genesis, keyspace.clone(), memory).await?;
         let (stopping, stopping_seen) = watch::channel(false);
         let backups = backup::of(config, &genesis, started_ms);
         let bounds = match (&kubernetes, &config.etcd) {
@@ -333,7 +334,7 @@ impl NodeServices {
         let features = kubernetes::features(&member, &fencing, &passed_on, kubernetes.is_some());
         let https_keeper = HttpsKeeper::new(options, &member, &genesis, gossip.view(), https.as_ref());
         let rollout = NodeRollout::default();
-        let features = backends::with_audit_pages(
+        let features = backend::with_audit_pages(
             &rollout.added_to(&https_keeper.added_to(&features)),
             &config.folder,
             options.clock_ms.clone(),

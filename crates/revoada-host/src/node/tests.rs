@@ -8,6 +8,7 @@ use revoada_core::declaration::{BackendConfig, BackendSpec, ClusterDeclaration, 
 use revoada_core::genesis::InitialMember;
 use revoada_core::keyspace::KeyspaceView;
 use revoada_core::machine::ClusterCommand;
+use revoada_mesh::log::RaftLogOptions;
 use revoada_mesh::transport::link::{LinkCallError, LinkMessage, NodeLink};
 use revoada_mesh::transport::{ConnectionGate, Hello, KnownPositions, NodeConnectError, NodeRefusal, NodeRefusalKind};
 use revoada_store::KeyspaceRoom;
@@ -18,11 +19,10 @@ use tokio::time::timeout;
 
 use super::folder::{check_cluster, check_key};
 use super::*;
-use crate::backends::{self, OpenedBackend};
-use crate::config::EtcdBounds;
-use crate::config::SeedNodes;
-use crate::faces::{ApiContext, EtcdApiContext};
-use crate::listen::{AllowedOrigins, EtcdRequestHandler};
+use crate::backends::{self, Backends, OpenedBackend};
+use crate::config::{AllowedOrigins, EtcdBounds, NodeConfig, SeedNodes};
+use crate::faces::{ApiContext, EtcdApiContext, NodeApis};
+use crate::listen::EtcdRequestHandler;
 use revoada_core::FeatureLevel;
 use revoada_core::genesis::Genesis;
 use revoada_mesh::consensus::Consensus;

@@ -19,10 +19,11 @@ use revoada_node::directory::StoredDirectory;
 use revoada_node::hooks::{DeclarationCheck, RunsPrograms};
 use revoada_store::StoreBackend;
 
-use super::NodeOptions;
+use super::backend::AUDIT_LOG;
 use super::retry::is_of_disk;
-use crate::backends::{AUDIT_LOG, BackendPlace, Backends};
+use crate::backends::{BackendPlace, Backends};
 use crate::boot::BootError;
+use crate::options::NodeOptions;
 
 /// Interval at which the components are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -40,7 +41,7 @@ pub(super) fn check(
     running: &ClusterDeclaration,
     store: Arc<dyn StoreBackend>,
 ) -> DeclarationCheck {
-    let (place, backends, running) = (BackendPlace::of(options), options.backends.clone(), running.clone());
+    let (place, backends, running) = (options.backend_place(), options.backends.clone(), running.clone());
     Arc::new(move |next| {
         let (place, backends, running, store) = (place.clone(), backends.clone(), running.clone(), store.clone());
         Box::pin(async move {

@@ -29,7 +29,6 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::NodeOptions;
 use super::folder::{check_cluster, read_genesis};
 use super::listeners::NodeListener;
 use super::retry::ServicesFailure;
@@ -37,6 +36,7 @@ use crate::addresses::{self, ConfiguredAddresses};
 use crate::boot::BootError;
 use crate::jobs::{MirroredRegistries, NodeJobs};
 use crate::listen::ServiceSlot;
+use crate::options::NodeOptions;
 
 /// The parts of an untrusted node that its control socket uses.
 struct UntrustedParts {

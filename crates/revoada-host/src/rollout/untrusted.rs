@@ -35,7 +35,7 @@ use super::prepare::blocking;
 use super::service::NodeRollout;
 use crate::jobs::NodeJobs;
 use crate::listen::error_response;
-use crate::node::NodeOptions;
+use crate::options::NodeOptions;
 
 const PREFIX: &str = "/rollout/";
 /// Takes a report, and answers with an order.
