@@ -202,3 +202,9 @@ pub(super) fn decoded(value: &Value) -> Option<Vec<u8>> {
 pub(super) fn encoded(bytes: &[u8]) -> Value {
     STANDARD.encode(bytes).into()
 }
+
+/// Returns true if the kubelet of a node reports that it is ready.
+pub(super) fn is_ready(node: &Value) -> bool {
+    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+}

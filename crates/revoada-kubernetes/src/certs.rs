@@ -20,7 +20,7 @@ use rustls::pki_types::pem::PemObject as _;
 use super::KubernetesHost;
 use super::keeper::{self, BeginError, KeepError};
 use super::keys::{CertificateAuthority, KeysError, KubernetesKeySet, KubernetesKeys};
-use super::routes::refused;
+use super::refusal::refused;
 
 pub(super) fn routes() -> Router<Arc<KubernetesHost>> {
     Router::new().route(CERTS_PATH, get(status).post(change))

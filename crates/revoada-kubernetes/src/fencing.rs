@@ -19,9 +19,8 @@ use revoada_node::fencing::{FencedState, FencedWork, MachineGuard};
 use revoada_supervise::guard::{GuardLink, GuardedNodeFiles};
 use serde_json::{Value, json};
 
-use super::api::{KubernetesClient, KubernetesClientError};
+use super::api::{KubernetesClient, KubernetesClientError, is_ready};
 use super::keys::NODES;
-use super::nodes::is_ready;
 use super::{KubernetesHost, in_full, keeper};
 
 /// The annotation of a Pod that must not run twice, or of a StorageClass whose Pods must not.

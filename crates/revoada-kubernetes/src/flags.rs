@@ -10,11 +10,14 @@ use revoada_core::declaration::{AddressRange, FaceSpec};
 use revoada_core::host_port::HostAndPort;
 
 use crate::config::KubernetesPlace;
-use crate::users::connections::USERS_DOMAIN;
-use crate::users::webhook::UserWebhook;
 
 /// The folder of keys and certificates.
 pub(super) const KEYS: &str = "keys";
+/// The files in that folder which lead an API server to the node's webhook for users.
+pub(super) const WEBHOOK_KUBECONFIG: &str = "webhook.kubeconfig";
+pub(super) const AUTHORIZERS: &str = "authorization.json";
+/// The domain of the server names in users' kubeconfigs. The certificates of API servers have a wildcard for it.
+pub(super) const USERS_DOMAIN: &str = ".users.revoada.internal";
 /// The socket on which the node serves the etcd API to its API server.
 pub(super) const ETCD_SOCKET: &str = "etcd.sock";
 
@@ -243,7 +246,12 @@ pub(super) fn api_server(place: &KubernetesAddresses, serves_users: bool) -> Vec
         "--shutdown-send-retry-after=true".to_owned(),
     ]);
     if serves_users {
-        flags.extend(UserWebhook::flags());
+        flags.extend([
+            format!("--authorization-config={KEYS}/{AUTHORIZERS}"),
+            format!("--authentication-token-webhook-config-file={KEYS}/{WEBHOOK_KUBECONFIG}"),
+            "--authentication-token-webhook-version=v1".to_owned(),
+            "--authentication-token-webhook-cache-ttl=0s".to_owned(),
+        ]);
     } else {
         flags.push("--authorization-mode=Node,RBAC".to_owned());
     }

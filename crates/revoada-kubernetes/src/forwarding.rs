@@ -28,7 +28,8 @@ use serde::{Deserialize, Serialize};
 use tower::ServiceExt as _;
 
 use super::keys::KeysError;
-use super::routes::{self, refused};
+use super::refusal::refused;
+use super::routes;
 use super::{KubernetesHost, keeper, listeners, logs, users};
 use revoada_node::FEATURE_VERBS;
 

@@ -46,6 +46,7 @@ mod nodes;
 mod pinned_file;
 mod programs;
 mod proxy;
+mod refusal;
 mod requests;
 mod restores;
 mod routes;
@@ -95,7 +96,7 @@ pub use kubeconfig::{KUBECONFIG_EXTENSION, KubeconfigMade};
 pub use listeners::EtcdSocket;
 pub use logs::programs_with_logs;
 pub use programs::{look as look_for_programs, version_found as kubernetes_version_found};
-pub use users::connections::KubernetesUserProxy;
+pub use proxy::KubernetesUserProxy;
 
 use conditions::ComponentConditions;
 use control_plane::{ControlPlaneFiles, find};

@@ -25,7 +25,7 @@ use serde::Deserialize;
 use tokio::time::sleep;
 
 use super::KubernetesHost;
-use super::routes::refused;
+use super::refusal::refused;
 
 /// Path at which nodes request parts of each other's logs.
 const PARTS_PATH: &str = "/v1/kubernetes/logs";

@@ -17,7 +17,7 @@ use revoada_store::admin::kubernetes::PodsLeft;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::api::{KubernetesClient, KubernetesClientError};
+use super::api::{KubernetesClient, KubernetesClientError, is_ready};
 use super::dns::{self, COREDNS};
 use super::keys::CertificateAuthority;
 use super::{KubernetesHost, admission, in_full, keeper, requests};
@@ -321,12 +321,6 @@ pub(super) async fn open(host: &KubernetesHost, name: &str) -> Result<PodsLeft, 
 async fn set_schedulable(api: &KubernetesClient, name: &str, may: bool) -> Result<Value, KubernetesClientError> {
     let change = json!({"spec": {"unschedulable": if may { Value::Null } else { true.into() }}});
     api.patch(&format!("/api/v1/nodes/{name}"), &change).await
-}
-
-/// Returns true if the kubelet of a node reports that it is ready.
-pub(super) fn is_ready(node: &Value) -> bool {
-    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
 /// Returns true if a Pod is being deleted.

@@ -12,8 +12,10 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use revoada_core::limits;
 use revoada_net::listener::Connections;
 use revoada_net::task;
@@ -23,12 +25,13 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::KubernetesUserProxy;
-
 /// Maximum number of connections that wait to be accepted.
 const BACKLOG: u32 = 1_024;
 /// Pause before the next attempt, if no server accepted a connection although some are reported as ready.
 const AGAIN: Duration = Duration::from_millis(100);
+
+/// Serves a new connection to its end if it is a user's connection to Kubernetes; returns any other one unread.
+pub type KubernetesUserProxy = Arc<dyn Fn(TcpStream) -> BoxFuture<'static, Option<TcpStream>> + Send + Sync>;
 
 /// The API servers of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -160,7 +163,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let (sender, servers) = watch::channel(ApiServerAddresses::default());
         let stop = CancellationToken::new();
-        let no_users: KubernetesUserProxy = std::sync::Arc::new(|client| Box::pin(async { Some(client) }));
+        let no_users: KubernetesUserProxy = Arc::new(|client| Box::pin(async { Some(client) }));
         let serving = tokio::spawn(serve(listener, servers, no_users, stop.clone()));
 
         // One that comes too early waits.

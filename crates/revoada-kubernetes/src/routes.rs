@@ -4,20 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Path, Query, State};
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use rcgen::KeyPair;
 use revoada_core::error::ErrorKind;
-use revoada_core::limits;
 use revoada_core::timestamp::Timestamp;
 use revoada_store::admin::kubernetes::{KUBECONFIG_PATH, KUBERNETES_NODES_PATH, KubeconfigWanted, PodsLeft};
-use serde_json::json;
 
 use super::api::KubernetesClientError;
 use super::keys::{CertificateSubject, KeysError};
 use super::kubeconfig::{self, KubeconfigCredentials, KubeconfigMade};
+use super::refusal::{refuse_validity, refused};
 use super::{KubernetesHost, certs, keeper, nodes};
 
 pub(super) fn routes(host: Arc<KubernetesHost>) -> Router {
@@ -91,12 +90,6 @@ async fn kubeconfig(State(host): State<Arc<KubernetesHost>>, Query(wanted): Quer
     }
 }
 
-/// Returns the refusal of a validity that no kubeconfig may have.
-pub(super) fn refuse_validity(valid: Duration) -> Option<Response> {
-    let message = "the validity of a kubeconfig must be between a second and a year";
-    (valid.is_zero() || valid > limits::KUBERNETES_USER_VALID_MAX).then(|| refused(ErrorKind::Invalid, message))
-}
-
 fn made(host: &KubernetesHost, wanted: &KubeconfigWanted, valid: Duration) -> Result<String, KeysError> {
     let keys = keeper::keys(host)?;
     let subject = CertificateSubject {
@@ -128,23 +121,4 @@ fn made(host: &KubernetesHost, wanted: &KubeconfigWanted, valid: Duration) -> Re
         &credentials,
         Some(&made),
     ))
-}
-
-pub(super) fn refused(kind: ErrorKind, message: &str) -> Response {
-    let body = json!({"error": {"kind": kind.name(), "message": message, "causes": []}});
-    let status = StatusCode::from_u16(kind.http_status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    (status, Json(body)).into_response()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_refusal_has_the_status_of_the_native_api() {
-        let status = |kind| refused(kind, "").status().as_u16();
-        assert_eq!(status(ErrorKind::Unsupported), 501);
-        assert_eq!(status(ErrorKind::Unavailable), 503);
-        assert_eq!(status(ErrorKind::OutcomeUnknown), 504);
-    }
 }

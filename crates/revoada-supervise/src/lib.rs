@@ -8,6 +8,7 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
+mod binary;
 mod detached;
 mod fingerprint;
 pub mod guard;
@@ -23,8 +24,9 @@ mod process;
 mod program;
 mod retry;
 
+pub use binary::{FindBinary, FoundBinary};
 pub use parts::{LogPart, LogPosition, log_begin, log_part};
 pub use port_owner::port_owner;
 pub use probe::ReadinessProbe;
-pub use program::{ComponentLaunch, ComponentLifetime, FindBinary, FoundBinary, SupervisedComponent};
+pub use program::{ComponentLaunch, ComponentLifetime, SupervisedComponent};
 pub use retry::RetryBackoff;

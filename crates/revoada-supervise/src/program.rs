@@ -21,6 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::binary::{FindBinary, FoundBinary};
 use super::detached::{self, DetachedProcess};
 use super::fingerprint::fingerprint;
 use super::log::RotatedLog;
@@ -30,18 +31,6 @@ use crate::port_owner::port_owner;
 
 /// Number of bytes of a component's output to read at a time.
 const CHUNK: usize = 16 * 1024;
-
-/// Finds the binary of a component, or returns the reason why none can be used. It may block.
-pub type FindBinary = Arc<dyn Fn() -> Result<FoundBinary, String> + Send + Sync>;
-
-/// A binary that can be started.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FoundBinary {
-    /// Its file.
-    pub file: PathBuf,
-    /// Its version, without spaces.
-    pub version: String,
-}
 
 /// Settings of a component, for each of its starts.
 pub struct ComponentLaunch {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_core::access::{AccessObject, AccessPolicy, RoleGrant};
 use revoada_core::limits;
@@ -22,19 +21,15 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::credentials::LabelledCredentials;
-use crate::proxy::{self, ApiServerAddresses};
+use crate::flags::USERS_DOMAIN;
+use crate::proxy::{self, ApiServerAddresses, KubernetesUserProxy};
 
-/// The domain of the server names. The certificates of API servers have a wildcard for it.
-pub(crate) const USERS_DOMAIN: &str = ".users.revoada.internal";
 /// The largest TLS record in plain text, with its header (RFC 8446 §5.1).
 const RECORD_BYTES_MAX: usize = (1 << 14) + 5;
 /// The fatal TLS alert `access_denied` (RFC 8446 §6), which clients print and do not retry.
 const ACCESS_DENIED: [u8; 7] = [21, 3, 3, 0, 2, 2, 49];
 /// Pause before another look at a `ClientHello` of which only a part has arrived.
 const AGAIN: Duration = Duration::from_millis(5);
-
-/// Serves a new connection to its end if it is a user's connection to Kubernetes; returns any other one unread.
-pub type KubernetesUserProxy = Arc<dyn Fn(TcpStream) -> BoxFuture<'static, Option<TcpStream>> + Send + Sync>;
 
 /// Makes the proxy of a node.
 pub(crate) fn user_proxy(

@@ -24,12 +24,11 @@ use revoada_store::admin::kubernetes::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::connections::USERS_DOMAIN;
 use super::credentials::{KubeconfigTokenKey, label_of};
-use crate::flags::KubernetesAddresses;
+use crate::flags::{KubernetesAddresses, USERS_DOMAIN};
 use crate::keys::KeysError;
 use crate::kubeconfig::{self, KubeconfigCredentials, KubeconfigMade};
-use crate::routes::{refuse_validity, refused};
+use crate::refusal::{refuse_validity, refused};
 use crate::{KubernetesHost, certs, keeper};
 
 const SIGN_PATH: &str = "/v1/kubernetes/signed-token";

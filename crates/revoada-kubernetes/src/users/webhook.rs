@@ -35,7 +35,7 @@ use super::credentials::{KubeconfigTokenKey, TOKEN_PREFIX, label_of};
 use super::request::ReviewedRequest;
 use crate::KubernetesHost;
 use crate::admission::{self, ServeWebhook};
-use crate::flags::KEYS;
+use crate::flags::{AUTHORIZERS, KEYS, WEBHOOK_KUBECONFIG};
 use crate::keys::KubernetesKeys;
 use crate::kubeconfig::{self, KubeconfigCredentials};
 
@@ -46,9 +46,6 @@ const LABEL: &str = "revoada.dev/credential";
 /// Key in a user's `extra` that marks an API token, whose connection has no label.
 const API_TOKEN: &str = "revoada.dev/api-token";
 const PATH: &str = "/reviews";
-/// Files in the folder of keys.
-const KUBECONFIG: &str = "webhook.kubeconfig";
-const AUTHORIZERS: &str = "authorization.json";
 
 /// The webhook of a node.
 pub(crate) struct UserWebhook {
@@ -65,7 +62,11 @@ pub(crate) struct UserWebhook {
 impl UserWebhook {
     /// Opens its listener. `folder` is the absolute one in which the API server runs.
     pub fn bind(folder: &Path) -> io::Result<(Self, TcpListener)> {
-        let kubeconfig = folder.join(KEYS).join(KUBECONFIG).into_os_string().into_string();
+        let kubeconfig = folder
+            .join(KEYS)
+            .join(WEBHOOK_KUBECONFIG)
+            .into_os_string()
+            .into_string();
         let kubeconfig = kubeconfig.map_err(|_| io::Error::other("the path of the node's folder is not UTF-8"))?;
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
@@ -117,17 +118,7 @@ impl UserWebhook {
                 {"type": "RBAC", "name": "rbac"},
             ],
         });
-        vec![(KUBECONFIG, kubeconfig), (AUTHORIZERS, authorizers.to_string())]
-    }
-
-    /// Returns the flags that make an API server read [`Self::files`].
-    pub fn flags() -> [String; 4] {
-        [
-            format!("--authorization-config={KEYS}/{AUTHORIZERS}"),
-            format!("--authentication-token-webhook-config-file={KEYS}/{KUBECONFIG}"),
-            "--authentication-token-webhook-version=v1".to_owned(),
-            "--authentication-token-webhook-cache-ttl=0s".to_owned(),
-        ]
+        vec![(WEBHOOK_KUBECONFIG, kubeconfig), (AUTHORIZERS, authorizers.to_string())]
     }
 }
 
