@@ -4,6 +4,7 @@
 //! All of them run before anything is reported, so that one round of repairs is enough. Rejected: only clippy's
 //! configuration, which knows types and methods, but neither edges between crates nor texts.
 
+mod circles;
 mod comments;
 mod graph;
 mod licences;
@@ -95,6 +96,7 @@ pub fn check() -> Result<bool> {
     findings.extend(text::check(&files));
     findings.extend(links::check(&files, |path| root.join(path).exists()));
     let own: Vec<&SourceFile> = files.iter().filter(|file| is_own_code(file)).collect();
+    findings.extend(circles::check(&own));
     let others = [names::measure(&own), words::measure(&files)];
     for measure in comments::measure(&own).into_iter().chain(others) {
         println!("{}", measure.figure);
