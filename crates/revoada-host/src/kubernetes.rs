@@ -18,7 +18,7 @@ use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::log::RaftLogOptions;
 use revoada_mesh::membership::GossipView;
 use revoada_node::fencing::{Fencing, FencingOptions};
-use revoada_node::hooks::RunsPrograms;
+use revoada_node::hooks::SupervisedComponents;
 use revoada_node::member::ClusterMember;
 use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
@@ -85,7 +85,7 @@ pub(crate) struct KubernetesSurroundings<'a> {
     pub genesis: Arc<Genesis>,
     pub view: watch::Receiver<GossipView>,
     /// Components that run here, as reported to the other nodes.
-    pub programs: RunsPrograms,
+    pub programs: SupervisedComponents,
     pub clock_ms: WallClock,
     pub fencing: Arc<Fencing>,
     /// The etcd API of the node.

@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use futures::future::BoxFuture;
-use revoada_node::hooks::RunsPrograms;
+use revoada_node::hooks::SupervisedComponents;
 
 use revoada_node::member::ClusterMember;
 use revoada_store::ClusterAdmin;
@@ -75,7 +75,7 @@ pub(crate) struct RolloutSurroundings<'a> {
     pub admin: Arc<dyn ClusterAdmin>,
     pub content: Option<&'a NodeContent>,
     pub jobs: Option<&'a NodeJobs>,
-    pub components: RunsPrograms,
+    pub components: SupervisedComponents,
 }
 
 /// The part of a trusted node in rollouts.

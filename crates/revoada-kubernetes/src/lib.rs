@@ -78,7 +78,7 @@ use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
 use revoada_mesh::runtime::Runtime;
 use revoada_net::task::SpawnBoxed;
-use revoada_node::hooks::RunsPrograms;
+use revoada_node::hooks::SupervisedComponents;
 use revoada_supervise::SupervisedComponent;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
@@ -212,7 +212,7 @@ pub struct KubernetesContext {
     /// The membership, as gossip reports it.
     pub view: watch::Receiver<GossipView>,
     /// Components that run here, as reported to the other nodes.
-    pub reported: RunsPrograms,
+    pub reported: SupervisedComponents,
     /// The time, in milliseconds since 1970.
     pub clock_ms: WallClock,
     /// Its fencing.
@@ -359,7 +359,7 @@ struct KubernetesHost {
     consensus: Consensus,
     view: watch::Receiver<GossipView>,
     fencing: Arc<Fencing>,
-    reported: RunsPrograms,
+    reported: SupervisedComponents,
     /// Problems on this node that concern no running component.
     conditions: ComponentConditions,
     /// The users and their credentials.

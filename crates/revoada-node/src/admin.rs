@@ -52,7 +52,7 @@ use crate::directory::{NamedMember, StoredDirectory};
 use crate::driver::{Driver, StepError};
 use crate::events::StoredEvents;
 use crate::features::NodeFeatures;
-use crate::hooks::{BackupReports, LooksForRoom, StopReason};
+use crate::hooks::{BackupReports, RoomCheck, StopReason};
 use crate::joining::admit;
 use crate::redeclared::AGAIN;
 use crate::role_grant::{RefusalKind, RoleRequestAnswer, grant};
@@ -85,7 +85,7 @@ pub(crate) struct NodeAdmin<R: Runtime = Tokio> {
     pub backups: Option<Arc<dyn BackupReports>>,
     pub stop: watch::Sender<Option<StopReason>>,
     pub features: NodeFeatures,
-    pub room: Option<LooksForRoom>,
+    pub room: Option<RoomCheck>,
     pub events: Arc<StoredEvents>,
     /// The members, for a node that does not replicate the log.
     pub directory: Arc<StoredDirectory>,
@@ -232,7 +232,7 @@ impl<R: Runtime> NodeAdmin<R> {
 
     /// Returns the status of each node, sorted by name, and of the cluster. Nothing is expected of the voters in `silent`,
     /// which gossip still reports as alive.
-    pub fn figures(&self, silent: &BTreeSet<NodeId>) -> StatusReadings {
+    pub fn readings(&self, silent: &BTreeSet<NodeId>) -> StatusReadings {
         let driver = &self.driver;
         let raft = driver.consensus.view();
         let view = driver.view.borrow().clone();

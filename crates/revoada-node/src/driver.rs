@@ -35,7 +35,7 @@ use revoada_mesh::transport::DurablePosition;
 use tokio::sync::{Notify, watch};
 
 use crate::declared::DeclarationInForce;
-use crate::hooks::{DeclarationCheck, RunsPrograms, StopReason};
+use crate::hooks::{DeclarationCheck, StopReason, SupervisedComponents};
 use crate::positions::PeerPositions;
 
 /// The next steps of the policy.
@@ -87,7 +87,7 @@ pub(crate) struct Driver<R: Runtime = Tokio> {
     /// The leader compacts the history to keep it within limits.
     pub bounds_history: bool,
     /// Components that run on this node for its role.
-    pub programs: RunsPrograms,
+    pub programs: SupervisedComponents,
     /// Checks a declaration before this node restarts with it.
     pub check_declaration: DeclarationCheck,
     /// The highest feature level that this program supports.

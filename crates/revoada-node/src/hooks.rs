@@ -14,10 +14,10 @@ use revoada_store::{HealthCheck, KeyspaceRoom};
 pub type DeclarationCheck = Arc<dyn Fn(ClusterDeclaration) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Compares the size of the keyspace with its quota.
-pub type LooksForRoom = Arc<dyn Fn(&KeyspaceView) -> KeyspaceRoom + Send + Sync>;
+pub type RoomCheck = Arc<dyn Fn(&KeyspaceView) -> KeyspaceRoom + Send + Sync>;
 
 /// Components that a node runs for its role. Their supervisor keeps the list up to date.
-pub type RunsPrograms = Arc<Mutex<Vec<ProgramSeen>>>;
+pub type SupervisedComponents = Arc<Mutex<Vec<ProgramSeen>>>;
 
 /// Reason for stopping a node's services.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +39,15 @@ pub trait BackupReports: Send + Sync {
     /// than twice the interval.
     fn check(&self, now_ms: u64) -> HealthCheck;
 
-    /// Returns the age of the newest backup in seconds, if there is one, and the number of attempts that failed since
-    /// the start.
-    fn figures(&self, now_ms: u64) -> (Option<u64>, u64);
+    /// Returns the metrics of the backups.
+    fn metrics(&self, now_ms: u64) -> BackupMetrics;
+}
+
+/// The metrics of a node's backups.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct BackupMetrics {
+    /// The age of the newest backup, if there is one.
+    pub age_s: Option<u64>,
+    /// The number of attempts that failed since the start.
+    pub failures: u64,
 }

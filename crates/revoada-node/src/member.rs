@@ -40,7 +40,7 @@ use crate::driver::{self, DirectContacts, Driver};
 use crate::events::StoredEvents;
 use crate::features::NodeFeatures;
 use crate::gate::NodeGate;
-use crate::hooks::{BackupReports, DeclarationCheck, LooksForRoom, RunsPrograms, StopReason};
+use crate::hooks::{BackupReports, DeclarationCheck, RoomCheck, StopReason, SupervisedComponents};
 use crate::join_handler;
 use crate::positions::PeerPositions;
 use crate::roster::RosterAccess;
@@ -229,13 +229,13 @@ pub struct MemberSurroundings<R: Runtime = Tokio> {
     /// Status of the backups that its host makes, if it makes any.
     pub backups: Option<Arc<dyn BackupReports>>,
     /// Components that its host runs for its role.
-    pub programs: RunsPrograms,
+    pub programs: SupervisedComponents,
     /// Features that its host adds.
     pub features: NodeFeatures,
     /// The leader compacts the history to keep it within limits.
     pub bounds_history: bool,
     /// Compares the size of the keyspace with its quota, if there is one.
-    pub room: Option<LooksForRoom>,
+    pub room: Option<RoomCheck>,
     /// Checks a declaration before this node restarts with it.
     pub check_declaration: DeclarationCheck,
 }
@@ -405,12 +405,12 @@ impl<R: Runtime> ClusterMember<R> {
                 surroundings.features,
             )));
         }
-        let figures = admin.clone();
+        let for_metrics = admin.clone();
         WorkingMember {
             admin,
             roster: RosterAccess(driver.clone()),
             api_token: api_token::in_force(driver.clone(), self.gate.directory.clone()),
-            metrics: Arc::new(move || metrics::text(&driver, &figures)),
+            metrics: Arc::new(move || metrics::text(&driver, &for_metrics)),
             handlers: BTreeMap::from([
                 (NodeProtocol::Raft, self.consensus.raft_handler()),
                 (NodeProtocol::Forward, forward),
@@ -441,7 +441,11 @@ async fn announce_facts<R: Runtime>(
     announcer: Arc<dyn AnnounceFacts>,
     (consensus, address): (Consensus<R>, Arc<OwnAddress>),
     cadence: Duration,
-    (measure, programs, clock_ms): (Arc<dyn Fn() -> ResourceUsage + Send + Sync>, RunsPrograms, WallClock),
+    (measure, programs, clock_ms): (
+        Arc<dyn Fn() -> ResourceUsage + Send + Sync>,
+        SupervisedComponents,
+        WallClock,
+    ),
     admin: Arc<NodeAdmin<R>>,
 ) {
     let declared = admin.driver.declared.clone();

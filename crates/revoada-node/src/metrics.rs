@@ -13,6 +13,7 @@ use revoada_mesh::runtime::Runtime;
 
 use crate::admin::{NodeAdmin, StatusReadings};
 use crate::driver::Driver;
+use crate::hooks::BackupMetrics;
 
 /// Returns true if gossip reports a live leader from which this node receives no log entries, or a log that this node has
 /// never had.
@@ -101,7 +102,7 @@ pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) ->
             state.chain().len(),
         );
     });
-    let StatusReadings { mut nodes, cluster } = admin.figures(&BTreeSet::new());
+    let StatusReadings { mut nodes, cluster } = admin.readings(&BTreeSet::new());
     if is_left_out(admin) {
         // Its roles and positions are missing or outdated, and would raise false alerts.
         nodes.clear();
@@ -124,7 +125,7 @@ pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) ->
         );
     }
     if let Some(backups) = &admin.backups {
-        let (age_s, failures) = backups.figures((driver.clock_ms)());
+        let BackupMetrics { age_s, failures } = backups.metrics((driver.clock_ms)());
         if let Some(age_s) = age_s {
             gauge("revoada_backup_age_seconds", "The age of the newest backup", age_s);
         }
@@ -134,11 +135,11 @@ pub(crate) fn text<R: Runtime>(driver: &Driver<R>, admin: &Arc<NodeAdmin<R>>) ->
             failures,
         );
     }
-    let figures = admin.facts.borrow().clone();
+    let facts = admin.facts.borrow().clone();
     gauge(
         "revoada_process_resident_memory_bytes",
         "Resident memory of the node",
-        figures.rss_bytes,
+        facts.rss_bytes,
     );
     let alive = Family::<Vec<(String, String)>, Gauge>::default();
     let lag = Family::<Vec<(String, String)>, Gauge>::default();

@@ -391,20 +391,31 @@ impl EtcdClient {
         }
     }
 
-    /// Returns the names of users and roles, and true if authentication is enabled.
+    /// Returns the names of users and roles, and the state of authentication.
     ///
     /// # Errors
     /// Returns the error of etcd.
-    pub async fn users(&mut self) -> Result<(Vec<String>, Vec<String>, bool), EtcdCallError> {
+    pub async fn users(&mut self) -> Result<EtcdAuthSummary, EtcdCallError> {
         let status = self.auth.auth_status(pb::AuthStatusRequest::default()).await?;
         let users = self.auth.user_list(pb::AuthUserListRequest::default()).await?;
         let roles = self.auth.role_list(pb::AuthRoleListRequest::default()).await?;
-        Ok((
-            users.into_inner().users,
-            roles.into_inner().roles,
-            status.into_inner().enabled,
-        ))
+        Ok(EtcdAuthSummary {
+            users: users.into_inner().users,
+            roles: roles.into_inner().roles,
+            is_enabled: status.into_inner().enabled,
+        })
     }
+}
+
+/// The users and roles of an etcd.
+#[derive(Debug, Clone)]
+pub struct EtcdAuthSummary {
+    /// The names of the users.
+    pub users: Vec<String>,
+    /// The names of the roles.
+    pub roles: Vec<String>,
+    /// Authentication is enabled.
+    pub is_enabled: bool,
 }
 
 /// Returns a request that a member without a leader refuses at once instead of queuing it.

@@ -13,7 +13,9 @@ mod peer;
 mod refusal;
 
 pub use backend::{EtcdBackend, EtcdConfig, OpenEtcdError, TooOld};
-pub use client::{EtcdCallError, EtcdClient, EtcdRangePage, EtcdSnapshotDownload, KeyChange, KeyCondition, LeaseTime};
+pub use client::{
+    EtcdAuthSummary, EtcdCallError, EtcdClient, EtcdRangePage, EtcdSnapshotDownload, KeyChange, KeyCondition, LeaseTime,
+};
 pub use connect::{EtcdAddress, EtcdChannel, EtcdConnectError};
 pub use copy::{CopyError, CopyPassResult, CopyRecord, EtcdCopy, RECORD_PREFIX};
 pub use file::{EtcdFileUsers, EtcdSnapshotSummary, FileError, SnapshotFile};

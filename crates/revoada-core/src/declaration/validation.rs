@@ -306,7 +306,7 @@ impl<'a> DeclarationValidator<'a> {
                 FindingCode::SaidTwice,
                 &path,
                 format!("it is {of_backend}, and face.{key} is {of_face}"),
-                "set it in face alone, and remove it here",
+                "set it only under `face`, and remove it here",
             );
         }
     }

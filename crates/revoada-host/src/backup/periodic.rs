@@ -12,7 +12,7 @@ use revoada_core::timestamp::milliseconds;
 use revoada_mesh::keyspace::WallClock;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
-use revoada_node::hooks::BackupReports;
+use revoada_node::hooks::{BackupMetrics, BackupReports};
 use revoada_store::{HealthCheck, StoreBackend};
 use tokio::runtime::Handle;
 
@@ -124,10 +124,12 @@ impl BackupReports for BackupStatus {
         }
     }
 
-    fn figures(&self, now_ms: u64) -> (Option<u64>, u64) {
+    fn metrics(&self, now_ms: u64) -> BackupMetrics {
         let outcomes = self.outcomes.lock();
-        let age = outcomes.newest_ms.map(|newest| now_ms.saturating_sub(newest) / 1_000);
-        (age, outcomes.failures)
+        BackupMetrics {
+            age_s: outcomes.newest_ms.map(|newest| now_ms.saturating_sub(newest) / 1_000),
+            failures: outcomes.failures,
+        }
     }
 }
 

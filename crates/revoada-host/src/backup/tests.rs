@@ -3,7 +3,7 @@ use std::io::{BufReader, Seek as _, SeekFrom, Write as _};
 use std::time::Duration;
 
 use revoada_core::snapshot::{SnapshotHeader, SnapshotWriter};
-use revoada_node::hooks::BackupReports as _;
+use revoada_node::hooks::{BackupMetrics, BackupReports as _};
 
 use super::*;
 
@@ -193,7 +193,7 @@ fn health_tells_a_failure_and_an_age() {
     assert!(standing.check(1_000).ok);
     let late = standing.check(7_200_001);
     assert!(!late.ok && late.detail.contains("no backup in /b"), "{late:?}");
-    assert_eq!(standing.figures(0), (None, 0));
+    assert_eq!(standing.metrics(0), BackupMetrics::default());
 }
 
 #[test]

@@ -18,7 +18,7 @@ use revoada_mesh::membership::{Gossip, GossipConfig, NodeFacts};
 use revoada_mesh::transport::{NodeProtocol, NodeTransport};
 use revoada_net::task::{self, SpawnBoxed};
 use revoada_node::directory::StoredDirectory;
-use revoada_node::hooks::{BackupReports, LooksForRoom, RunsPrograms, StopReason};
+use revoada_node::hooks::{BackupReports, RoomCheck, StopReason, SupervisedComponents};
 use revoada_node::member::{
     ClusterMember, MemberOptions, MemberSurroundings, OpenedMember, ResourceUsage, WorkingMember, judgement,
 };
@@ -119,7 +119,7 @@ pub(super) struct NodeServices {
     kubernetes: Option<Kubernetes>,
     jobs: Option<NodeJobs>,
     pub directory: Arc<StoredDirectory>,
-    programs: RunsPrograms,
+    programs: SupervisedComponents,
 }
 
 impl NodeServices {
@@ -328,7 +328,7 @@ impl NodeServices {
         };
         let (faces, serves_etcd) = (options.faces.clone(), !etcd.is_empty() || kubernetes.is_some());
         let look = move |keys: &KeyspaceView| faces.room(&bounds, keys);
-        let (programs, passed_on) = (RunsPrograms::default(), Arc::default());
+        let (programs, passed_on) = (SupervisedComponents::default(), Arc::default());
         let fencing = kubernetes::fencing(&member, config, &options.log, &genesis, options.clock_ms.clone())?;
         let runs = programs.clone();
         let features = kubernetes::features(&member, &fencing, &passed_on, kubernetes.is_some());
@@ -360,7 +360,7 @@ impl NodeServices {
             programs: programs.clone(),
             features,
             bounds_history: options.faces.bounds_history(&bounds),
-            room: serves_etcd.then(|| Arc::new(look) as LooksForRoom),
+            room: serves_etcd.then(|| Arc::new(look) as RoomCheck),
             check_declaration: trial::check(options, genesis.declaration(), plain.clone()),
         });
         let metrics: Arc<dyn Fn() -> String + Send + Sync> = Arc::new(move || process_metrics::text() + &metrics());

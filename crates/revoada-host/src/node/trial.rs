@@ -16,7 +16,7 @@ use revoada_core::payloads::{ProgramSeen, ProgramState};
 use revoada_net::task;
 use revoada_node::backend_health::check_reachability;
 use revoada_node::directory::StoredDirectory;
-use revoada_node::hooks::{DeclarationCheck, RunsPrograms};
+use revoada_node::hooks::{DeclarationCheck, SupervisedComponents};
 use revoada_store::StoreBackend;
 
 use super::backend::AUDIT_LOG;
@@ -172,7 +172,7 @@ impl AlternateStarts {
 
 /// Waits until the components that were ready before the restart are ready again, and then keeps the declaration. Returns
 /// only if the node has to go back to the former one.
-pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: RunsPrograms) {
+pub(super) async fn try_out(directory: Arc<StoredDirectory>, programs: SupervisedComponents) {
     let ready = directory.ready_before();
     let mut failures = 0;
     let mut looks = 0;

@@ -15,7 +15,7 @@ use revoada_core::payloads::ProgramState;
 use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
-use revoada_node::hooks::RunsPrograms;
+use revoada_node::hooks::SupervisedComponents;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -55,7 +55,7 @@ struct OfferedRelease {
 pub(super) struct RolloutFollower {
     source: Arc<dyn RolloutSource>,
     folder: ProgramFolder,
-    components: RunsPrograms,
+    components: SupervisedComponents,
     choice: Option<ProgramChoice>,
     offered: Option<OfferedRelease>,
     started: Instant,
@@ -69,7 +69,7 @@ pub(super) struct RolloutFollower {
 
 impl RolloutFollower {
     /// Follows rollouts until it is dropped.
-    pub async fn run(source: Arc<dyn RolloutSource>, folder: ProgramFolder, components: RunsPrograms) {
+    pub async fn run(source: Arc<dyn RolloutSource>, folder: ProgramFolder, components: SupervisedComponents) {
         let stored = folder.clone();
         let mut follower = Self {
             choice: blocking(move || Ok(stored.choice())).await.unwrap_or_default(),

@@ -139,7 +139,7 @@ impl<R: Runtime> NodeAdmin<R> {
         // Planned now: for a moment after a voter is quarantined, the stored plan still says that the topology is
         // complete.
         let PlanPreview { plan, waits } = self.driver.preview_plan();
-        let StatusReadings { nodes, cluster } = self.figures(&silent_voters(&self.driver).await);
+        let StatusReadings { nodes, cluster } = self.readings(&silent_voters(&self.driver).await);
         let redundancy = &cluster.redundancy;
         let moves = |node: &NodeStatus| matches!(node.state, NodeState::Promoting | NodeState::Demoting);
         let acts = !plan

@@ -15,7 +15,7 @@ const HAS_NO_DATA: &str = "it holds no data: recover from a voter or a standby, 
 impl<R: Runtime> NodeAdmin<R> {
     /// Returns the reason to refuse a recovery: it would split the cluster, or lose writes that a running node has.
     pub(super) async fn recovery_refusal(&self) -> Option<String> {
-        let state = self.figures(&BTreeSet::new()).cluster.state;
+        let state = self.readings(&BTreeSet::new()).cluster.state;
         // A node that does not replicate has no contact with the leader either, but can ask it.
         if state == QuorumState::Formed || self.status_of_leader().await.is_some() {
             return Some(HAS_QUORUM.to_owned());

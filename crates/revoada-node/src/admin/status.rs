@@ -21,7 +21,7 @@ const OF_ANY_NODE: &[u8] = b"any";
 impl<R: Runtime> NodeAdmin<R> {
     /// The status as this node sees it.
     pub(super) async fn status_here(&self) -> ClusterStatus {
-        let StatusReadings { nodes, cluster } = self.figures(&silent_voters(&self.driver).await);
+        let StatusReadings { nodes, cluster } = self.readings(&silent_voters(&self.driver).await);
         let untrusted = self.driver.consensus.read(|state| state.untrusted().clone());
         ClusterStatus {
             untrusted: self.driver.untrusted.status(&untrusted),

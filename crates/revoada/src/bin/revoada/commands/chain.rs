@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use revoada_attest::{ChainReport, Digest, TrustedKeys, verify};
 use revoada_core::text::counted;
+use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::admin::{ChainHead, TransitionHistory};
 use serde_json::json;
 
 use super::files;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::folder::write_atomically;
 use crate::output::{OutputFormat, TextStyle, TextTable, paint};
 
 /// Shows, exports and verifies the signed history
@@ -69,7 +69,7 @@ pub async fn run(context: &CommandContext, arguments: ChainArguments) -> Command
         ChainCommand::Show => show(context).await,
         ChainCommand::Export { file } => {
             let bytes = context.call(async |client| client.chain_export().await).await?;
-            write_atomically(&file, &bytes)
+            durable_file::write(&file, &bytes, FileReaders::Owner)
                 .map_err(|error| CliError::file(format!("cannot write {}", file.display()), &error))?;
             let value = json!({"file": file.display().to_string(), "bytes": bytes.len()});
             context

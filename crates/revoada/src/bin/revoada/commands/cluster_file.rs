@@ -8,12 +8,12 @@ use revoada_core::access::token_digest;
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::{self, InitialMember};
 use revoada_core::{Digest, FeatureLevel, NodeId};
+use revoada_net::durable_file::{self, FileReaders};
 use serde_json::json;
 
 use super::{check, declaration_file, files};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::folder::write_atomically;
 use crate::local::make::random_hex;
 use crate::output::{TextTable, note};
 
@@ -128,7 +128,7 @@ fn create(context: &CommandContext, arguments: &ClusterFileCreateArguments) -> C
         .map_err(|error| CliError::because(error.kind(), "these initial members do not fit the declaration", &error))?
         .at_level(FeatureLevel::NEWEST);
     check_replaced(&arguments.out, &genesis)?;
-    write_atomically(&arguments.out, genesis.render().as_bytes())
+    durable_file::write(&arguments.out, genesis.render().as_bytes(), FileReaders::Owner)
         .map_err(|error| CliError::file(format!("cannot write {}", arguments.out.display()), &error))?;
     show(context, &genesis)
 }
@@ -158,7 +158,7 @@ pub fn digest_of_token_file(file: &Path) -> Result<Digest, CliError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let failed = |error: &std::io::Error| CliError::file(format!("cannot create {}", file.display()), error);
             let token = random_hex().map_err(|error| failed(&error))?;
-            write_atomically(file, token.as_bytes()).map_err(|error| failed(&error))?;
+            durable_file::write(file, token.as_bytes(), FileReaders::Owner).map_err(|error| failed(&error))?;
             token
         }
         Err(error) => return Err(CliError::unreadable(file, &error)),

@@ -7,12 +7,12 @@ use clap::{Args, Subcommand};
 use revoada::node::{CertsStatus, KUBECONFIG_EXTENSION, KubeconfigMade, KubeconfigWanted};
 use revoada::store::admin::kubernetes::UserKubeconfigWanted;
 use revoada_core::error::ErrorKind;
+use revoada_net::durable_file::{self, FileReaders};
 use serde_json::{Value, json};
 
 use super::files;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::folder::write_atomically;
 use crate::output::note;
 
 /// Creates a kubeconfig for this cluster's Kubernetes API
@@ -96,7 +96,7 @@ pub async fn run(context: &CommandContext, arguments: &KubeconfigArguments) -> C
         }
         return Ok(CommandExit::Done);
     };
-    write_atomically(file, text.as_bytes())
+    durable_file::write(file, text.as_bytes(), FileReaders::Owner)
         .map_err(|error| CliError::file(format!("cannot write {}", file.display()), &error))?;
     let file = std::path::absolute(file).unwrap_or_else(|_| file.clone());
     let value = json!({"file": file.display().to_string()});

@@ -209,7 +209,7 @@ pub async fn excuse(context: &CommandContext, name: &str) {
             "the failure was not excused, and may count as flapping"
         ),
         Err(_) => note(format!(
-            "without a quorum, the cluster cannot record that you ended the failure of {name}; it may count as flapping"
+            "without a quorum, the cluster cannot record that you brought {name} back: its downtime may count as flapping"
         )),
     }
 }

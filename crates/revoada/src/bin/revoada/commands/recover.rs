@@ -47,7 +47,7 @@ pub struct RecoverArguments {
 pub async fn run(context: &CommandContext, arguments: &RecoverArguments) -> CommandOutcome {
     let client = context.node(&arguments.from).await?;
     let what = format!(
-        "{} becomes the only voter, and writes that only the lost nodes had are lost",
+        "{} becomes the only voter, and writes that it has not received are lost",
         arguments.from
     );
     context.confirm(&what, arguments.yes).await?;
@@ -67,7 +67,7 @@ pub async fn run(context: &CommandContext, arguments: &RecoverArguments) -> Comm
     let answer = serde_json::json!({"recovered": true, "node": arguments.from});
     context.out.value(&answer, || {
         format!(
-            "{} leads the cluster alone; other nodes join again when they start, unless they have lost writes\n",
+            "{} leads the cluster alone; other nodes join again when they start, unless they hold writes that it lacks\n",
             arguments.from
         )
     })?;

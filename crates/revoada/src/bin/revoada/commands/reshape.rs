@@ -14,6 +14,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::policy::PlannedNodes;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::identity::load_or_create;
+use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 use revoada_store::admin::joining::JoinPermitRequest;
 use revoada_store::admin::{ClusterStatus, RoleRequest};
@@ -25,7 +26,7 @@ use super::up::{SHAPES, UpArguments, face_named};
 use super::{api_token, declaration_file, declare, last_copies};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
-use crate::local::folder::{LocalClusterFolder, write_atomically};
+use crate::local::folder::LocalClusterFolder;
 use crate::local::make::random_bytes;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::{LocalClusterRecord, NodeEntry};
@@ -253,7 +254,7 @@ impl ReshapedCluster<'_> {
     async fn remove(&mut self, names: &[String]) -> Result<(), CliError> {
         // The removed nodes could read the token, so the cluster refuses it from now on.
         let marker = self.folder.stale_token();
-        write_atomically(&marker, b"")
+        durable_file::write(&marker, b"", FileReaders::Owner)
             .map_err(|error| CliError::file(format!("cannot write {}", marker.display()), &error))?;
         let context = self.context;
         let ask = async |nodes: &[&str]| context.call(async |client| client.last_copies(nodes).await).await;

@@ -7,7 +7,6 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 pub use revoada_net::durable_file::folder_of;
-use revoada_net::durable_file::{self, FileReaders};
 
 use crate::failure::CliError;
 
@@ -156,11 +155,6 @@ fn private_folder(path: &Path) -> io::Result<()> {
         ));
     }
     Ok(())
-}
-
-/// Writes a file atomically and durably, readable by its owner only.
-pub fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
-    durable_file::write(path, content, FileReaders::Owner)
 }
 
 #[cfg(test)]

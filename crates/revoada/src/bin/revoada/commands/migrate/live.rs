@@ -208,8 +208,8 @@ pub async fn etcd_of(context: &CommandContext) -> Result<EtcdClient, CliError> {
 }
 
 async fn plan(arguments: &MigrateArguments, sides: &mut KeyMigrationSides) -> Result<KeyMigrationPlan, CliError> {
-    let users = sides.copy.source.users().await;
-    let (users, roles, enabled) = users.map_err(|error| failed(&CopyError::Source(error)))?;
+    let auth = sides.copy.source.users().await;
+    let auth = auth.map_err(|error| failed(&CopyError::Source(error)))?;
     let bar = MigrationProgress::new("comparing", sides.keys);
     let mut tries = 0;
     let (revision, found) = loop {
@@ -233,7 +233,7 @@ async fn plan(arguments: &MigrateArguments, sides: &mut KeyMigrationSides) -> Re
         same: found.same,
         conflicts: found.conflicts,
         conflicting: found.conflicting,
-        left_behind: left_behind(&users, &roles, enabled),
+        left_behind: left_behind(&auth.users, &auth.roles, auth.is_enabled),
         resumes: sides.copy.record().is_some(),
     })
 }

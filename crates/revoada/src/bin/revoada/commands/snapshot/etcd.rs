@@ -64,8 +64,7 @@ pub async fn export(context: &CommandContext, path: &Path) -> CommandOutcome {
 
 /// Returns true if clients of the cluster's etcd API have to log in; none if that is unknown, as it is over HTTPS.
 pub async fn is_auth_enabled(context: &CommandContext) -> Option<bool> {
-    let (_, _, is_enabled) = etcd_of(context).await.ok()?.users().await.ok()?;
-    Some(is_enabled)
+    Some(etcd_of(context).await.ok()?.users().await.ok()?.is_enabled)
 }
 
 /// Returns true if the cluster declares an API that stores no keys of etcd.
