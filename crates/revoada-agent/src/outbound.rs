@@ -8,7 +8,7 @@ use axum::body::Body;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use revoada_core::error::ErrorChain;
-use revoada_core::host_port::without_brackets;
+use revoada_core::host_port::{HostAndPort, without_brackets};
 use revoada_net::outbound_url::{self, OutboundHostError};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
 use revoada_net::{dial, http_client, task};
@@ -44,7 +44,10 @@ pub(crate) async fn connect(host: &str, port: u16, allows_loopback: bool) -> io:
     let addresses = resolve(host, port, allows_loopback).await?;
     match tokio::time::timeout(CONNECT_TIME_MAX, dial::connect(addresses)).await {
         Ok(connected) => connected.map_err(|error| io::Error::other(format!("dial tcp {error}"))),
-        Err(late) => Err(io::Error::other(format!("dial tcp {host}:{port}: {late}"))),
+        Err(late) => Err(io::Error::other(format!(
+            "dial tcp {}: {late}",
+            HostAndPort { host, port }
+        ))),
     }
 }
 

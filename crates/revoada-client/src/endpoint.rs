@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hyper::http::Uri;
 use revoada_core::error::ErrorKind;
-use revoada_core::host_port::without_brackets;
+use revoada_core::host_port::{HostAndPort, without_brackets};
 
 use super::login::{ClusterLogin, LoginCredential};
 
@@ -121,10 +121,9 @@ impl Endpoint {
     pub(super) fn host_header(&self) -> String {
         match self {
             Self::Socket(_) => "localhost".to_owned(),
-            Self::Https { host, port, .. } | Self::Login { host, port, .. } if host.contains(':') => {
-                format!("[{host}]:{port}")
+            Self::Https { host, port, .. } | Self::Login { host, port, .. } => {
+                HostAndPort { host, port: *port }.to_string()
             }
-            Self::Https { host, port, .. } | Self::Login { host, port, .. } => format!("{host}:{port}"),
         }
     }
 

@@ -2,7 +2,10 @@
 //!
 //! Rejected: `http::uri::Authority`, which this crate does not compile, and which accepts `user@` and a missing port.
 
-/// The parts of `HOST:PORT`.
+use core::net::Ipv6Addr;
+use std::fmt;
+
+/// The parts of `HOST:PORT`. They print with brackets around an IPv6 address, as URLs need it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HostAndPort<'a> {
     /// The host as it is written: an IPv6 address keeps its brackets.
@@ -22,6 +25,26 @@ impl<'a> HostAndPort<'a> {
     /// Returns the host in the form that resolvers and certificates take.
     pub fn bare_host(self) -> &'a str {
         without_brackets(self.host)
+    }
+
+    /// Returns true if the host has a colon outside of brackets, which no URL allows.
+    pub fn lacks_brackets(self) -> bool {
+        self.host.contains(':') && !self.host.starts_with('[')
+    }
+
+    /// Returns true if the port can only be the last group of an IPv6 address, as in `fd00::1`.
+    pub fn is_split_address(self) -> bool {
+        self.lacks_brackets() && self.host.parse::<Ipv6Addr>().is_err()
+    }
+}
+
+impl fmt::Display for HostAndPort<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, port } = self;
+        match self.lacks_brackets() {
+            true => write!(f, "[{host}]:{port}"),
+            false => write!(f, "{host}:{port}"),
+        }
     }
 }
 
@@ -46,5 +69,11 @@ mod tests {
         for text in ["", "a", "a:", ":1", "a:65536", "a:http", "[fd00::1]"] {
             assert_eq!(HostAndPort::split(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn an_ipv6_address_prints_with_one_pair_of_brackets() {
+        let printed = ["fd00::1", "[fd00::1]", "a.example"].map(|host| HostAndPort { host, port: 2 }.to_string());
+        assert_eq!(printed, ["[fd00::1]:2", "[fd00::1]:2", "a.example:2"]);
     }
 }

@@ -124,7 +124,11 @@ impl KubernetesAddresses {
     /// Adds the addresses that the cluster declares, or returns the reason why the node does not fit them.
     pub fn with(mut self, face: &FaceSpec, nodes: usize) -> Result<Self, String> {
         if let FaceSpec::Kubernetes { outside, .. } = face {
-            self.outside.clone_from(outside);
+            // An IPv6 address may lack the brackets that the URLs of kubeconfigs need.
+            let address = outside.as_deref().and_then(HostAndPort::split);
+            self.outside = address
+                .filter(|address| !address.is_split_address())
+                .map(|address| address.to_string());
         }
         [self.pods, self.services] = face.addresses();
         if !self.has_own_machine() {
@@ -351,6 +355,18 @@ mod tests {
         }
         let among_others = place("A_1", "127.0.0.1:7100", "api_server: '127.0.0.1:7'").unwrap();
         assert!(!among_others.has_own_machine());
+    }
+
+    #[test]
+    fn an_outside_ipv6_address_gets_brackets_and_is_ignored_without_a_port() {
+        for (declared, used) in [("fd00::1:6444", Some("[fd00::1]:6444")), ("fd00::1", None)] {
+            let mut face = FaceSpec::kubernetes("1.36");
+            if let FaceSpec::Kubernetes { outside, .. } = &mut face {
+                *outside = Some(declared.to_owned());
+            }
+            let place = place("a", "10.0.0.1:7100", "").unwrap().with(&face, 1).unwrap();
+            assert_eq!(place.outside.as_deref(), used);
+        }
     }
 
     #[test]

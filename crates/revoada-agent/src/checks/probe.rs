@@ -7,6 +7,7 @@ use axum::body::Body;
 use http_body_util::BodyExt as _;
 use hyper::Request;
 use hyper::header::{HOST, USER_AGENT};
+use revoada_core::host_port::HostAndPort;
 use revoada_core::jobs::ServiceCheck;
 use revoada_core::jobs::limits::TASK_MESSAGE_BYTES_MAX;
 use revoada_net::tls::ServerTrust;
@@ -115,12 +116,11 @@ impl CheckProbe {
             }
             request = request.header(name, value);
         }
-        let host = if self.host.contains(':') {
-            format!("[{}]", self.host)
-        } else {
-            self.host.clone()
+        let address = HostAndPort {
+            host: &self.host,
+            port: self.port,
         };
-        for (name, value) in [(HOST, format!("{host}:{}", self.port)), (USER_AGENT, "revoada".into())] {
+        for (name, value) in [(HOST, address.to_string()), (USER_AGENT, "revoada".into())] {
             if request
                 .headers_ref()
                 .is_some_and(|headers| !headers.contains_key(&name))

@@ -13,7 +13,7 @@ use hyper::Request;
 use hyper::body::Bytes;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
-use revoada_core::host_port::without_brackets;
+use revoada_core::host_port::{HostAndPort, without_brackets};
 use revoada_net::backoff::Backoff;
 use revoada_net::http_client;
 use tokio::net::TcpStream;
@@ -237,7 +237,7 @@ async fn get(host: &str, port: u16, path: &str, headers: &[(String, String)]) ->
     let mut sender = http_client::open(stream, std::future::pending()).await.ok()?;
     let mut request = Request::get(path);
     if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host")) {
-        request = request.header("host", format!("{host}:{port}"));
+        request = request.header("host", HostAndPort { host, port }.to_string());
     }
     for (name, value) in headers {
         request = request.header(name, value);

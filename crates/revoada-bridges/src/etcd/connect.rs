@@ -61,7 +61,8 @@ pub struct EtcdAddress {
 
 impl fmt::Display for EtcdAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.host, self.port)
+        let (host, port) = (&self.host, self.port);
+        HostAndPort { host, port }.fmt(f)
     }
 }
 
@@ -111,20 +112,11 @@ impl EtcdAddress {
         let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
         stream.set_nodelay(true)?;
         let Some(tls) = &self.tls else {
-            return EtcdChannel::over(stream, &format!("http://{}:{}", bracketed(&self.host), self.port)).await;
+            return EtcdChannel::over(stream, &format!("http://{self}")).await;
         };
         let name = ServerName::try_from(self.host.clone())?;
         let stream = tls.connect(name, stream).await?;
-        EtcdChannel::over(stream, &format!("https://{}:{}", bracketed(&self.host), self.port)).await
-    }
-}
-
-/// Returns a host in the form that URLs need.
-fn bracketed(host: &str) -> String {
-    if host.contains(':') {
-        format!("[{host}]")
-    } else {
-        host.to_owned()
+        EtcdChannel::over(stream, &format!("https://{self}")).await
     }
 }
 

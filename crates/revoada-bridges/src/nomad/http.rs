@@ -15,7 +15,7 @@ use hyper::header::{CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
-use revoada_core::host_port::without_brackets;
+use revoada_core::host_port::{HostAndPort, without_brackets};
 use revoada_net::http_client::{self, HttpCause, HttpFailure, KeptConnections};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsError, TlsRules};
 use rustls::pki_types::ServerName;
@@ -210,10 +210,8 @@ impl NomadHttpClient {
     }
 
     fn authority(&self) -> String {
-        match self.host.contains(':') {
-            true => format!("[{}]:{}", self.host, self.port),
-            false => format!("{}:{}", self.host, self.port),
-        }
+        let (host, port) = (&self.host, self.port);
+        HostAndPort { host, port }.to_string()
     }
 
     fn not_sent(&self, why: String) -> HttpError {

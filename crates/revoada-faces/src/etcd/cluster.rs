@@ -144,7 +144,7 @@ fn urls(mut given: Vec<String>) -> Result<Vec<String>, Status> {
         let authority = rest.map(|rest| rest.strip_suffix('/').unwrap_or(rest));
         authority
             .and_then(HostAndPort::split)
-            .is_some_and(|address| !address.host.contains(['/', '?', '#', '@']))
+            .is_some_and(|address| !address.host.contains(['/', '?', '#', '@']) && !address.lacks_brackets())
     };
     if given.is_empty() || !given.iter().all(is_url) {
         return Err(Status::invalid_argument("etcdserver: given member URLs are invalid"));
@@ -185,6 +185,8 @@ mod tests {
             &["http://a:b"],
             &["http://a:1", "http://a:1/x"],
             &["http://:1"],
+            &["http://fd00::1"],
+            &["http://fd00::1:2380"],
         ] {
             let status = given(wrong).unwrap_err();
             assert_eq!(

@@ -288,6 +288,22 @@ fn addresses_and_flags_of_a_kubernetes_work_on_every_node() {
 }
 
 #[test]
+fn an_ipv6_address_without_a_port_is_refused_for_new_clusters_only() {
+    for (outside, expected) in [
+        ("[fd00::1]:6444", None),
+        ("fd00::1:6444", None),
+        ("fd00::1", Some(FindingCode::NotServed)),
+        ("api.example.org", Some(FindingCode::InvalidValue)),
+    ] {
+        let file = with(&[("face", json!({"kind": "kubernetes", "outside": outside}))]);
+        let code = judged(&file).findings.first().map(|finding| finding.code);
+        assert_eq!(code, expected, "{outside}");
+        let stored = check_existing(file.to_string().as_bytes(), None).expect("JSON");
+        assert_eq!(stored.declaration.is_none(), code == Some(FindingCode::InvalidValue));
+    }
+}
+
+#[test]
 fn every_cadence_interval_and_timeout_is_refused_at_zero() {
     let zero = [
         "strategy.consensus.electionTimeout",

@@ -44,12 +44,9 @@ impl DeclarationValidator<'_> {
             self.usable_text("face.programs", programs);
         }
         if let Some(outside) = outside
-            && !is_address(outside)
             && self.read(&["face.outside"])
         {
-            let message = format!("{} is not an address with a port", quoted(outside));
-            let remedy = "write it as HOST:PORT, such as api.example.org:6444";
-            self.say(FindingCode::InvalidValue, "face.outside", message, remedy);
+            self.outside(outside);
         }
         let ranges = [
             self.range(POD_CIDR, pod_cidr.as_deref(), POD_BITS),
@@ -67,6 +64,20 @@ impl DeclarationValidator<'_> {
             );
         }
         self.flags(flags);
+    }
+
+    fn outside(&mut self, text: &str) {
+        let is_host = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | ':' | '[' | ']');
+        let address = HostAndPort::split(text).filter(|address| address.host.chars().all(is_host) && address.port > 0);
+        let code = match address {
+            None => FindingCode::InvalidValue,
+            // A stored declaration may have it, and has to open. Nodes ignore it.
+            Some(address) if address.is_split_address() => FindingCode::NotServed,
+            Some(_) => return,
+        };
+        let message = format!("{} is not an address with a port", quoted(text));
+        let remedy = "write it as HOST:PORT, such as api.example.org:6444 or [2001:db8::1]:6444";
+        self.say(code, "face.outside", message, remedy);
     }
 
     /// Checks a range; returns true if it is usable or absent.
@@ -127,10 +138,4 @@ impl DeclarationValidator<'_> {
             }
         }
     }
-}
-
-/// Returns true if the string is a host and a port. Stored declarations may have an IPv6 address without brackets.
-fn is_address(text: &str) -> bool {
-    let is_host = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | ':' | '[' | ']');
-    HostAndPort::split(text).is_some_and(|HostAndPort { host, port }| host.chars().all(is_host) && port > 0)
 }

@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
 use revoada::node::EtcdListenAddress;
+use revoada_core::host_port::HostAndPort;
 
 /// A URL of a member or a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +56,11 @@ impl EtcdUrl {
             host: host.to_owned(),
             port,
         })
+    }
+
+    fn authority(&self) -> HostAndPort<'_> {
+        let (host, port) = (&self.host, self.port);
+        HostAndPort { host, port }
     }
 
     /// The address to listen on: an address, or `localhost`.
@@ -107,11 +113,7 @@ impl EtcdUrl {
 impl std::fmt::Display for EtcdUrl {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let scheme = if self.secure { "https" } else { "http" };
-        if self.host.contains(':') {
-            write!(f, "{scheme}://[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{scheme}://{}:{}", self.host, self.port)
-        }
+        write!(f, "{scheme}://{}", self.authority())
     }
 }
 
@@ -187,7 +189,7 @@ impl EtcdClientUrl {
     /// Returns the address without the scheme, for logs.
     pub fn address(&self) -> String {
         match self {
-            Self::Tcp(url) => format!("{}:{}", url.host, url.port),
+            Self::Tcp(url) => url.authority().to_string(),
             Self::Unix { path, .. } => path.display().to_string(),
         }
     }

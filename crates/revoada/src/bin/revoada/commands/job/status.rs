@@ -2,6 +2,7 @@
 
 use revoada::client::nomad::NomadRequest;
 use revoada::client::nomad_json::{fields, items, number, text};
+use revoada_core::host_port::HostAndPort;
 use revoada_core::jobs::JobDocument;
 use revoada_core::timestamp::Timestamp;
 use serde_json::{Value, json};
@@ -203,9 +204,15 @@ fn groups_table(status: &Value) -> TextTable {
 
 fn allocations_table(status: &Value) -> TextTable {
     let mut table = TextTable::new(&["ALLOC", "GROUP", "NODE", "VERSION", "STATUS", "PORTS"]).wrapped();
-    let port = |port: &Value| match number(&port["to"]) {
-        0 => format!("{}:{}", text(&port["address"]), port["port"]),
-        to => format!("{}:{}->{to}", text(&port["address"]), port["port"]),
+    let port = |port: &Value| {
+        let address = HostAndPort {
+            host: text(&port["address"]),
+            port: number(&port["port"]).try_into().unwrap_or_default(),
+        };
+        match number(&port["to"]) {
+            0 => address.to_string(),
+            to => format!("{address}->{to}"),
+        }
     };
     for one in items(&status["allocations"]) {
         let state = match text(&one["status"]) {
