@@ -30,6 +30,7 @@ pub mod resource;
 pub mod roles;
 pub mod roster;
 pub mod snapshot;
+pub mod systemd_syntax;
 #[cfg(test)]
 mod testing;
 pub mod text;

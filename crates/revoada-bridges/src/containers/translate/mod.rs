@@ -21,6 +21,7 @@ mod units;
 mod volumes;
 
 use revoada_core::resource::{Resource, ResourceRef, content_digest};
+use revoada_core::systemd_syntax::command_line;
 use serde_json::{Value, json};
 
 pub(crate) use self::arguments::{CONTAINER_LABEL, OWNER_LABEL, POD_LABEL};
@@ -411,7 +412,7 @@ impl PodTranslation<'_> {
                 quoting::for_shell(&addresses),
                 quoting::for_shell(std::slice::from_ref(&path)),
             );
-            extra.push(format!("ExecStartPre={}", quoting::for_systemd(&quoting::script(text))));
+            extra.push(format!("ExecStartPre={}", command_line(&quoting::script(text))));
             given.push(format!("--env-file={path}"));
         }
     }

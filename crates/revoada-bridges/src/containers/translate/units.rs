@@ -9,10 +9,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use revoada_core::declaration::ContainerRuntime;
+use revoada_core::systemd_syntax::command_line;
 
 use super::image::ImageSettings;
 use super::names::unit_of;
-use super::quoting::{for_shell, for_systemd, script};
+use super::quoting::{for_shell, script};
 use super::setting::TranslationContext;
 use super::spec::{ContainerSpec, RestartPolicy};
 use crate::limits::{CONTAINERS_PULL_MAX, CONTAINERS_STOP_MARGIN};
@@ -59,11 +60,11 @@ pub(super) fn infra_unit(
     text.push_str(&service(setting, restart, name));
     text.push_str(&format!(
         "SuccessExitStatus=137\nExecStartPre={}\n",
-        for_systemd(&clear)
+        command_line(&clear)
     ));
     text.push_str(&start(setting, name, run, &ImageSettings::default()));
     let stop = engine.command(["stop", "-t", "0", name]);
-    text.push_str(&format!("ExecStop=-{}\n", for_systemd(&stop)));
+    text.push_str(&format!("ExecStop=-{}\n", command_line(&stop)));
     text
 }
 
@@ -131,7 +132,7 @@ pub(super) fn container_unit(
         text.push('\n');
     });
     text.push_str(&start(setting, name, run, &image));
-    text.push_str(&format!("ExecStop=-{}\n", for_systemd(&stop.command)));
+    text.push_str(&format!("ExecStop=-{}\n", command_line(&stop.command)));
     text
 }
 
@@ -157,15 +158,15 @@ fn start(setting: &TranslationContext, name: &str, run: Vec<String>, image: &Ima
     match engine.runtime {
         ContainerRuntime::Podman => {
             let run = with_image.map_or(run, script);
-            format!("ExecStart={}\n", for_systemd(&run))
+            format!("ExecStart={}\n", command_line(&run))
         }
         // Docker's daemon holds the container; the unit runs a process that waits for its end.
         ContainerRuntime::Docker => {
-            let remove = for_systemd(&remove(setting, &[name.to_owned()]));
+            let remove = command_line(&remove(setting, &[name.to_owned()]));
             let wait = for_shell(&engine.command(["wait", name]));
             let run = with_image.unwrap_or_else(|| for_shell(&run));
             let run = script(format!("{run} || exit $?; systemd-notify --ready; exit \"$({wait})\""));
-            format!("ExecStartPre=-{remove}\nExecStart={}\n", for_systemd(&run))
+            format!("ExecStartPre=-{remove}\nExecStart={}\n", command_line(&run))
         }
     }
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use revoada_core::error::ErrorKind;
+use revoada_core::systemd_syntax::command_line;
 use revoada_net::durable_file::{self, FileReaders};
 use tokio::process::Command;
 
@@ -39,18 +40,7 @@ pub fn is_available() -> bool {
 /// Returns the unit that runs the node with `program`. systemd starts it again after a failure, but not after it was removed
 /// from its cluster.
 pub fn unit_text(program: &Path) -> String {
-    TEMPLATE.replace(PROGRAM, &quoted(program))
-}
-
-/// Quotes what systemd would interpret in a command line (systemd.service(5)).
-fn quoted(program: &Path) -> String {
-    let path = program.to_string_lossy().into_owned();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+".contains(c);
-    if path.chars().all(is_plain) {
-        return path;
-    }
-    let path = path.replace('\\', "\\\\").replace('"', "\\\"");
-    format!("\"{}\"", path.replace('%', "%%").replace('$', "$$"))
+    TEMPLATE.replace(PROGRAM, &command_line(&[program.to_string_lossy().into_owned()]))
 }
 
 /// The unit that `init` and `join` write where none is installed.
@@ -147,7 +137,7 @@ mod tests {
         );
         assert_eq!(
             line("/srv/a b/50%/$x/revoada"),
-            "ExecStart=\"/srv/a b/50%%/$$x/revoada\" node --config /etc/revoada/node.yaml"
+            "ExecStart=\"/srv/a b/50%%/$x/revoada\" node --config /etc/revoada/node.yaml"
         );
     }
 }
