@@ -168,6 +168,37 @@ async fn a_machine_joins_again_after_it_has_lost_some_of_its_files() {
     assert_eq!(entries().collect::<Vec<_>>(), ["notes.txt"], "files of others stay");
 }
 
+#[test]
+fn leave_init_and_join_finish_an_interrupted_leave() {
+    let site = Site::new();
+    let (first, second) = (site.first("lab"), site.machine("b"));
+    let key = || fs::read(second.folder.join("node.key")).unwrap();
+    let interrupt_leave = || {
+        // A folder in the place of a file ends the deletion before it reaches the data.
+        let obstacle = second.folder.join("genesis.json");
+        fs::remove_file(&obstacle).unwrap();
+        fs::create_dir(&obstacle).unwrap();
+        let error = second.refuses(&["leave", "--yes", "--force"], "");
+        assert!(error.contains("cannot delete"), "{error}");
+        fs::remove_dir(&obstacle).unwrap();
+        key()
+    };
+    second.does(&["init"], "");
+
+    let old_key = interrupt_leave();
+    second.does(&["init"], "");
+    assert_ne!(key(), old_key);
+
+    let old_key = interrupt_leave();
+    assert_eq!(second.does(&["join"], &first.token(&[])), "joined as node-2\n");
+    assert_ne!(key(), old_key);
+
+    interrupt_leave();
+    let left = second.does(&["leave", "--yes"], "");
+    assert!(left.starts_with("node-2 is deleted here"), "{left}");
+    assert_eq!(fs::read_dir(&second.folder).unwrap().count(), 0);
+}
+
 #[tokio::test]
 async fn a_token_may_arrive_while_the_machine_waits_to_be_admitted() {
     let site = Site::new();

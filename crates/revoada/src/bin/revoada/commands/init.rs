@@ -163,6 +163,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
         let hint = format!("`{status}` shows its cluster; `{leave}` removes the machine from it");
         return Err(CliError::new(ErrorKind::AlreadyExists, message).hint(hint));
     }
+    folders.finish_deletion()?;
     folders.must_be_unused()?;
     let declaration = declaration(arguments)?;
     if let Some(witness) = declaration.witness().filter(|witness| *witness != FIRST_NODE) {

@@ -57,6 +57,7 @@ pub struct JoinArguments {
 pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> CommandOutcome {
     let folders = context.machine()?;
     let contacts = contacts(&arguments.to).await?;
+    folders.finish_deletion()?;
     folders.must_be_unused()?;
     let mut former = folders.node()?;
     let (mut input, mut token) = TokenInput::open().await?;

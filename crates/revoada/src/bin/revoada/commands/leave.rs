@@ -43,6 +43,14 @@ pub struct LeaveArguments {
 
 pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> CommandOutcome {
     let folders = context.machine()?;
+    if let Some(name) = folders.finish_deletion()? {
+        context.out.value(&json!({"left": name}), || {
+            format!(
+                "{name} is deleted here; if its cluster still lists it, run `revoada remove {name}` on another node\n"
+            )
+        })?;
+        return Ok(CommandExit::Done);
+    }
     if !folders.has_node() {
         let message = format!(
             "this machine has no node: {} does not exist",

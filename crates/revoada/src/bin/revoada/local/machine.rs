@@ -28,6 +28,7 @@ use super::service::{self, UNIT};
 use super::start;
 use crate::connect;
 use crate::failure::CliError;
+use crate::output::note;
 
 /// The folder of the configuration, unless `--dir` names another one.
 pub const CONFIG_FOLDER: &str = "/etc/revoada";
@@ -43,6 +44,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// The files that a node and these commands write into the folders of a machine.
 const CONFIG_FILES: [&str; 3] = ["node.yaml", "genesis.json", "token"];
+
+/// The name of the configuration while the node's other files are being deleted.
+const DELETED_CONFIG: &str = ".revoada-deleted.yaml";
 
 /// The files that a machine keeps when it joins again after a loss: others know it by them.
 const KEPT_FILES: [&str; 6] = ["fence.json", "node.key", "ca.crt", "http.crt", "http.key", "https.json"];
@@ -438,17 +442,22 @@ impl MachineFolders {
     }
 
     /// Deletes the node's files and its unit, so that the machine can join a cluster again, with a new key. Other files in
-    /// its folders, and backups, stay.
+    /// its folders, and backups, stay. If this is interrupted, [`Self::finish_deletion`] continues it.
     pub fn delete(&self) -> Result<(), CliError> {
-        let mut paths: Vec<PathBuf> = vec![self.config()];
-        paths.extend(CONFIG_FILES.map(|name| self.config.join(name)));
+        let deleted = self.config.join(DELETED_CONFIG);
+        remove(&self.config(), fs::rename(self.config(), &deleted))?;
+        sync_deletions(&self.config)?;
+        let mut paths = CONFIG_FILES.map(|name| self.config.join(name)).to_vec();
         if self.has_unit {
             paths.push(service::own_unit());
         }
         for path in paths {
             remove(&path, fs::remove_file(&path))?;
         }
-        for path in self.node_entries()? {
+        let mut entries = self.node_entries()?;
+        // Without this file, the next attempt would take the cluster's `ca.crt` for the operator's.
+        entries.sort_by_key(|path| path.ends_with("https.json"));
+        for path in entries {
             let is_folder = fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir());
             let removed = match is_folder {
                 true => fs::remove_dir_all(&path),
@@ -456,7 +465,25 @@ impl MachineFolders {
             };
             remove(&path, removed)?;
         }
-        Ok(())
+        sync_deletions(&self.data)?;
+        sync_deletions(&self.config)?;
+        remove(&deleted, fs::remove_file(&deleted))
+    }
+
+    /// Finishes an interrupted [`Self::delete`], whose remains a new node would take for its own key and data. Returns the
+    /// name of the deleted node; none if there is nothing to finish.
+    pub fn finish_deletion(&self) -> Result<Option<String>, CliError> {
+        let deleted = self.config.join(DELETED_CONFIG);
+        if self.has_node() || !deleted.exists() {
+            return Ok(None);
+        }
+        let invalid = |error| CliError::because(ErrorKind::Invalid, "cannot finish deleting the former node", &error);
+        let name = NodeConfig::load(&deleted).map_err(invalid)?.name;
+        note(format!(
+            "the deletion of {name} was interrupted: deleting the rest of its files"
+        ));
+        self.delete()?;
+        Ok(Some(name))
     }
 
     /// Moves what a damaged disk has left of the node's data into a folder beside it, and returns that folder: it may be the
@@ -511,6 +538,16 @@ pub fn remove(path: &Path, removed: io::Result<()>) -> Result<(), CliError> {
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(CliError::file(format!("cannot delete {}", path.display()), &error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Makes the deletions in a folder durable, if it exists.
+fn sync_deletions(folder: &Path) -> Result<(), CliError> {
+    match durable_file::sync_folder(folder) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(CliError::file(format!("cannot sync {}", folder.display()), &error))
         }
         _ => Ok(()),
     }
