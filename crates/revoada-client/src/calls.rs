@@ -281,6 +281,8 @@ impl Client {
     }
 
     /// Requests a change of a node's role. Returns when it is committed; with `wait`, when it is done.
+    ///
+    /// A removal does not wait for copies of the node's files and images: poll [`Self::last_copies`] before it.
     pub async fn request_role(
         &self,
         node: &str,

@@ -24,6 +24,8 @@
 //! | `GET /v1/frames` | the framed protocol, by upgrade |
 //! | `GET /metrics` | Prometheus' text format |
 //!
+//! `remove` does not wait for copies of the node's files and images: poll `GET /v1/content/last-copies` before it.
+//!
 //! The modules `users`, `versions` and `audit` list their own routes, and `access` has the permission that each needs.
 
 mod access;
