@@ -11,11 +11,11 @@ macro_rules! points {
     ($($(#[$about:meta])* $variant:ident = $name:literal,)*) => {
         /// A point at which the process can be killed.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Point {
+        pub enum Failpoint {
             $($(#[$about])* $variant,)*
         }
 
-        impl Point {
+        impl Failpoint {
             /// All points.
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
@@ -98,7 +98,7 @@ mod armed {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::time::Duration;
 
-    use super::Point;
+    use super::Failpoint;
 
     static FOLLOWS: AtomicBool = AtomicBool::new(false);
     const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -134,13 +134,13 @@ mod armed {
         if text == *armed {
             return;
         }
-        for point in Point::ALL {
+        for point in Failpoint::ALL {
             fail::remove(point.name());
         }
         for one in text.split(';').map(str::trim).filter(|one| !one.is_empty()) {
             let (name, action) = one.split_once('=').unwrap_or((one, "return"));
             assert!(
-                Point::ALL.iter().any(|point| point.name() == name),
+                Failpoint::ALL.iter().any(|point| point.name() == name),
                 "there is no failpoint {name}"
             );
             if let Err(error) = fail::cfg(name, action) {
@@ -155,13 +155,13 @@ mod armed {
     }
 
     /// Kills the process if this point is armed.
-    pub fn hit(point: Point) {
+    pub fn hit(point: Failpoint) {
         if FOLLOWS.load(Ordering::Relaxed) {
             fail::fail_point!(point.name(), |_| die(point));
         }
     }
 
-    fn die(point: Point) {
+    fn die(point: Failpoint) {
         // Shown in the log of the killed process.
         eprintln!("killed at the failpoint {}", point.name());
         let killed = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
@@ -171,7 +171,7 @@ mod armed {
 
 #[cfg(not(feature = "failpoints"))]
 mod armed {
-    use super::Point;
+    use super::Failpoint;
 
     /// This build has no failpoints.
     pub const ENABLED: bool = false;
@@ -181,7 +181,7 @@ mod armed {
 
     /// Does nothing in this build.
     #[inline(always)]
-    pub fn hit(_: Point) {}
+    pub fn hit(_: Failpoint) {}
 }
 
 pub use armed::{ENABLED, follow, hit};

@@ -17,6 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use revoada_net::durable_file;
+
 /// A file system; see the module. All methods block.
 pub trait NodeFileSystem: Send + Sync + Debug {
     /// Creates a folder and its missing parents.
@@ -217,7 +219,7 @@ impl NodeFileSystem for SystemFiles {
     }
 
     fn sync_folder(&self, folder: &Path) -> io::Result<()> {
-        File::open(folder)?.sync_all()
+        durable_file::sync_folder(folder)
     }
 
     fn is_shared(&self) -> bool {

@@ -27,7 +27,7 @@ use revoada_core::roles::{MemberLiveness, NodeLocation, RoleNote};
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::consensus::{Consensus, ExpiredLeases, ProposeError, RaftView};
-use revoada_mesh::failpoints::{self, Point};
+use revoada_mesh::failpoints::{self, Failpoint};
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::{GossipView, NodeFacts};
 use revoada_mesh::runtime::{Instant as _, InstantOf, PeriodicTimer, Runtime, Tokio, elapsed};
@@ -543,7 +543,7 @@ impl<R: Runtime> Driver<R> {
         let (cluster, index) = self
             .consensus
             .read(|state| (state.chain().cluster(), state.chain().len()));
-        failpoints::hit(Point::BeforeTransition);
+        failpoints::hit(Failpoint::BeforeTransition);
         let summary = format!("{}: {} ({})", transition.name, transition.kind, transition.reason);
         let body = BlockBody {
             cluster,
@@ -564,7 +564,7 @@ impl<R: Runtime> Driver<R> {
             .await?
         {
             Ok(CommandResult::Chained { index, digest }) => {
-                failpoints::hit(Point::AfterTransition);
+                failpoints::hit(Failpoint::AfterTransition);
                 tracing::info!(index, "{summary}");
                 Ok((index, digest))
             }

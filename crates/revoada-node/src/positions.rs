@@ -23,7 +23,7 @@ use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_mesh::consensus::RaftView;
 use revoada_mesh::disk_id::DiskId;
-use revoada_mesh::failpoints::{self, Point};
+use revoada_mesh::failpoints::{self, Failpoint};
 use revoada_mesh::files::{NodeFileSystem, read_whole, replace, replace_durably};
 use revoada_mesh::runtime::{Instant as _, InstantOf, PeriodicTimer, Runtime, Tokio, elapsed};
 use revoada_mesh::transport::{DurablePosition, KnownPositions};
@@ -143,11 +143,11 @@ impl<R: Runtime> PeerPositions<R> {
             }
             known.disks.clone()
         };
-        failpoints::hit(Point::BeforeFirstDisks);
+        failpoints::hit(Failpoint::BeforeFirstDisks);
         let written = ChecksummedContents::encode(&disks)
             .map_err(std::io::Error::other)
             .and_then(|bytes| replace_durably(&*self.files, &self.disks_path, &bytes));
-        failpoints::hit(Point::AfterFirstDisks);
+        failpoints::hit(Failpoint::AfterFirstDisks);
         if self
             .disks_warning
             .note("other nodes' first disks", &self.disks_path, written)

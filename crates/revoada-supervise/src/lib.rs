@@ -13,7 +13,7 @@ mod detached;
 mod fingerprint;
 pub mod guard;
 mod log;
-mod parts;
+mod log_reader;
 mod port_owner;
 mod probe;
 #[expect(
@@ -25,7 +25,7 @@ mod program;
 mod retry;
 
 pub use binary::{FindBinary, FoundBinary};
-pub use parts::{LogPart, LogPosition, log_begin, log_part};
+pub use log_reader::{LogPart, LogPosition, log_begin, log_part};
 pub use port_owner::port_owner;
 pub use probe::ReadinessProbe;
 pub use program::{ComponentLaunch, ComponentLifetime, SupervisedComponent};

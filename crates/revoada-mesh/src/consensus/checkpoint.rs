@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::paced_writer::PacedFileWriter;
 use super::types::SnapshotMeta;
-use crate::failpoints::{self, Point};
+use crate::failpoints::{self, Failpoint};
 use crate::files::{NodeFileSystem, OpenFile, SequentialFile};
 
 const MAGIC: &[u8; 8] = b"RVCHKPNT";
@@ -227,7 +227,7 @@ impl CheckpointFolder {
     /// Writes `state` as of `meta`, syncs the file and renames it into place. Drops the state while writing. Blocks, so
     /// do not call it on the runtime.
     pub fn write(&self, meta: SnapshotMeta, state: ReplicatedState) -> Result<CheckpointFile, CheckpointFileError> {
-        failpoints::hit(Point::BeforeCheckpoint);
+        failpoints::hit(Failpoint::BeforeCheckpoint);
         let part = self.part();
         let failed = |source| CheckpointFileError::Io {
             verb: "write",
@@ -255,7 +255,7 @@ impl CheckpointFolder {
             let digest = out.hasher.finalize();
             out.inner.write_all(digest.as_bytes())?;
             let out = out.inner.into_inner().map_err(io::IntoInnerError::into_error)?;
-            failpoints::hit(Point::BeforeCheckpointSync);
+            failpoints::hit(Failpoint::BeforeCheckpointSync);
             out.file().sync()
         })();
         if let Err(error) = written {
@@ -387,9 +387,9 @@ impl CheckpointFolder {
             path: path.clone(),
             source,
         };
-        failpoints::hit(Point::BeforeCheckpointName);
+        failpoints::hit(Failpoint::BeforeCheckpointName);
         self.files.rename(part.path(), &path).map_err(failed)?;
-        failpoints::hit(Point::AfterCheckpointName);
+        failpoints::hit(Failpoint::AfterCheckpointName);
         part.0.passing.store(false, Ordering::Relaxed);
         self.files.sync_folder(&self.folder).map_err(failed)?;
         let file = self.file(path, false);
@@ -400,7 +400,7 @@ impl CheckpointFolder {
         if let Some(old) = old {
             old.file.0.passing.store(true, Ordering::Relaxed);
         }
-        failpoints::hit(Point::AfterCheckpoint);
+        failpoints::hit(Failpoint::AfterCheckpoint);
         Ok(file)
     }
 }

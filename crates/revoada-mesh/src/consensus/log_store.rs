@@ -30,7 +30,7 @@ use tokio::sync::oneshot;
 use super::seats::VoterSeats;
 use super::types::{Entry, LogId, RaftTypes, Vote};
 use crate::disk_id::{DiskId, PresentedDisk};
-use crate::failpoints::{self, Point};
+use crate::failpoints::{self, Failpoint};
 use crate::log::{LogEngine, LogEntry};
 use crate::runtime::{Runtime, Tokio};
 
@@ -417,10 +417,10 @@ impl<R: Runtime> RaftLogStorage<RaftTypes<R>> for LogStore<R> {
             return Ok(());
         }
         let value = encode(vote)?;
-        failpoints::hit(Point::BeforeVote);
+        failpoints::hit(Failpoint::BeforeVote);
         self.durably(|engine, done| engine.put_metadata(slot::VOTE, value, done))
             .await?;
-        failpoints::hit(Point::AfterVote);
+        failpoints::hit(Failpoint::AfterVote);
         *self.vote.lock() = Some(*vote);
         Ok(())
     }
@@ -445,7 +445,7 @@ impl<R: Runtime> RaftLogStorage<RaftTypes<R>> for LogStore<R> {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        failpoints::hit(Point::BeforeAppend);
+        failpoints::hit(Failpoint::BeforeAppend);
         let (writable, wait) = oneshot::channel();
         self.engine.when_writable(move || writable.send(()).unwrap_or_default());
         // The engine never drops a waiter; if its thread has stopped, the append returns the error.
@@ -492,7 +492,7 @@ impl<R: Runtime> RaftLogStorage<RaftTypes<R>> for LogStore<R> {
         } else {
             self.engine.write();
         }
-        failpoints::hit(Point::AfterAppend);
+        failpoints::hit(Failpoint::AfterAppend);
         Ok(())
     }
 
@@ -503,14 +503,14 @@ impl<R: Runtime> RaftLogStorage<RaftTypes<R>> for LogStore<R> {
         if is_planted(Bug::ForgetsTruncation) {
             return Ok(());
         }
-        failpoints::hit(Point::BeforeTruncate);
+        failpoints::hit(Failpoint::BeforeTruncate);
         self.durably(|engine, done| engine.truncate_from(from, done)).await?;
-        failpoints::hit(Point::AfterTruncate);
+        failpoints::hit(Failpoint::AfterTruncate);
         Ok(())
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        failpoints::hit(Point::BeforePurge);
+        failpoints::hit(Failpoint::BeforePurge);
         // Before the entries are removed, so that the log always knows where it begins.
         self.engine.put_metadata_lazily(slot::PURGED, encode(&upto)?)?;
         self.recent.lock().purge_to(upto.index);
@@ -519,7 +519,7 @@ impl<R: Runtime> RaftLogStorage<RaftTypes<R>> for LogStore<R> {
         // there again, and the checkpoint covers them. The next append reports a failed disk.
         self.engine
             .purge_to(upto.index, move |result| drop(refused.send(result)));
-        failpoints::hit(Point::AfterPurge);
+        failpoints::hit(Failpoint::AfterPurge);
         match answer.now_or_never() {
             Some(Ok(refused)) => refused,
             Some(Err(_)) | None => Ok(()),

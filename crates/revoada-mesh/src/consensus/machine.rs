@@ -20,7 +20,7 @@ use revoada_core::machine::{ClusterCommand, CommandPosition, ReplicatedState};
 use super::checkpoint::{CheckpointFile, CheckpointFolder, LoadedCheckpoint};
 use super::seats::VoterSeats;
 use super::types::{CommandReplies, LogId, RaftSnapshot, RaftTypes, SnapshotMeta, StoredMembership};
-use crate::failpoints::{self, Point};
+use crate::failpoints::{self, Failpoint};
 use crate::runtime::{Runtime, Tokio, WatchedValue, WatchedValueSender};
 
 /// The progress of the state machine.
@@ -164,7 +164,7 @@ impl<R: Runtime> RaftStateMachine<RaftTypes<R>> for ClusterStateMachine<R> {
     {
         let (mut bytes, mut about_members) = (0, 0);
         while let Some((entry, responder)) = entries.try_next().await? {
-            failpoints::hit(Point::BeforeApply);
+            failpoints::hit(Failpoint::BeforeApply);
             let term = entry.log_id.committed_leader_id().term;
             let replies = {
                 let mut position = self.shared.state.write();
@@ -193,7 +193,7 @@ impl<R: Runtime> RaftStateMachine<RaftTypes<R>> for ClusterStateMachine<R> {
                 position.last_applied = Some(entry.log_id);
                 replies
             };
-            failpoints::hit(Point::AfterApply);
+            failpoints::hit(Failpoint::AfterApply);
             if let Some(responder) = responder {
                 responder.send(replies);
             }
@@ -233,9 +233,9 @@ impl<R: Runtime> RaftStateMachine<RaftTypes<R>> for ClusterStateMachine<R> {
                 let what = "the checkpoint is not the one that was announced";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what));
             }
-            failpoints::hit(Point::BeforeInstall);
+            failpoints::hit(Failpoint::BeforeInstall);
             checkpoints.adopt(found.clone(), file).map_err(io::Error::other)?;
-            failpoints::hit(Point::AfterInstall);
+            failpoints::hit(Failpoint::AfterInstall);
             Ok((found, state))
         })
         .await??;

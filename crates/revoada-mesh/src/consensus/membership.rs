@@ -15,7 +15,7 @@ use super::seats::VoterSeat;
 use super::types::RaftMember;
 use super::{Consensus, ProposeError};
 use crate::disk_id::PresentedDisk;
-use crate::failpoints::{self, Point};
+use crate::failpoints::{self, Failpoint};
 use crate::runtime::Runtime;
 
 impl<R: Runtime> Consensus<R> {
@@ -126,11 +126,11 @@ impl<R: Runtime> Consensus<R> {
     }
 
     async fn change(&self, change: ChangeMembers<NodeId, RaftMember>) -> Result<(), ProposeError> {
-        failpoints::hit(Point::BeforeMembership);
+        failpoints::hit(Failpoint::BeforeMembership);
         // Removed voters stay as learners; unwanted ones are removed by a separate change.
         match self.raft.change_membership(change, true).await {
             Ok(_) => {
-                failpoints::hit(Point::AfterMembership);
+                failpoints::hit(Failpoint::AfterMembership);
                 Ok(())
             }
             Err(RaftError::APIError(error)) => Err(ProposeError::Unavailable(ErrorChain(&error).to_string())),

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
 use super::disk::{LogFolder, SegmentFile};
-use crate::failpoints::{self, Point};
+use crate::failpoints::{self, Failpoint};
 
 enum SegmentJob {
     Prepare(u64),
@@ -127,9 +127,9 @@ impl Drop for SegmentPreparer {
 /// Failed removals are retried with the next ones and when the log is opened; until then they only cost space.
 fn remove(disk: &LogFolder, unwanted: &mut VecDeque<u64>) {
     while let Some(number) = unwanted.front().copied() {
-        failpoints::hit(Point::BeforeRemove);
+        failpoints::hit(Failpoint::BeforeRemove);
         let removed = disk.remove_segment(number).and_then(|()| {
-            failpoints::hit(Point::AfterRemove);
+            failpoints::hit(Failpoint::AfterRemove);
             disk.sync_folder()
         });
         if let Err(error) = removed

@@ -18,7 +18,7 @@ use super::format::{ChecksumSalt, LogExtent, RecordFields, RecordKind, SegmentHe
 use super::index::RecordPosition;
 use super::preparer::SegmentPreparer;
 use super::state::{LogChange, LogChangeCallback, PendingLogChange, SharedLogState};
-use crate::failpoints::{self, Point};
+use crate::failpoints::{self, Failpoint};
 
 /// Idle time after which the writer marks everything so far as durable.
 pub(super) const IDLE_BEFORE_MARK: Duration = Duration::from_millis(50);
@@ -123,7 +123,7 @@ impl LogWriter {
         for done in dones {
             done(Ok(()));
         }
-        failpoints::hit(Point::AfterDurable);
+        failpoints::hit(Failpoint::AfterDurable);
         true
     }
 
@@ -245,7 +245,7 @@ impl LogWriter {
 
     /// Switches to the next segment. Its header is written with its first records.
     fn rotate(&mut self, first_sequence: u64) -> Result<(), LogFailed> {
-        failpoints::hit(Point::BeforeSegment);
+        failpoints::hit(Failpoint::BeforeSegment);
         let number = self.active.number + 1;
         let segment = self.preparer.take(number).map_err(|source| LogFailed {
             action: "create",
@@ -268,7 +268,7 @@ impl LogWriter {
         };
         self.entered.push((number, Arc::clone(&self.active.segment)));
         self.shared.counters.segments_created.fetch_add(1, Ordering::Relaxed);
-        failpoints::hit(Point::AfterSegment);
+        failpoints::hit(Failpoint::AfterSegment);
         Ok(())
     }
 
@@ -277,7 +277,7 @@ impl LogWriter {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        failpoints::hit(Point::BeforeSync);
+        failpoints::hit(Failpoint::BeforeSync);
         let segment = &self.active.segment;
         // For metrics only: no decision depends on it.
         let began = Instant::now();
@@ -288,7 +288,7 @@ impl LogWriter {
                 path: segment.path.clone(),
                 source: Arc::new(source),
             })?;
-        failpoints::hit(Point::AfterSync);
+        failpoints::hit(Failpoint::AfterSync);
         let counters = &self.shared.counters;
         counters.synced(began.elapsed());
         counters.bytes.fetch_add(self.buffer.len() as u64, Ordering::Relaxed);

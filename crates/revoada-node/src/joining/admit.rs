@@ -16,7 +16,7 @@ use revoada_core::timestamp::{Timestamp, milliseconds};
 use revoada_core::untrusted::{UntrustedChange, UntrustedNodes};
 use revoada_core::{FeatureLevel, limits};
 use revoada_mesh::consensus::ProposeError;
-use revoada_mesh::failpoints::{self, Point};
+use revoada_mesh::failpoints::{self, Failpoint};
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 use revoada_store::admin::joining::{
     JoinContact, JoinPermitList, JoinPermitRequest, JoinPermitState, JoinPermitStatus, PermittedJoin,
@@ -436,7 +436,7 @@ pub(crate) async fn admit<R: Runtime>(
         blocks: seal(driver, transitions, term, now_ms),
         location,
     };
-    failpoints::hit(Point::BeforeTransition);
+    failpoints::hit(Failpoint::BeforeTransition);
     let reply = driver.consensus.propose(ClusterCommand::Join(join)).await;
     reply
         .map_err(|error| later(&error))?
@@ -445,7 +445,7 @@ pub(crate) async fn admit<R: Runtime>(
             ErrorKind::Conflict => later(&refused.reason),
             _ => denied(&refused.reason),
         })?;
-    failpoints::hit(Point::AfterTransition);
+    failpoints::hit(Failpoint::AfterTransition);
     drop(acting);
     driver.wake.notify_one();
     tracing::info!(name, node = %node.short(), address = %newcomer.address, "a machine has joined the cluster");

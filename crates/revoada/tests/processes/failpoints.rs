@@ -13,42 +13,42 @@ use std::time::{Duration, Instant};
 use revoada::core::error::ErrorKind;
 use revoada::core::roles::{MemberLiveness, NodeState};
 use revoada::store::admin::RoleRequest;
-use revoada_mesh::failpoints::Point;
+use revoada_mesh::failpoints::Failpoint;
 
 use crate::support::{Chance, Load, NodeProcess, PATIENCE, Recorder, TestCluster, WRITES, Written, config_map, until};
 
 /// When an initial member meets the others.
-const BIRTHS: &[Point] = &[Point::BeforeFirstDisks, Point::AfterFirstDisks];
+const BIRTHS: &[Failpoint] = &[Failpoint::BeforeFirstDisks, Failpoint::AfterFirstDisks];
 /// When a node stands for election.
-const VOTES: &[Point] = &[Point::BeforeVote, Point::AfterVote];
+const VOTES: &[Failpoint] = &[Failpoint::BeforeVote, Failpoint::AfterVote];
 /// On the leader, when roles change.
-const ROLES: &[Point] = &[
-    Point::BeforeMembership,
-    Point::AfterMembership,
-    Point::BeforeTransition,
-    Point::AfterTransition,
+const ROLES: &[Failpoint] = &[
+    Failpoint::BeforeMembership,
+    Failpoint::AfterMembership,
+    Failpoint::BeforeTransition,
+    Failpoint::AfterTransition,
 ];
 /// When much was written.
-const CHECKPOINTS: &[Point] = &[
-    Point::BeforeCheckpoint,
-    Point::BeforeCheckpointSync,
-    Point::BeforeCheckpointName,
-    Point::AfterCheckpointName,
-    Point::AfterCheckpoint,
+const CHECKPOINTS: &[Failpoint] = &[
+    Failpoint::BeforeCheckpoint,
+    Failpoint::BeforeCheckpointSync,
+    Failpoint::BeforeCheckpointName,
+    Failpoint::AfterCheckpointName,
+    Failpoint::AfterCheckpoint,
 ];
 /// When the log has grown, and a checkpoint has come after that.
-const CUTS: &[Point] = &[
-    Point::BeforePurge,
-    Point::AfterPurge,
-    Point::BeforeSegment,
-    Point::AfterSegment,
-    Point::BeforeRemove,
-    Point::AfterRemove,
+const CUTS: &[Failpoint] = &[
+    Failpoint::BeforePurge,
+    Failpoint::AfterPurge,
+    Failpoint::BeforeSegment,
+    Failpoint::AfterSegment,
+    Failpoint::BeforeRemove,
+    Failpoint::AfterRemove,
 ];
 /// On a node that was away while the others forgot what it lacks.
-const INSTALLS: &[Point] = &[Point::BeforeInstall, Point::AfterInstall];
+const INSTALLS: &[Failpoint] = &[Failpoint::BeforeInstall, Failpoint::AfterInstall];
 /// On a leader that was alone with what it wrote last.
-const TRUNCATIONS: &[Point] = &[Point::BeforeTruncate, Point::AfterTruncate];
+const TRUNCATIONS: &[Failpoint] = &[Failpoint::BeforeTruncate, Failpoint::AfterTruncate];
 
 /// Time limit for a process to reach the failpoint at which it is to die.
 const REACHED_WITHIN: Duration = PATIENCE;
@@ -71,7 +71,7 @@ fn armable(topology: &str, count: usize) -> TestCluster {
 }
 
 /// Waits until the process has killed itself at the point that it was armed with.
-async fn dies_at(cluster: &mut TestCluster, victim: usize, point: Point) {
+async fn dies_at(cluster: &mut TestCluster, victim: usize, point: Failpoint) {
     let name = point.name();
     let what = format!("{} dies at {name}", cluster.nodes[victim].name());
     let ended = until(&what, REACHED_WITHIN, async || {
@@ -82,7 +82,7 @@ async fn dies_at(cluster: &mut TestCluster, victim: usize, point: Point) {
 }
 
 /// Asserts that a process has ended at this point, and disarms its node.
-fn confirm_death(node: &NodeProcess, point: Point, ended: ExitStatus) {
+fn confirm_death(node: &NodeProcess, point: Failpoint, ended: ExitStatus) {
     let message = format!("killed at the failpoint {}", point.name());
     assert_eq!(ended.signal(), Some(9), "{} was not {message}: {ended}", node.name());
     assert!(
@@ -134,12 +134,12 @@ async fn judge(cluster: &TestCluster, written: Written) {
     cluster.assert_chain_verifies(leader).await;
 }
 
-fn arm(cluster: &TestCluster, victim: usize, point: Point) {
+fn arm(cluster: &TestCluster, victim: usize, point: Failpoint) {
     cluster.nodes[victim].arm(&format!("{}=return", point.name()));
 }
 
 /// Arms a process that runs, and waits until it has read the failpoint: it could pass the point before that.
-async fn arm_running(cluster: &TestCluster, victim: usize, point: Point) {
+async fn arm_running(cluster: &TestCluster, victim: usize, point: Failpoint) {
     arm(cluster, victim, point);
     until("the node is armed", PATIENCE, async || {
         let armed = cluster.nodes[victim].is_armed();
@@ -257,7 +257,7 @@ async fn a_leader_that_dies_in_the_middle_of_a_change_of_roles_leaves_nothing_ha
 }
 
 /// Lets both die: each is armed before it starts, and has what it lacks to catch up with.
-async fn restart_armed(cluster: &mut TestCluster, pairs: &[(usize, Point)]) {
+async fn restart_armed(cluster: &mut TestCluster, pairs: &[(usize, Failpoint)]) {
     for &(victim, point) in pairs {
         cluster.nodes[victim].kill();
         arm(cluster, victim, point);
@@ -307,11 +307,11 @@ async fn a_node_that_dies_while_it_writes_cuts_or_takes_over_a_checkpoint_has_ev
     }
     let mut written = load.stop().await;
 
-    arm(&cluster, workers[0], Point::BeforeSegment);
-    arm(&cluster, workers[1], Point::AfterSegment);
+    arm(&cluster, workers[0], Failpoint::BeforeSegment);
+    arm(&cluster, workers[1], Failpoint::AfterSegment);
     write_large(&cluster, 36 << 20).await;
-    dies_at(&mut cluster, workers[0], Point::BeforeSegment).await;
-    dies_at(&mut cluster, workers[1], Point::AfterSegment).await;
+    dies_at(&mut cluster, workers[0], Failpoint::BeforeSegment).await;
+    dies_at(&mut cluster, workers[1], Failpoint::AfterSegment).await;
     come_back(&mut cluster, &workers).await;
 
     // So many entries stay behind a checkpoint: what was large is behind them, and with it a whole segment.
@@ -319,14 +319,20 @@ async fn a_node_that_dies_while_it_writes_cuts_or_takes_over_a_checkpoint_has_ev
     more_entries(&load).await;
     restart_armed(
         &mut cluster,
-        &[(workers[0], Point::BeforeRemove), (workers[1], Point::AfterRemove)],
+        &[
+            (workers[0], Failpoint::BeforeRemove),
+            (workers[1], Failpoint::AfterRemove),
+        ],
     )
     .await;
     come_back(&mut cluster, &workers).await;
     load.more(400).await;
     restart_armed(
         &mut cluster,
-        &[(workers[0], Point::BeforePurge), (workers[1], Point::AfterPurge)],
+        &[
+            (workers[0], Failpoint::BeforePurge),
+            (workers[1], Failpoint::AfterPurge),
+        ],
     )
     .await;
     written.absorb(load.stop().await);
@@ -350,7 +356,10 @@ async fn a_node_that_dies_while_it_writes_cuts_or_takes_over_a_checkpoint_has_ev
     load.more(200).await;
     restart_armed(
         &mut cluster,
-        &[(workers[0], Point::BeforeInstall), (workers[1], Point::AfterInstall)],
+        &[
+            (workers[0], Failpoint::BeforeInstall),
+            (workers[1], Failpoint::AfterInstall),
+        ],
     )
     .await;
     come_back(&mut cluster, &workers).await;
@@ -426,10 +435,10 @@ async fn left_alone_with_a_write(cluster: &mut TestCluster, content: &str) -> (u
 #[test]
 fn every_failpoint_is_died_at() {
     let groups = [BIRTHS, WRITES, VOTES, ROLES, CHECKPOINTS, CUTS, INSTALLS, TRUNCATIONS];
-    let named: Vec<Point> = groups.concat();
-    let distinct: BTreeSet<Point> = named.iter().copied().collect();
+    let named: Vec<Failpoint> = groups.concat();
+    let distinct: BTreeSet<Failpoint> = named.iter().copied().collect();
     assert_eq!(named.len(), distinct.len());
-    assert_eq!(distinct, Point::ALL.iter().copied().collect());
+    assert_eq!(distinct, Failpoint::ALL.iter().copied().collect());
 }
 
 #[test]
@@ -438,7 +447,7 @@ fn a_release_has_no_failpoints() {
     let release = std::env::var("REVOADA_BIN").unwrap();
     let holds = |file: &str| {
         let bytes = std::fs::read(file).unwrap();
-        let wanted = Point::BeforeCheckpointName.name().as_bytes();
+        let wanted = Failpoint::BeforeCheckpointName.name().as_bytes();
         bytes.windows(wanted.len()).any(|window| window == wanted)
     };
     assert!(holds(&crate::support::program_with_failpoints()));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use revoada::core::TransitionKind;
 use revoada::node::config::NodeConfig;
 use revoada::store::admin::HistoryItem;
-use revoada_mesh::failpoints::Point;
+use revoada_mesh::failpoints::Failpoint;
 use revoada_mesh::identity;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -17,13 +17,13 @@ use tokio::time::Instant;
 use crate::support::{Chance, Machine, PATIENCE, Site, config_map, free_address, program_with_failpoints, until};
 
 /// The steps of a join on the leader.
-const STEPS: &[Point] = &[
-    Point::BeforeTransition,
-    Point::BeforeAppend,
-    Point::AfterSync,
-    Point::BeforeApply,
-    Point::AfterApply,
-    Point::AfterTransition,
+const STEPS: &[Failpoint] = &[
+    Failpoint::BeforeTransition,
+    Failpoint::BeforeAppend,
+    Failpoint::AfterSync,
+    Failpoint::BeforeApply,
+    Failpoint::AfterApply,
+    Failpoint::AfterTransition,
 ];
 
 #[tokio::test]

@@ -21,7 +21,7 @@ pub mod wire;
 
 use std::time::Duration;
 
-use revoada_mesh::failpoints::Point;
+use revoada_mesh::failpoints::Failpoint;
 use tokio::time::Instant;
 
 pub use crate::ports::reserved_port;
@@ -41,14 +41,14 @@ pub use tools::{judged_by_porcupine, left_out, library_for_clocks, missing, not_
 pub use up_folder::UpTempDir;
 
 /// Failpoints that every node reaches, whoever leads, as soon as anything is written.
-pub const WRITES: &[Point] = &[
-    Point::BeforeAppend,
-    Point::AfterAppend,
-    Point::BeforeSync,
-    Point::AfterSync,
-    Point::AfterDurable,
-    Point::BeforeApply,
-    Point::AfterApply,
+pub const WRITES: &[Failpoint] = &[
+    Failpoint::BeforeAppend,
+    Failpoint::AfterAppend,
+    Failpoint::BeforeSync,
+    Failpoint::AfterSync,
+    Failpoint::AfterDurable,
+    Failpoint::BeforeApply,
+    Failpoint::AfterApply,
 ];
 
 /// The time between two looks at a condition that is waited for.
