@@ -1,7 +1,8 @@
 //! The repository as others build it: `cargo install --git`, a program that uses the library by URL, and the crates as a
 //! registry would have them.
 //!
-//! All are built without optimizations into a folder that they share, so that a second run compiles only what has changed.
+//! All are built without optimizations into a folder that they share, so that a second run compiles only this
+//! repository's crates again. Cargo would keep those too: it takes the files of one URL or version for unchanged.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -104,15 +105,20 @@ impl OutsideFolder {
                 fs::remove_dir_all(old).with_context(|| format!("cannot delete {}", old.display()))?;
             }
         }
-        fs::create_dir_all(&home).with_context(|| format!("cannot make {}", home.display()))?;
-        // Other people's crates, and the settings with which this machine gets them.
+        fs::create_dir_all(home.join("registry")).with_context(|| format!("cannot make {}", home.display()))?;
+        // The downloads of other people's crates, and the settings with which this machine gets them. Not the unpacked
+        // sources: `cargo package` would leave ours there, and use them for later commits.
         let users = users_home()?;
-        for shared in ["registry", "config.toml"] {
+        for shared in ["registry/index", "registry/cache", "config.toml"] {
             if users.join(shared).exists() {
                 symlink(users.join(shared), home.join(shared)).context("cannot share cargo's registry")?;
             }
         }
         git_clone(&["--bare"], &cargo::root(), &clone)?;
+        let mut clean = folder.cargo(&["clean", "--workspace", "--locked", "--manifest-path"]);
+        let status = clean.arg(cargo::root().join("Cargo.toml")).status();
+        let status = status.context("cargo clean does not start")?;
+        ensure!(status.success(), "cargo clean ended with {status}");
         Ok(folder)
     }
 
