@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use hyper::header::HeaderValue;
 use revoada_core::error::{ErrorKind, causes};
-use revoada_net::task;
 use revoada_net::tls::{CertificateFiles, ClientTls, ServerTrust, TlsError, TlsRules};
 use revoada_net::unix_socket;
+use revoada_net::{dial, task};
 use revoada_store::access::login::{CLUSTER_SERVER_NAME, SSH_NAMESPACE, TLS_EXPORTER_LABEL, login_message};
 use rustix::net::sockopt;
 use rustls::AlertDescription;
@@ -89,7 +89,7 @@ impl EndpointTransport {
             unreachable!("the connector is made together with the endpoint")
         };
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-        let stream = TcpStream::connect((host.as_str(), *port)).await?;
+        let stream = dial::connect_to((host.as_str(), *port)).await?;
         stream.set_nodelay(true)?;
         notice_silence(&stream)?;
         Ok(NodeStream::Tls(Box::new(tls.connect(name, stream).await?)))

@@ -1,19 +1,32 @@
 //! TCP connections to a host that has several addresses.
 //!
-//! Attempts overlap, as in RFC 8305: many machines have a route for IPv4 or IPv6 that drops every packet. The caller resolves
-//! the name, so that it can check the addresses, and limits the time.
+//! Attempts overlap, as in RFC 8305: many machines have a route for IPv4 or IPv6 that drops every packet. The caller limits
+//! the time.
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
 
 /// The head start of each address over the next one, unless it fails sooner.
 const HEAD_START: Duration = Duration::from_millis(250);
 /// The most addresses of a host that are tried.
 const ADDRESSES_MAX: usize = 8;
+
+/// Resolves a host, and connects to the address that answers first, of its first eight. A caller that has to check the
+/// addresses resolves the name itself, and calls [`connect`].
+///
+/// # Errors
+/// The lookup fails, or no address accepts the connection. If there are several, the message names the one that failed last.
+pub async fn connect_to(host: impl ToSocketAddrs) -> io::Result<TcpStream> {
+    let addresses: Vec<SocketAddr> = lookup_host(host).await?.collect();
+    match addresses[..] {
+        [only] => TcpStream::connect(only).await,
+        _ => connect(addresses).await,
+    }
+}
 
 /// Connects to the address that answers first. The second attempt uses the other version of IP, if the host has both.
 ///
@@ -69,7 +82,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let answering = listener.local_addr().unwrap();
 
-        let connecting = connect(vec![refusing, silent, answering]);
+        let addresses = [refusing, silent, answering];
+        let connecting = connect_to(&addresses[..]);
         let stream = timeout(Duration::from_secs(20), connecting).await.unwrap().unwrap();
         assert_eq!(stream.peer_addr().unwrap(), answering);
     }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::host_port::{HostAndPort, without_brackets};
 use revoada_net::backoff::Backoff;
-use revoada_net::http_client;
+use revoada_net::{dial, http_client};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -227,7 +227,7 @@ async fn exec(engine: &ContainerEngine, name: &str, command: &[String], patience
 }
 
 async fn connect(host: &str, port: u16) -> Option<TcpStream> {
-    TcpStream::connect((without_brackets(host), port)).await.ok()
+    dial::connect_to((without_brackets(host), port)).await.ok()
 }
 
 /// Returns true for a response with a status from 200 to 399, and none if there is no response.

@@ -10,11 +10,11 @@ use hyper::client::conn::http2;
 use hyper::header::HeaderValue;
 use hyper::{Request, Response, Uri};
 use revoada_core::host_port::HostAndPort;
+use revoada_net::dial;
 use revoada_net::http_client::{Http2Settings, open_http2};
 use revoada_net::tls::{ClientTls, TlsError};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::body::Body;
 use tower::Service;
@@ -109,7 +109,7 @@ impl EtcdAddress {
     }
 
     async fn open(&self) -> Result<EtcdChannel, Box<dyn std::error::Error + Send + Sync>> {
-        let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        let stream = dial::connect_to((self.host.as_str(), self.port)).await?;
         stream.set_nodelay(true)?;
         let Some(tls) = &self.tls else {
             return EtcdChannel::over(stream, &format!("http://{self}")).await;

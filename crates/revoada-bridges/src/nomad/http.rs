@@ -16,10 +16,10 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::host_port::{HostAndPort, without_brackets};
+use revoada_net::dial;
 use revoada_net::http_client::{self, HttpCause, HttpFailure, KeptConnections};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsError, TlsRules};
 use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -198,7 +198,7 @@ impl NomadHttpClient {
     }
 
     async fn open(&self) -> Result<SendRequest<Full<Bytes>>, HttpCause> {
-        let stream = TcpStream::connect((&*self.host, self.port)).await?;
+        let stream = dial::connect_to((&*self.host, self.port)).await?;
         stream.set_nodelay(true)?;
         Ok(match &self.tls {
             None => http_client::open(stream, std::future::pending()).await?,

@@ -14,12 +14,11 @@ use revoada_core::error::ErrorChain;
 use revoada_core::host_port::HostAndPort;
 use revoada_core::roster::RosterMember;
 use revoada_core::{FeatureLevel, limits};
-use revoada_net::http_client;
+use revoada_net::{dial, http_client};
 use rustls::pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
@@ -307,7 +306,7 @@ async fn ask<Q: Serialize + Sync, A: DeserializeOwned>(
         (None, None) => return Err(failed(&"it is neither http nor https")),
     };
     let authority = authority.trim_end_matches('/');
-    let tcp = TcpStream::connect(authority).await.map_err(|error| failed(&error))?;
+    let tcp = dial::connect_to(authority).await.map_err(|error| failed(&error))?;
     let body = serde_json::to_vec(question).map_err(|error| failed(&error))?;
     let request = Request::builder()
         .method(Method::POST)
