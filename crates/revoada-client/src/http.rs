@@ -312,7 +312,7 @@ impl Client {
         })
     }
 
-    fn too_late(&self, mutation: bool, after: Duration) -> ClientError {
+    pub(super) fn too_late(&self, mutation: bool, after: Duration) -> ClientError {
         ClientError::NoAnswerInTime {
             endpoint: self.endpoint().to_string(),
             mutation,

@@ -58,21 +58,48 @@ pub(super) async fn upgrade_with(
         let value = HeaderValue::from_str(value).map_err(|error| ClientError::Request(error.into()))?;
         request.headers_mut().insert(*name, value);
     }
-    let response = sender
-        .send_request(request)
-        .await
-        .map_err(|error| client.no_answer(mutation, error))?;
-    let status = response.status();
-    if status != StatusCode::SWITCHING_PROTOCOLS {
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, REFUSAL_BYTES_MAX)
-            .collect()
-            .await
-            .map_err(|error| client.no_answer(mutation, error))?;
-        return Err(refused(status, &head.headers, &body.to_bytes()));
+    let switching = async {
+        let response = sender.send_request(request).await;
+        let response = response.map_err(|error| client.no_answer(mutation, error))?;
+        let status = response.status();
+        if status != StatusCode::SWITCHING_PROTOCOLS {
+            let (head, body) = response.into_parts();
+            let body = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
+            let body = body.map_err(|error| client.no_answer(mutation, error))?;
+            return Err(refused(status, &head.headers, &body.to_bytes()));
+        }
+        let upgraded = hyper::upgrade::on(response).await;
+        upgraded.map_err(|error| client.no_answer(mutation, error))
+    };
+    // The node's own error says more, so this waits longer than the 60 s that a node gives an agent or a container engine.
+    let within = client.options().answer_timeout.saturating_mul(3);
+    let upgraded = tokio::time::timeout(within, switching).await;
+    upgraded
+        .map_err(|_| client.too_late(mutation, within))?
+        .map(TokioIo::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use revoada_core::error::ErrorKind;
+    use tokio::net::UnixListener;
+
+    use super::*;
+    use crate::{ClientOptions, Endpoint};
+
+    #[tokio::test]
+    async fn a_node_that_never_answers_an_upgrade_ends_in_an_unknown_outcome() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("control.sock");
+        let _frozen = UnixListener::bind(&socket).unwrap();
+        let options = ClientOptions {
+            answer_timeout: Duration::from_millis(50),
+            ..ClientOptions::default()
+        };
+        let client = Client::new(Endpoint::socket(socket), options).unwrap();
+        let upgraded = tokio::time::timeout(Duration::from_secs(20), upgrade(&client, "/exec", "exec", true)).await;
+        assert_eq!(upgraded.unwrap().unwrap_err().kind(), ErrorKind::OutcomeUnknown);
     }
-    let upgraded = hyper::upgrade::on(response)
-        .await
-        .map_err(|error| client.no_answer(mutation, error))?;
-    Ok(TokioIo::new(upgraded))
 }
