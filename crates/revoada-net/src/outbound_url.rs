@@ -1,4 +1,4 @@
-//! The URLs that other servers send a node to, and the addresses at which it must not follow them.
+//! The URLs that users and other servers send a node to, and the addresses at which it must not follow them.
 //!
 //! A location only becomes an absolute URL here; each caller parses that by its own rules for logins and schemes. Rejected: one
 //! type for all URLs. An artifact's has a password and tolerates spaces, and a registry's must keep the spelling that it signs.
@@ -6,11 +6,20 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
+/// The characters that people type in a URL, and that a request cannot carry.
+const UNSENDABLE: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`').add(b'\\');
 /// The addresses of clouds' metadata services outside of the link-local ranges: Amazon's in IPv6, and Alibaba's.
 const METADATA: [IpAddr; 2] = [
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
 ];
+
+/// Escapes the characters of a typed URL or path that a request cannot carry. Separators and `%XX` stay as they are.
+pub fn escape_typed(url: &str) -> String {
+    utf8_percent_encode(url, UNSENDABLE).to_string()
+}
 
 /// Returns the URL that `location` names in the answer to a request (RFC 3986, section 5.2; dot segments stay). `target` is the
 /// path and the query of the request.

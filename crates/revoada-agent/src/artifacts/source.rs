@@ -6,17 +6,14 @@ use std::io::Read as _;
 use base64::Engine as _;
 use hyper::Uri;
 use md5::Digest as _;
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use revoada_core::go_syntax::parse_bool;
 use revoada_core::jobs::StringMap;
-use revoada_net::outbound_url::absolute_url;
+use revoada_net::outbound_url::{absolute_url, escape_typed};
 use ring::digest;
 
 use super::ArtifactError;
 use crate::encoding::{percent_decoded, query_escape, query_pair};
 
-/// The characters that people type in a URL, and that a request cannot carry.
-const IN_URL: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`').add(b'\\');
 /// The endings of the archives that go-getter unpacks, longer ones first; none for those that are refused.
 const ARCHIVES: [(&str, Option<ArchiveKind>); 14] = [
     ("tar.gz", Some(ArchiveKind::TarGzip)),
@@ -59,7 +56,7 @@ pub(super) struct WebAddress {
 
 impl WebAddress {
     pub fn parse(url: &str) -> Result<Self, ArtifactError> {
-        let url = utf8_percent_encode(url, IN_URL).to_string();
+        let url = escape_typed(url);
         let is_secure = match url
             .split_once("://")
             .map(|(scheme, _)| scheme.to_lowercase())

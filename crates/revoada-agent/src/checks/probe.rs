@@ -10,6 +10,7 @@ use hyper::header::{HOST, USER_AGENT};
 use revoada_core::host_port::HostAndPort;
 use revoada_core::jobs::ServiceCheck;
 use revoada_core::jobs::limits::TASK_MESSAGE_BYTES_MAX;
+use revoada_net::outbound_url::escape_typed;
 use revoada_net::tls::ServerTrust;
 
 use super::{CheckStatus, run_script};
@@ -101,10 +102,7 @@ impl CheckProbe {
         } else {
             check.method.to_uppercase()
         };
-        let path = format!(
-            "/{}",
-            check.path.strip_prefix('/').unwrap_or(&check.path).replace(' ', "%20")
-        );
+        let path = format!("/{}", escape_typed(check.path.strip_prefix('/').unwrap_or(&check.path)));
         let mut request = Request::builder().method(method.as_str()).uri(path);
         let headers = check
             .header

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::host_port::{HostAndPort, without_brackets};
 use revoada_net::backoff::Backoff;
+use revoada_net::outbound_url::escape_typed;
 use revoada_net::{dial, http_client};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -235,7 +236,7 @@ async fn get(host: &str, port: u16, path: &str, headers: &[(String, String)]) ->
     let stream = connect(host, port).await?;
     // Only the head of the answer counts: its body may be longer than anybody would read.
     let mut sender = http_client::open(stream, std::future::pending()).await.ok()?;
-    let mut request = Request::get(path);
+    let mut request = Request::get(escape_typed(path));
     if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host")) {
         request = request.header("host", HostAndPort { host, port }.to_string());
     }
@@ -252,6 +253,9 @@ async fn get(host: &str, port: u16, path: &str, headers: &[(String, String)]) ->
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::TcpListener;
+
     use super::*;
 
     #[test]
@@ -272,5 +276,20 @@ mod tests {
             .map(|is_good| tally.count(is_good, &check))
             .collect();
         assert_eq!(told, [None, None, Some(true), None, None, Some(false)]);
+    }
+
+    #[tokio::test]
+    async fn a_path_with_spaces_is_escaped_once() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let server = async {
+            let (mut stream, mut line) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            stream.read_line(&mut line).await.unwrap();
+            stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+            (line, stream)
+        };
+        let (passed, (line, _)) = tokio::join!(get("127.0.0.1", port, "/is up%21?a=<b>", &[]), server);
+        assert_eq!(line, "GET /is%20up%21?a=%3Cb%3E HTTP/1.1\r\n");
+        assert_eq!(passed, Some(true));
     }
 }
