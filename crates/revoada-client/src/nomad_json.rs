@@ -24,6 +24,22 @@ pub fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
 }
 
+/// Returns the groups of a job that still have allocations without a node, each with its entry in the `FailedTGAllocs` of
+/// the newest evaluation that has any.
+pub fn unplaced_groups<'a>(
+    evaluations: &'a Value,
+    summary: &'a Value,
+) -> impl Iterator<Item = (&'a String, &'a Value)> {
+    let failures = |evaluation: &'a Value| fields(&evaluation["FailedTGAllocs"]);
+    let failed = items(evaluations).iter().filter(|one| failures(one).next().is_some());
+    let newest = failed.max_by_key(|one| number(&one["ModifyIndex"]));
+    let is_queued = move |group: &str| number(&summary["Summary"][group]["Queued"]) > 0;
+    newest
+        .into_iter()
+        .flat_map(failures)
+        .filter(move |(group, _)| is_queued(group))
+}
+
 /// Returns the reasons why a group has no node, from its entry in the `FailedTGAllocs` of an evaluation or a plan.
 pub fn placement_failures(metrics: &Value) -> Vec<String> {
     let nodes = |count: &Value| match number(count) {

@@ -1,6 +1,9 @@
 //! Paths and queries of requests.
 
-use std::fmt::Write as _;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+/// All but RFC 3986's unreserved characters.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A path that is built from segments and parameters, each escaped.
 #[derive(Debug, Clone)]
@@ -50,25 +53,12 @@ impl PathBuilder {
 
 /// Escapes everything but RFC 3986's unreserved characters.
 pub fn escape(into: &mut String, text: &str) {
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
-            into.push(char::from(byte));
-        } else {
-            write!(into, "%{byte:02X}").expect("a String takes everything");
-        }
-    }
+    into.extend(utf8_percent_encode(text, RESERVED));
 }
 
-/// Reverses [`escape`]; none for text that it cannot have written.
+/// Reverses [`escape`]; none if the result is not UTF-8.
 pub fn unescape(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = Vec::from(parts.next()?);
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    Some(percent_decode_str(text).decode_utf8().ok()?.into_owned())
 }
 
 #[cfg(test)]

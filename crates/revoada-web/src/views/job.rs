@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 
 use askama::Template;
 use revoada_client::Failure;
-use revoada_client::nomad_json::{fields, items, number, placement_failures, text};
+use revoada_client::nomad_json::{fields, items, number, placement_failures, text, unplaced_groups};
 use revoada_core::text::counted;
 use serde_json::Value;
 
@@ -122,15 +122,7 @@ fn facts(job: &Value, summary: &Value, deployment: &Value) -> Vec<(String, Strin
 fn problems(summary: &Value, evaluations: &Value) -> Vec<PageProblem> {
     let waiting = fields(&summary["Waiting"]);
     let waiting = waiting.map(|(group, why)| PageProblem::new(&format!("The group {group} is waiting"), text(why)));
-    let failed = items(evaluations)
-        .iter()
-        .filter(|one| fields(&one["FailedTGAllocs"]).next().is_some());
-    let newest = failed
-        .max_by_key(|one| number(&one["ModifyIndex"]))
-        .unwrap_or(&Value::Null);
-    let queued =
-        fields(&newest["FailedTGAllocs"]).filter(|(group, _)| number(&summary["Summary"][group]["Queued"]) > 0);
-    let unplaced = queued.map(|(group, metrics)| {
+    let unplaced = unplaced_groups(evaluations, summary).map(|(group, metrics)| {
         let reasons = placement_failures(metrics);
         PageProblem::new(&format!("The group {group} cannot be placed"), &reasons.join("; "))
     });

@@ -1,7 +1,7 @@
 //! `job status`: the state of a job, and everything that keeps a part of it from running.
 
 use revoada::client::nomad::NomadRequest;
-use revoada::client::nomad_json::{fields, items, number, text};
+use revoada::client::nomad_json::{fields, items, number, text, unplaced_groups};
 use revoada_core::host_port::HostAndPort;
 use revoada_core::jobs::JobDocument;
 use revoada_core::timestamp::Timestamp;
@@ -111,15 +111,7 @@ fn allocation(stub: &Value, ports: &[Value]) -> Value {
 
 /// Returns the newest failures of the groups that still have allocations without a node.
 fn failed_placements(evaluations: &Value, summary: &Value) -> Value {
-    let failed = items(evaluations)
-        .iter()
-        .filter(|one| fields(&one["FailedTGAllocs"]).next().is_some());
-    let newest = failed
-        .max_by_key(|one| number(&one["ModifyIndex"]))
-        .unwrap_or(&Value::Null);
-    let queued =
-        fields(&newest["FailedTGAllocs"]).filter(|(group, _)| number(&summary["Summary"][group]["Queued"]) > 0);
-    queued
+    unplaced_groups(evaluations, summary)
         .map(|(group, metrics)| (group.clone(), metrics.clone()))
         .collect()
 }
