@@ -15,6 +15,7 @@ use axum::routing::post;
 use axum::{Json, Router};
 use futures::future::BoxFuture;
 use revoada_core::limits;
+use revoada_net::socket_table::port_owner;
 use revoada_store::admin::kubernetes::KUBERNETES_ASIDE_PATH;
 use revoada_supervise::RetryBackoff;
 use serde_json::{Value, json};
@@ -119,7 +120,7 @@ fn bind_api(address: SocketAddr) -> Result<TcpListener, String> {
     let bound = proxy::bind_shared(address);
     bound.map_err(|error| match error.kind() {
         io::ErrorKind::AddrInUse => {
-            let holder = revoada_supervise::port_owner(address).unwrap_or_else(|| "another program".to_owned());
+            let holder = port_owner(address).unwrap_or_else(|| "another program".to_owned());
             format!(
                 "{holder} uses {address}, the local address of the Kubernetes API: stop it, or set another \
                  kubernetes.address in this node's configuration"

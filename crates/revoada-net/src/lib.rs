@@ -15,6 +15,7 @@ pub mod mount_table;
 pub mod outbound_url;
 pub mod process_stat;
 pub mod search_path;
+pub mod socket_table;
 pub mod ssh;
 pub mod task;
 pub mod tls;

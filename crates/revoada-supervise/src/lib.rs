@@ -14,7 +14,6 @@ mod fingerprint;
 pub mod guard;
 mod log;
 mod log_reader;
-mod port_owner;
 mod probe;
 #[expect(
     unsafe_code,
@@ -26,7 +25,6 @@ mod retry;
 
 pub use binary::{FindBinary, FoundBinary};
 pub use log_reader::{LogPart, LogPosition, log_begin, log_part};
-pub use port_owner::port_owner;
 pub use probe::ReadinessProbe;
 pub use program::{ComponentLaunch, ComponentLifetime, SupervisedComponent};
 pub use retry::RetryBackoff;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use revoada_core::limits;
 use revoada_core::payloads::{ProgramSeen, ProgramState};
+use revoada_net::socket_table::port_owner;
 use revoada_net::task;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::io::AsyncReadExt as _;
@@ -27,7 +28,6 @@ use super::fingerprint::fingerprint;
 use super::log::RotatedLog;
 use super::probe::ProbeFailure;
 use super::{ReadinessProbe, RetryBackoff, process};
-use crate::port_owner::port_owner;
 
 /// Number of bytes of a component's output to read at a time.
 const CHUNK: usize = 16 * 1024;

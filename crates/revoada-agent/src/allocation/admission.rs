@@ -11,6 +11,7 @@ use std::time::Duration;
 use revoada_core::jobs::{
     Allocation, ClientStatus, DesiredStatus, META_DEPENDS_ON, NodeAssignment, PeerAllocation, WorkId,
 };
+use revoada_net::socket_table::port_owner;
 use revoada_net::task;
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
@@ -64,7 +65,7 @@ pub(super) fn taken_port(of: &AllocationContext) -> Option<String> {
             .bind(address)
             .err()
             .filter(|error| error.kind() == std::io::ErrorKind::AddrInUse)?;
-        let holder = revoada_supervise::port_owner(address).unwrap_or_else(|| "another program".to_owned());
+        let holder = port_owner(address).unwrap_or_else(|| "another program".to_owned());
         Some(format!(
             "port {:?} ({address}) is already in use by {holder}: stop that program, or give the job another port",
             port.label

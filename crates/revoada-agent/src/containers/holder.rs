@@ -5,7 +5,7 @@
 //! Rejected: entering the namespace from the node's process, which that user may not.
 
 use std::collections::BTreeMap;
-use std::fs::{File, Permissions};
+use std::fs::Permissions;
 use std::io::{self, BufRead as _, BufReader, IoSlice, IoSliceMut, Read as _, Write as _};
 use std::mem::MaybeUninit;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use revoada_net::socket_table::listening_sockets;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 use serde::{Deserialize, Serialize};
@@ -285,19 +286,11 @@ fn own_address() -> Option<IpAddr> {
 
 /// Returns the ports that other groups may reach, with their addresses.
 fn listening_ports() -> BTreeMap<u16, IpAddr> {
-    let mut ports = BTreeMap::new();
-    for table in ["/proc/net/tcp6", "/proc/net/tcp"] {
-        let Ok(file) = File::open(table) else { continue };
-        // The kernel lists the listeners first.
-        let lines = BufReader::new(file).lines().skip(1);
-        let listeners = lines.map_while(|line| parse_listener(&line.ok()?));
-        ports.extend(
-            listeners
-                .filter(is_reachable)
-                .map(|socket| (socket.port(), socket.ip())),
-        );
-    }
-    ports
+    let addresses = listening_sockets().into_iter().map(|socket| socket.address);
+    addresses
+        .filter(is_reachable)
+        .map(|address| (address.port(), address.ip()))
+        .collect()
 }
 
 /// Returns false for the loopback addresses, except those that stand for the group's own name.
@@ -306,25 +299,4 @@ pub(super) fn is_reachable(socket: &SocketAddr) -> bool {
         IpAddr::V4(address) if address.octets()[..2] == PROXY.ip().octets()[..2] => address != *PROXY.ip(),
         address => !address.is_loopback(),
     }
-}
-
-/// Returns the address in a line of `/proc/net/tcp` or `tcp6`, if that is a listener's.
-pub(super) fn parse_listener(line: &str) -> Option<SocketAddr> {
-    let [_, local, _, "0A", ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
-        return None;
-    };
-    let (address, port) = local.split_once(':')?;
-    let mut bytes = Vec::new();
-    for start in (0..address.len()).step_by(8) {
-        bytes.extend(
-            u32::from_str_radix(address.get(start..start + 8)?, 16)
-                .ok()?
-                .to_ne_bytes(),
-        );
-    }
-    let address = match <[u8; 4]>::try_from(&bytes[..]) {
-        Ok(four) => IpAddr::from(four),
-        Err(_) => IpAddr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?).to_canonical(),
-    };
-    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
 }

@@ -3,8 +3,6 @@
 //! The agent names the mirror in its pull, so the engine needs no configuration. Rejected: the engines' own settings for
 //! mirrors. They belong to the machine's operator, and podman gives a mirror none of the credentials for its upstream.
 
-use std::fs::File;
-use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +12,10 @@ use axum::http::{Request, header};
 use revoada_core::declaration::UpstreamRegistry;
 use revoada_core::host_port::HostAndPort;
 use revoada_core::image_name::is_loopback_host;
+use revoada_net::socket_table::{ListeningSocket, listening_sockets};
 use revoada_net::task;
 use tokio::net::TcpStream;
 
-use super::holder::parse_listener;
 use super::images::ImageName;
 
 /// The port that names the cluster's registry in an image, whichever port this node has.
@@ -30,8 +28,6 @@ const PROBE_BYTES_MAX: usize = 64 << 10;
 const CHALLENGE_MARK: &str = "service=\"revoada\"";
 /// The header in which it names its cluster.
 const CLUSTER_HEADER: &str = "x-revoada-cluster";
-/// The sockets of this process's network (proc_net(5)). A machine without IPv6 lacks the second table.
-const SOCKET_TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
 
 /// Returns the registries that the cluster mirrors. It may block.
 pub type DeclaredUpstreams = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Send + Sync>;
@@ -128,7 +124,7 @@ impl LoopbackRegistry {
                 return None;
             }
             let (port, user) = (self.port, rustix::process::geteuid().as_raw());
-            let check = move || is_held_by(&listener_lines(), port, user);
+            let check = move || is_held_by(&listening_sockets(), port, user);
             task::spawn_blocking(check).await.ok()
         };
         let is_ours = tokio::time::timeout(PROBE_TIME, Box::pin(asking)).await;
@@ -136,30 +132,13 @@ impl LoopbackRegistry {
     }
 }
 
-/// Returns the lines of the listening sockets in the kernel's tables, which have those first. It blocks.
-fn listener_lines() -> Vec<String> {
-    let mut listeners = Vec::new();
-    for table in SOCKET_TABLES {
-        let Ok(file) = File::open(table) else { continue };
-        let lines = BufReader::new(file).lines().map_while(Result::ok).skip(1);
-        listeners.extend(lines.take_while(|line| parse_listener(line).is_some()));
-    }
-    listeners
-}
-
 /// Returns true if `localhost` has listeners at a port, and all belong to `user` or to root. Engines try `::1` too.
-pub(super) fn is_held_by(listeners: &[String], port: u16, user: u32) -> bool {
+pub(super) fn is_held_by(listeners: &[ListeningSocket], port: u16, user: u32) -> bool {
     let localhost = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
-    let mut is_held = false;
-    for line in listeners {
-        let Some(socket) = parse_listener(line) else { continue };
-        if socket.port() == port && (socket.ip().is_unspecified() || localhost.contains(&socket.ip())) {
-            let owner = line.split_whitespace().nth(7).and_then(|word| word.parse::<u32>().ok());
-            if owner != Some(user) && owner != Some(0) {
-                return false;
-            }
-            is_held = true;
-        }
-    }
-    is_held
+    let is_at_localhost = |socket: &&ListeningSocket| {
+        let address = socket.address.ip();
+        socket.address.port() == port && (address.is_unspecified() || localhost.contains(&address))
+    };
+    let mut there = listeners.iter().filter(is_at_localhost).peekable();
+    there.peek().is_some() && there.all(|socket| [user, 0].contains(&socket.user))
 }

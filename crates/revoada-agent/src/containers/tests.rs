@@ -558,25 +558,8 @@ fn only_listening_ports_of_other_groups_are_forwarded_to_ready_replicas_in_turn(
 }
 
 #[test]
-#[cfg(target_endian = "little")]
 fn listeners_on_the_loopback_address_are_not_offered_to_other_groups() {
-    let offered = |local: &str, state: &str| {
-        let socket = holder::parse_listener(&format!(" 0: {local} 00000000:0000 {state} 0"));
-        socket.filter(holder::is_reachable).map(|socket| socket.to_string())
-    };
-    assert_eq!(offered("00000000:0050", "0A").unwrap(), "0.0.0.0:80");
-    assert_eq!(
-        offered("00000000000000000000000000000000:0050", "0A").unwrap(),
-        "[::]:80"
-    );
-    assert_eq!(offered("02014D7F:0050", "0A").unwrap(), "127.77.1.2:80");
-    for local in [
-        "0100007F:0050",
-        "01004D7F:0004",
-        "0000000000000000FFFF00000100007F:0050",
-        "0:0",
-    ] {
-        assert_eq!(offered(local, "0A"), None);
-    }
-    assert_eq!(offered("00000000:0050", "01"), None);
+    let is_offered = |address: &str| holder::is_reachable(&address.parse().unwrap());
+    assert_eq!(["0.0.0.0:80", "[::]:80", "127.77.1.2:80"].map(is_offered), [true; 3]);
+    assert_eq!(["127.0.0.1:80", "127.77.0.1:4", "[::1]:80"].map(is_offered), [false; 3]);
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use revoada_core::declaration::UpstreamRegistry;
+use revoada_net::socket_table::ListeningSocket;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinHandle;
 
@@ -196,21 +197,21 @@ async fn another_server_at_the_port_of_the_registry_gets_no_pull() {
 
 #[test]
 fn the_port_of_the_registry_counts_only_if_no_other_user_listens_there_on_either_address() {
-    let line = |socket: &str, user: u32| format!("0: {socket} 00000000:0000 0A 0:0 00:0 0 {user} 0 957240 1");
-    let ours = line("0100007F:15B3", 1000);
+    let socket = |address: &str, user: u32| ListeningSocket {
+        address: address.parse().unwrap(),
+        user,
+        inode: 1,
+    };
+    let ours = socket("127.0.0.1:5555", 1000);
     for (other, is_ours) in [
-        (line("00000000000000000000000001000000:15B3", 1000), true),
-        (line("00000000000000000000000001000000:15B3", 0), true),
-        (line("00000000000000000000000001000000:15B3", 1001), false),
-        (line("00000000000000000000000000000000:15B3", 1001), false),
-        (line("0100007F:15B4", 1001), true),
-        (line("010200C0:15B3", 1001), true),
+        (socket("[::1]:5555", 1000), true),
+        (socket("[::1]:5555", 0), true),
+        (socket("[::1]:5555", 1001), false),
+        (socket("[::]:5555", 1001), false),
+        (socket("127.0.0.1:5556", 1001), true),
+        (socket("192.0.2.1:5555", 1001), true),
     ] {
-        assert_eq!(
-            is_held_by(&[ours.clone(), other.clone()], 5555, 1000),
-            is_ours,
-            "{other}"
-        );
+        assert_eq!(is_held_by(&[ours, other], 5555, 1000), is_ours, "{other:?}");
     }
     assert!(!is_held_by(&[ours], 5555, 1001) && !is_held_by(&[], 5555, 1000));
 }

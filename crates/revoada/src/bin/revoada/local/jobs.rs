@@ -9,7 +9,7 @@ use std::path::Path;
 use futures::future::join_all;
 use revoada::node::config::{JobsConfig, NodeConfig};
 use revoada_core::error::ErrorKind;
-use revoada_net::task;
+use revoada_net::{socket_table, task};
 
 use super::folder::LocalClusterFolder;
 use super::ports;
@@ -30,7 +30,7 @@ pub fn give_addresses(folder: &LocalClusterFolder, record: &mut LocalClusterReco
     let taken: Vec<SocketAddr> = before.iter().flat_map(NodeEntry::addresses).collect();
     let mut free = ports::choose(folder.root(), before.len() + 1, &taken)?.into_iter();
     let former = before.iter().find_map(|node| node.jobs.as_ref()?.shared_listen);
-    let is_usable = |address: &SocketAddr| ports::is_free(*address) || ports::is_held_by(&pids, address.port());
+    let is_usable = |address: &SocketAddr| ports::is_free(*address) || socket_table::listens_on(&pids, address.port());
     let shared = Some(former.unwrap_or(JobsConfig::USUAL_ADDRESS)).filter(is_usable);
     let shared = shared.or_else(|| free.next());
     for node in &mut record.nodes {
@@ -56,7 +56,7 @@ pub fn served_address(folder: &LocalClusterFolder, record: &LocalClusterRecord) 
     let shared = configs.iter().filter_map(JobsConfig::shared_address);
     let pids = running_pids(folder, record);
     let mut all = shared.chain(configs.iter().filter_map(|config| config.listen));
-    all.find(|address| ports::is_held_by(&pids, address.port()))
+    all.find(|address| socket_table::listens_on(&pids, address.port()))
 }
 
 /// Ends the tasks of the node with this folder, which does not run: as their jobs say if `gently`, otherwise at once.

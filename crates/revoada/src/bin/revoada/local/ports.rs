@@ -4,14 +4,14 @@
 //! at the next start, and from a place that the folder's path decides, so that clusters in different folders stay
 //! apart. Rejected: port 0, which is another port each time, and unknown to the other nodes before it is bound.
 
-use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use revoada_core::error::ErrorKind;
+use revoada_net::socket_table::port_owner;
 
 use crate::failure::CliError;
 
@@ -62,7 +62,7 @@ pub fn check_free(node: &str, address: SocketAddr) -> Result<(), CliError> {
             Err(error)
                 if error.kind() == io::ErrorKind::AddrInUse
                     && Instant::now() < deadline
-                    && holder(address.port()).is_none_or(|holder| holder.contains("revoada")) =>
+                    && port_owner(address).is_none_or(|holder| holder.contains("revoada")) =>
             {
                 std::thread::sleep(Duration::from_millis(20));
             }
@@ -72,7 +72,7 @@ pub fn check_free(node: &str, address: SocketAddr) -> Result<(), CliError> {
     match bound {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            let holder = holder(address.port()).map_or_else(String::new, |holder| format!(" by {holder}"));
+            let holder = port_owner(address).map_or_else(String::new, |holder| format!(" by {holder}"));
             let message = format!("{address}, where {node} listens, is in use{holder}");
             Err(CliError::new(ErrorKind::Unavailable, message).hint("stop that process, and try again"))
         }
@@ -97,53 +97,6 @@ pub fn is_free(address: SocketAddr) -> bool {
     TcpListener::bind(address).is_ok()
 }
 
-/// Returns true if one of these processes listens on a TCP port.
-pub fn is_held_by(pids: &[u32], port: u16) -> bool {
-    let sockets = listening_sockets(port);
-    pids.iter().any(|pid| has_socket(*pid, &sockets))
-}
-
-/// Returns the sockets that listen on a TCP port, as the links of `/proc/PID/fd` name them.
-fn listening_sockets(port: u16) -> Vec<PathBuf> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| fs::read_to_string(table).unwrap_or_default());
-    let inodes = tables.iter().flat_map(|table| listening_inodes(table, port));
-    inodes.map(|inode| format!("socket:[{inode}]").into()).collect()
-}
-
-fn has_socket(pid: u32, sockets: &[PathBuf]) -> bool {
-    let mut descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-    descriptors.any(|descriptor| fs::read_link(descriptor.path()).is_ok_and(|target| sockets.contains(&target)))
-}
-
-/// The process that listens on a TCP port of this machine, as far as this user may know.
-fn holder(port: u16) -> Option<String> {
-    let sockets = listening_sockets(port);
-    for process in fs::read_dir("/proc").ok()?.flatten() {
-        let name = process.file_name();
-        let Some(pid) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else {
-            continue;
-        };
-        if has_socket(pid, &sockets) {
-            let command = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
-            return Some(format!("process {pid} ({})", command.trim()));
-        }
-    }
-    None
-}
-
-/// The inodes of listening sockets on `port` in a table of `/proc/net` (proc_net(5): state 0A is LISTEN).
-fn listening_inodes(table: &str, port: u16) -> Vec<String> {
-    let wanted = format!(":{port:04X}");
-    let lines = table
-        .lines()
-        .skip(1)
-        .map(|line| line.split_whitespace().collect::<Vec<_>>());
-    lines
-        .filter(|fields| fields.len() > 9 && fields[1].ends_with(&wanted) && fields[3] == "0A")
-        .map(|fields| fields[9].to_owned())
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -162,21 +115,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let error = check_free("node-1", listener.local_addr().unwrap()).unwrap_err();
         assert_eq!(error.code(), 3);
-        let port = listener.local_addr().unwrap().port();
-        assert!(is_held_by(&[std::process::id()], port) && !is_held_by(&[], port));
         assert!(error.failure.message.contains("node-1"), "{error:?}");
         assert!(
             error.failure.message.contains(&std::process::id().to_string()),
             "{error:?}"
         );
-    }
-
-    #[test]
-    fn only_listening_sockets_of_the_port_count() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
-             0: 0100007F:1BBC 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000 0 4711 1 x\n\
-             1: 0100007F:1BBC 0100007F:9999 01 00000000:00000000 00:00000000 00000000  1000 0 4712 1 x\n\
-             2: 0100007F:1BBD 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000 0 4713 1 x\n";
-        assert_eq!(listening_inodes(table, 0x1BBC), ["4711"]);
     }
 }

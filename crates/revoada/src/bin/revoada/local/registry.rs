@@ -11,6 +11,7 @@ use std::time::Duration;
 use revoada::node::config::{NodeConfig, RegistryConfig};
 use revoada_core::FeatureLevel;
 use revoada_core::error::ErrorKind;
+use revoada_net::socket_table;
 use revoada_store::admin::ClusterStatus;
 use tokio::time::Instant;
 
@@ -84,7 +85,7 @@ pub async fn when_served(
     while tokio::net::TcpStream::connect(address).await.is_err() && Instant::now() < deadline {
         tokio::time::sleep(PAUSE).await;
     }
-    if ports::is_held_by(&running_pids(folder, record), port) {
+    if socket_table::listens_on(&running_pids(folder, record), port) {
         return Some(format!("localhost:{port}"));
     }
     note(format!(
