@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
-use revoada_core::error::causes;
+use revoada_core::error::{ErrorChain, causes};
 use revoada_core::genesis::Genesis;
 use revoada_core::limits;
 use revoada_mesh::consensus::peers::PeerLinks;
@@ -80,7 +80,7 @@ pub(crate) async fn run<R: Runtime>(
             && (confirmations.len() >= confirmations_min || waited)
             && let Err(error) = consensus.confirm_disk().await
         {
-            tracing::warn!(%error, "cannot store that other members have confirmed this disk");
+            tracing::warn!(error = %ErrorChain(&error), "cannot store that other members have confirmed this disk");
         }
         let formed = answers.values().any(|hello| hello.formed);
         if formed && !first_voters.contains(&me) {

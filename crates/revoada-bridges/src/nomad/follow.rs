@@ -302,7 +302,10 @@ impl FollowedNomad {
         }
         if let Err(error) = self.mirror.begin(revision, &entries) {
             // If the indexes are not consistent, the mirror still shows the jobs, at revisions of its own.
-            tracing::warn!(%error, "the indexes of Nomad are inconsistent, and are not used as revisions");
+            tracing::warn!(
+                error = %ErrorChain(&error),
+                "the indexes of Nomad are inconsistent, and are not used as revisions"
+            );
             let resources: Vec<_> = entries.into_iter().map(|(resource, _)| resource).collect();
             self.told(self.mirror.saw_all(revision, &resources, |_| true));
         }
@@ -408,7 +411,7 @@ impl FollowedNomad {
 
     fn told(&self, told: Result<Revision, revoada_store::KeyspaceError>) -> Revision {
         told.unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot update the mirror of a Nomad job");
+            tracing::warn!(error = %ErrorChain(&error), "cannot update the mirror of a Nomad job");
             self.mirror.revision()
         })
     }
@@ -431,7 +434,7 @@ impl FollowedNomad {
         let newest = self.known.lock().newest;
         let above = (least.max(self.mirror.revision()) + 1).saturating_sub(newest);
         if let Err(error) = self.agree(above).await {
-            tracing::warn!(%error, "cannot store the revision offset for the other nodes yet");
+            tracing::warn!(error = %ErrorChain(&error), "cannot store the revision offset for the other nodes yet");
         }
     }
 

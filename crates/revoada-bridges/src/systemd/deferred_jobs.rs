@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
+use revoada_core::error::ErrorChain;
 
 use super::document::DesiredUnit;
 use super::manager::{SystemdClient, UnitOperation};
@@ -51,7 +52,7 @@ async fn have_one_done(manager: &SystemdClient, book: &UnitRecords, turns: &Reso
             Ok(None) => {}
             Ok(Some(_)) => return,
             Err(error) => {
-                return tracing::warn!(%error, unit, "systemd rejected a deferred job");
+                return tracing::warn!(error = %ErrorChain(&error), unit, "systemd rejected a deferred job");
             }
         }
     }

@@ -270,7 +270,7 @@ async fn start_due(
 pub(super) async fn look_again(folder: &UnitFolder, book: &UnitRecords) {
     match files_of(folder).await {
         Ok(files) => book.found_files(files),
-        Err(error) => tracing::warn!(%error, "cannot read the changed unit files"),
+        Err(error) => tracing::warn!(error = %ErrorChain(&error), "cannot read the changed unit files"),
     }
 }
 

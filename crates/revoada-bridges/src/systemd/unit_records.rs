@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use revoada_core::error::ErrorChain;
 use revoada_core::keyspace::Revision;
 use revoada_core::resource::{Resource, ResourceFormat, ResourceRef, key};
 use revoada_store::{Keyspace as _, KeyspaceError, MirrorKeyspace, ObservedResource, StoreError};
@@ -176,7 +177,7 @@ impl UnitRecords {
             },
         };
         if let Err(error) = self.mirror.saw(self.first(), &[sighting]) {
-            tracing::warn!(%error, unit = id, "cannot record the state of a unit");
+            tracing::warn!(error = %ErrorChain(&error), unit = id, "cannot record the state of a unit");
         }
     }
 

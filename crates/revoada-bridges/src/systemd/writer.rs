@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use futures::StreamExt as _;
+use revoada_core::error::ErrorChain;
 use revoada_core::keyspace::Revision;
 use revoada_net::task::{self, SpawnBoxed};
 use revoada_store::StoreError;
@@ -505,7 +506,10 @@ impl UnitWriteGroup<'_> {
             let folder = self.connected.folder.clone();
             let restored = task::spawn_blocking(move || folder.edit(&undone)).await;
             for error in restored.unwrap_or_default().into_iter().filter_map(Result::err) {
-                tracing::error!(%error, "cannot roll back the change to a unit file that systemd rejected");
+                tracing::error!(
+                    error = %ErrorChain(&error),
+                    "cannot roll back the change to a unit file that systemd rejected"
+                );
             }
         }
         self.enable_as_before().await;
@@ -515,7 +519,7 @@ impl UnitWriteGroup<'_> {
         if self.has_reloaded
             && let Err(error) = self.writer.shared.reload(&self.connected.manager).await
         {
-            tracing::warn!(%error, "systemd did not reload the unit files after a rollback");
+            tracing::warn!(error = %ErrorChain(&error), "systemd did not reload the unit files after a rollback");
         }
         for step in self.steps.iter().filter(|step| !step.goes_on()) {
             let (Some(_), Some(after)) = (step.acted, &step.change.after) else {
@@ -527,7 +531,11 @@ impl UnitWriteGroup<'_> {
                 UnitOperation::Stop
             };
             if let Err(error) = self.connected.manager.queue(verb, &after.unit).await {
-                tracing::warn!(%error, unit = after.unit, "a unit whose change was rolled back may still be running");
+                tracing::warn!(
+                    error = %ErrorChain(&error),
+                    unit = after.unit,
+                    "a unit whose change was rolled back may still be running"
+                );
             }
         }
     }
@@ -548,7 +556,7 @@ impl UnitWriteGroup<'_> {
                 _ => Ok(()),
             };
             if let Err(error) = done {
-                tracing::warn!(%error, "a unit that systemd rejected may still be enabled");
+                tracing::warn!(error = %ErrorChain(&error), "a unit that systemd rejected may still be enabled");
             }
         }
     }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use revoada_attest::NodeId;
+use revoada_core::error::ErrorChain;
 use revoada_core::limits;
 use revoada_core::machine::ClusterCommand;
 use revoada_core::roster::{Roster, RosterChange, RosterMember};
@@ -63,7 +64,7 @@ async fn follow<R: Runtime>(word: &MemberPublication, me: NodeId, consensus: &Co
             let (saved, folder) = (pins.clone(), word.folder.clone());
             match R::blocking(move || saved.save(&folder, None)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "cannot store the member list"),
+                Ok(Err(error)) => tracing::warn!(error = %ErrorChain(&error), "cannot store the member list"),
                 Err(error) => tracing::warn!(%error, "the task that stores the member list has failed"),
             }
         }

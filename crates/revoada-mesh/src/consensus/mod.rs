@@ -688,7 +688,7 @@ impl<R: Runtime> Consensus<R> {
             tracing::warn!(%error, "consensus did not stop cleanly");
         }
         if let Err(error) = self.log.engine().close() {
-            tracing::warn!(%error, "the log did not close cleanly");
+            tracing::warn!(error = %ErrorChain(&error), "the log did not close cleanly");
         }
     }
 }

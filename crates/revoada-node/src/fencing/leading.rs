@@ -9,6 +9,7 @@ use std::time::Duration;
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::FeatureLevel;
+use revoada_core::error::ErrorChain;
 use revoada_core::fencing::{FenceChange, FenceContacts, FenceRecord, FenceRecords, FenceRefused};
 use revoada_core::keyspace::space;
 use revoada_mesh::consensus::{ConsensusSummary, ProposeError};
@@ -216,7 +217,7 @@ impl<R: Runtime> Fencing<R> {
             let name = self.name_of(&node).unwrap_or_else(|| node.short());
             match &marked {
                 Ok(_) => tracing::warn!("{name} is out of service: it is unreachable, and its work is stopped"),
-                Err(error) => tracing::warn!(%error, "cannot mark {name} as out of service"),
+                Err(error) => tracing::warn!(error = %ErrorChain(error), "cannot mark {name} as out of service"),
             }
             // Until its outcome is known, the next check tries again.
             if marked.is_ok() || marked.is_err_and(|error| !error.is_pending()) {
