@@ -69,7 +69,7 @@ impl EngineFile {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        fs::create_dir_all(durable_file::folder_of(&self.path))?;
+        durable_file::create_folder(durable_file::folder_of(&self.path), FileReaders::Everyone)?;
         durable_file::write(&self.path, self.text.as_bytes(), FileReaders::Everyone).map(|()| true)
     }
 

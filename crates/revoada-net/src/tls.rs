@@ -551,7 +551,7 @@ pub fn self_signed(folder: &Path, hosts: Vec<String>, years: u32) -> Result<Cert
     let written = fs::metadata(&files.cert).and_then(|found| found.modified());
     let age = written.ok().and_then(|written| written.elapsed().ok());
     if !files.key.exists() || age.is_none_or(|age| age >= valid - DAY) {
-        fs::create_dir_all(folder).map_err(|error| unusable(folder, error))?;
+        durable_file::create_folder(folder, FileReaders::Everyone).map_err(|error| unusable(folder, error))?;
         files.self_sign(hosts, Some(valid))?;
     }
     Ok(files)

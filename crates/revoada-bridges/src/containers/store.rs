@@ -65,7 +65,7 @@ impl ManifestStore {
             }
         };
         let ends = state.join("ends");
-        fs::create_dir_all(&ends).map_err(failed("made"))?;
+        durable_file::create_folder(&ends, FileReaders::Everyone).map_err(failed("made"))?;
         let only_ours = <fs::Permissions as std::os::unix::fs::PermissionsExt>::from_mode(0o700);
         fs::set_permissions(state, only_ours).map_err(failed("made private"))?;
         let resources = FolderBackend::open(&FolderConfig {

@@ -49,7 +49,7 @@ impl SystemdStateRecord {
 
     /// Replaces the file atomically and durably. Keeps the larger limit if another process has written one.
     fn write(mut self, folder: &Path) -> io::Result<()> {
-        fs::create_dir_all(folder)?;
+        durable_file::create_folder(folder, FileReaders::Everyone)?;
         self.limit = self.limit.max(Self::read(folder)?.limit);
         let text = format!("{} {}\n", self.limit, self.began);
         durable_file::write(&folder.join(NAME), text.as_bytes(), FileReaders::Everyone)

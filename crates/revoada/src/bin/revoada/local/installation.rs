@@ -154,7 +154,8 @@ fn write(path: &Path, content: &[u8]) -> Result<(), CliError> {
 }
 
 fn create_folder(folder: &Path) -> Result<(), CliError> {
-    fs::create_dir_all(folder).map_err(|error| CliError::file(format!("cannot create {}", folder.display()), &error))
+    let created = durable_file::create_folder(folder, FileReaders::Everyone);
+    created.map_err(|error| CliError::file(format!("cannot create {}", folder.display()), &error))
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> CliError {
