@@ -120,6 +120,12 @@ fn check_unsupported(task: &TaskSpec, fields: &Value, found: &mut JobFindings) {
             found.warn(format_args!("Task {name:?}: {option} has no effect"));
         }
     }
+    let has_special_bits = |perms: &str| u32::from_str_radix(perms, 8).is_ok_and(|mode| mode > 0o777);
+    if task.templates.iter().any(|template| has_special_bits(&template.perms)) {
+        found.warn(format_args!(
+            "Task {name:?} cannot start: nodes refuse a template whose perms are above 777 (setuid, setgid or sticky)"
+        ));
+    }
     if !task.resources.networks.is_empty() {
         found.warn(format_args!(
             "Task {name:?}: task network resources have been deprecated as of Nomad 0.12.0. \

@@ -156,6 +156,17 @@ fn blocks_without_effect_get_a_warning() {
 }
 
 #[test]
+fn a_template_that_no_node_writes_gets_a_warning() {
+    let warnings = |perms: &str| {
+        let templates = json!([{"EmbeddedTmpl": "x", "DestPath": "local/x", "Perms": perms}]);
+        let job = job_of(&format!("task {}", json!({"Templates": templates})));
+        admit_job(job, TARGET).unwrap().warnings
+    };
+    assert!(warnings("0777").is_empty());
+    assert!(warnings("1644").concat().contains("perms are above 777"));
+}
+
+#[test]
 fn a_job_that_its_defaults_would_blow_up_is_refused() {
     let job = job_with(json!({}), json!({"Tasks": vec![json!({}); 20_000]}), json!({}));
     assert_eq!(canonical_job(job, TARGET), Err(too_large()));
