@@ -5,8 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -14,67 +12,22 @@ use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::fencing::{BootTime, FenceTiming};
 use revoada_core::jobs::{
-    Allocation, AllocationState, ClientStatus, DesiredStatus, HostVolume, JobVersion, NodeAssignment, NodeFingerprint,
-    StringMap, WorkId,
+    Allocation, AllocationState, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, NodeFingerprint, WorkId,
 };
 use revoada_net::task;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::allocation::{AllocationRunner, StoredAllocation};
+use crate::allocation::{AgentShared, AllocationRunner, StoredAllocation};
 use crate::checks::CheckResult;
 use crate::containers::ContainerDrivers;
-use crate::driver::TaskDriver;
-use crate::processes::ProcessDriver;
+use crate::driver::RunningTask;
+use crate::settings::AgentSettings;
 use crate::supervisor::halt;
 use crate::supervisor::protocol::LeaseDeadlines;
-use crate::task::{AllocationContext, RunningTask};
-use crate::{fingerprint, folders, signals};
-
-/// Sends a request to the agent of an allocation of the same job: its path is
-/// `/v1/client/allocation/ID/connect?port=N`.
-pub type PeerDialer =
-    Arc<dyn Fn(axum::extract::Request) -> BoxFuture<'static, io::Result<axum::response::Response>> + Send + Sync>;
-
-/// The settings of an agent.
-#[derive(Clone)]
-pub struct AgentSettings {
-    /// The node's id.
-    pub node: WorkId,
-    /// The node's name.
-    pub name: String,
-    /// The cluster's region.
-    pub region: String,
-    /// The folder of its allocations, which the agent creates and owns. It is absolute.
-    pub folder: PathBuf,
-    /// The program whose hidden command `task ARGUMENTS…` calls [`helper_main`].
-    pub program: PathBuf,
-    /// The address of its allocations' ports.
-    pub address: IpAddr,
-    /// Its datacenter.
-    pub datacenter: String,
-    /// Its node pool.
-    pub pool: String,
-    /// Its node class.
-    pub class: String,
-    /// Its metadata.
-    pub meta: StringMap,
-    /// The folders that it offers to jobs.
-    pub volumes: BTreeMap<String, HostVolume>,
-    /// Processor time for tasks, instead of the machine's.
-    pub cpu_mhz: Option<u64>,
-    /// Memory for tasks, instead of the machine's.
-    pub memory_mb: Option<u64>,
-    /// The container engine; by default docker if it answers, otherwise podman.
-    pub engine: Option<PathBuf>,
-    /// The registry of the cluster, if this node serves one.
-    pub registry: Option<crate::LoopbackRegistry>,
-    /// The device that resets the machine if exclusive work cannot be killed.
-    pub watchdog: Option<PathBuf>,
-    /// The way to other allocations.
-    pub peers: PeerDialer,
-}
+use crate::task::AllocationContext;
+use crate::{driver_detection, fingerprint, folders, signals};
 
 /// The leader's permission to run exclusive allocations.
 #[derive(Debug, Clone)]
@@ -87,24 +40,15 @@ pub struct TaskLease {
     pub allocations: Vec<WorkId>,
 }
 
-/// The parts of an agent that its runners share.
-pub(crate) struct AgentShared {
-    /// Its settings.
-    pub settings: Arc<AgentSettings>,
-    /// Its newest assignment; an empty one before the first.
-    pub assignment: watch::Sender<Arc<NodeAssignment>>,
-    /// The description of its machine.
-    pub fingerprint: watch::Sender<NodeFingerprint>,
-    /// The states of its allocations.
-    pub states: watch::Sender<BTreeMap<WorkId, Arc<AllocationState>>>,
-    /// Its drivers for containers.
-    pub containers: Arc<ContainerDrivers>,
-    /// Its runners. Nobody takes this lock while looking at a runner's board.
-    pub runners: Mutex<BTreeMap<WorkId, Arc<AllocationRunner>>>,
-    /// Held while the guard is started.
-    pub guard_start: tokio::sync::Mutex<()>,
-    /// Ends its own tasks.
-    pub detached: CancellationToken,
+/// The agent of a node. Cloning it is cheap.
+#[derive(Clone)]
+pub struct NodeAgent {
+    shared: Arc<AgentShared>,
+    private: Arc<AgentPrivate>,
+}
+
+/// The parts of an agent that its runners do not see.
+struct AgentPrivate {
     /// The allocations of the last lease, which may arrive before their assignment.
     leased: Mutex<BTreeMap<WorkId, LeaseDeadlines>>,
     /// The allocations whose folders it found without a readable record, until the first assignment.
@@ -114,36 +58,6 @@ pub(crate) struct AgentShared {
     tasks: TaskTracker,
     runtime: tokio::runtime::Handle,
 }
-
-impl AgentShared {
-    /// Returns the driver with this name.
-    pub fn driver(&self, name: &str) -> Option<Arc<dyn TaskDriver>> {
-        match name {
-            "raw_exec" => Some(Arc::new(ProcessDriver::Raw)),
-            "exec" => Some(Arc::new(ProcessDriver::Isolated)),
-            "docker" | "podman" => Some(self.containers.driver()),
-            _ => None,
-        }
-    }
-
-    /// Returns all runners.
-    pub fn all_runners(&self) -> Vec<Arc<AllocationRunner>> {
-        self.runners.lock().values().cloned().collect()
-    }
-
-    /// Returns the runner of an allocation.
-    pub fn runner(&self, id: WorkId) -> Option<Arc<AllocationRunner>> {
-        self.runners.lock().get(&id).cloned()
-    }
-
-    fn spawn(&self, work: BoxFuture<'static, ()>) {
-        self.tasks.spawn_on(work, &self.runtime);
-    }
-}
-
-/// The agent of a node. Cloning it is cheap.
-#[derive(Clone)]
-pub struct NodeAgent(Arc<AgentShared>);
 
 /// Returns the version of its job that an allocation runs. A job that was purged and submitted again has its numbers
 /// twice.
@@ -193,7 +107,7 @@ impl NodeAgent {
         });
         let (stored, machine) = found.await?;
         let assignment = watch::Sender::default();
-        let agent = Self(Arc::new(AgentShared {
+        let shared = Arc::new(AgentShared {
             containers: ContainerDrivers::new(Arc::clone(&settings), assignment.subscribe()),
             settings,
             assignment,
@@ -202,30 +116,35 @@ impl NodeAgent {
             runners: Mutex::default(),
             guard_start: tokio::sync::Mutex::default(),
             detached: CancellationToken::new(),
+        });
+        let private = Arc::new(AgentPrivate {
             leased: Mutex::default(),
             strays: Mutex::default(),
             leaving: CancellationToken::new(),
             tasks: TaskTracker::new(),
             runtime: tokio::runtime::Handle::current(),
-        }));
+        });
+        let agent = Self { shared, private };
         let (detected, first) = tokio::sync::oneshot::channel();
-        agent
-            .0
-            .spawn(Box::pin(fingerprint::keep(Arc::clone(&agent.0), detected)));
+        agent.spawn(Box::pin(driver_detection::run(Arc::clone(&agent.shared), detected)));
         for (id, stored) in stored {
-            match stored.and_then(|stored| AllocationRunner::new(&agent.0, stored)) {
+            match stored.and_then(|stored| AllocationRunner::new(&agent.shared, stored)) {
                 Some(runner) => agent.add(runner),
-                None => agent.0.strays.lock().push(id),
+                None => agent.private.strays.lock().push(id),
             }
         }
-        drop(tokio::time::timeout(fingerprint::FIRST_WAIT_MAX, first).await);
+        drop(tokio::time::timeout(driver_detection::FIRST_WAIT_MAX, first).await);
         Ok(agent)
     }
 
+    fn spawn(&self, work: BoxFuture<'static, ()>) {
+        self.private.tasks.spawn_on(work, &self.private.runtime);
+    }
+
     fn add(&self, runner: Arc<AllocationRunner>) {
-        self.0.runners.lock().insert(runner.id, Arc::clone(&runner));
+        self.shared.runners.lock().insert(runner.id, Arc::clone(&runner));
         runner.publish();
-        self.0.spawn(Box::pin(runner.run()));
+        self.spawn(Box::pin(runner.run()));
     }
 
     /// Returns the time on the clock of leases.
@@ -235,29 +154,29 @@ impl NodeAgent {
 
     /// Replaces the node's work.
     pub fn assign(&self, assignment: NodeAssignment) {
-        if self.0.leaving.is_cancelled() {
+        if self.private.leaving.is_cancelled() {
             return;
         }
         let assignment = Arc::new(assignment);
-        self.0.assignment.send_replace(Arc::clone(&assignment));
+        self.shared.assignment.send_replace(Arc::clone(&assignment));
         let assigned: BTreeMap<WorkId, _> = assignment.allocations.iter().map(|each| (each.id, each)).collect();
         // Those that stop come first, so that their replacements wait for them.
-        for runner in self.0.all_runners() {
+        for runner in self.shared.all_runners() {
             match assigned.get(&runner.id) {
                 Some(allocation) => runner.update(allocation, version_of(allocation, &assignment)),
                 None => runner.withdraw(),
             }
         }
         let mut absent = BTreeMap::new();
-        for allocation in assigned.values().filter(|each| self.0.runner(each.id).is_none()) {
+        for allocation in assigned.values().filter(|each| self.shared.runner(each.id).is_none()) {
             match state_without_runner(allocation) {
                 Some(state) => drop(absent.insert(allocation.id, Arc::new(state))),
                 None => self.admit(allocation, &assignment),
             }
         }
         self.delete_strays();
-        let runners: Vec<WorkId> = self.0.runners.lock().keys().copied().collect();
-        self.0.states.send_if_modified(|states| {
+        let runners: Vec<WorkId> = self.shared.runners.lock().keys().copied().collect();
+        self.shared.states.send_if_modified(|states| {
             let others = states.extract_if(.., |id, _| runners.binary_search(id).is_err());
             let is_changed = others.collect::<BTreeMap<_, _>>() != absent;
             states.append(&mut absent);
@@ -267,23 +186,23 @@ impl NodeAgent {
 
     fn admit(&self, allocation: &Arc<Allocation>, assignment: &NodeAssignment) {
         let stored = version_of(allocation, assignment).map(|version| StoredAllocation::new(allocation, version));
-        let Some(runner) = stored.and_then(|stored| AllocationRunner::new(&self.0, stored)) else {
+        let Some(runner) = stored.and_then(|stored| AllocationRunner::new(&self.shared, stored)) else {
             return tracing::warn!(allocation = %allocation.id, "the assignment lacks the job of an allocation");
         };
         runner.update(allocation, None);
-        let lease = self.0.leased.lock().get(&allocation.id).copied();
+        let lease = self.private.leased.lock().get(&allocation.id).copied();
         lease.inspect(|lease| runner.renew(*lease));
         self.add(runner);
     }
 
     /// Deletes the folders without a record that no runner has taken over.
     fn delete_strays(&self) {
-        let mut strays = std::mem::take(&mut *self.0.strays.lock());
-        strays.retain(|id| self.0.runner(*id).is_none());
+        let mut strays = std::mem::take(&mut *self.private.strays.lock());
+        strays.retain(|id| self.shared.runner(*id).is_none());
         if strays.is_empty() {
             return;
         }
-        let folder = self.0.settings.folder.clone();
+        let folder = self.shared.settings.folder.clone();
         let delete = move || {
             halt::halt(&folder, &strays, true)?;
             strays.iter().try_for_each(|id| {
@@ -291,7 +210,7 @@ impl NodeAgent {
                 folders::delete(&folders::of_runtime(&folder, *id))
             })
         };
-        self.0.spawn(Box::pin(async {
+        self.spawn(Box::pin(async {
             if let Err(error) = task::blocking(delete).await {
                 tracing::warn!(error = %ErrorChain(&error), "cannot delete the folder of an unknown allocation");
             }
@@ -305,40 +224,40 @@ impl NodeAgent {
             return;
         }
         let deadlines = LeaseDeadlines::of(lease.sent, &lease.timing);
-        *self.0.leased.lock() = lease.allocations.iter().map(|id| (*id, deadlines)).collect();
-        for runner in lease.allocations.iter().filter_map(|id| self.0.runner(*id)) {
+        *self.private.leased.lock() = lease.allocations.iter().map(|id| (*id, deadlines)).collect();
+        for runner in lease.allocations.iter().filter_map(|id| self.shared.runner(*id)) {
             runner.renew(deadlines);
         }
     }
 
     /// Returns the description of the machine.
     pub fn fingerprint(&self) -> watch::Receiver<NodeFingerprint> {
-        self.0.fingerprint.subscribe()
+        self.shared.fingerprint.subscribe()
     }
 
     /// Returns the states of all allocations that it has. An assigned allocation that should stop and that it does not
     /// have counts as complete.
     pub fn states(&self) -> watch::Receiver<BTreeMap<WorkId, Arc<AllocationState>>> {
-        self.0.states.subscribe()
+        self.shared.states.subscribe()
     }
 
     /// Ends the agent's own tasks. The supervisors keep their tasks for [`revoada_core::jobs::limits::TASKS_OUTLIVE_NODE`].
     pub async fn detach(&self) {
-        self.0.leaving.cancel();
-        self.0.detached.cancel();
-        self.0.tasks.close();
-        self.0.tasks.wait().await;
+        self.private.leaving.cancel();
+        self.shared.detached.cancel();
+        self.private.tasks.close();
+        self.private.tasks.wait().await;
         // The runners refer to the agent.
-        self.0.runners.lock().clear();
+        self.shared.runners.lock().clear();
     }
 
     /// Stops all tasks as their jobs say, and then detaches: for a node that leaves the cluster.
     pub async fn stop_tasks(&self) {
-        self.0.leaving.cancel();
-        let runners = self.0.all_runners();
+        self.private.leaving.cancel();
+        let runners = self.shared.all_runners();
         runners.iter().for_each(|runner| runner.stop());
         for runner in runners {
-            self.0.detached.run_until_cancelled(runner.ended()).await;
+            self.shared.detached.run_until_cancelled(runner.ended()).await;
             runner.publish();
         }
         self.detach().await;
@@ -346,21 +265,23 @@ impl NodeAgent {
 
     /// Returns its settings.
     pub(crate) fn settings(&self) -> &AgentSettings {
-        &self.0.settings
+        &self.shared.settings
     }
 
     fn known(&self, id: WorkId) -> Result<Arc<AllocationRunner>, String> {
-        self.0.runner(id).ok_or_else(|| format!("Unknown allocation \"{id}\""))
+        self.shared
+            .runner(id)
+            .ok_or_else(|| format!("Unknown allocation \"{id}\""))
     }
 
     /// Returns an allocation that has a folder here.
     pub(crate) fn allocation(&self, id: WorkId) -> Option<Arc<AllocationContext>> {
-        self.0.runner(id)?.with_folder()
+        self.shared.runner(id)?.with_folder()
     }
 
     /// Returns a task that runs now.
     pub(crate) fn running(&self, id: WorkId, task: &str) -> Option<RunningTask> {
-        self.0.runner(id)?.running(task)
+        self.shared.runner(id)?.running(task)
     }
 
     /// Restarts a task, or the tasks that run, or with `all` also those that have ended.
@@ -375,7 +296,7 @@ impl NodeAgent {
 
     /// Returns the last results of an allocation's checks.
     pub(crate) fn checks(&self, id: WorkId) -> Vec<CheckResult> {
-        self.0.runner(id).map(|runner| runner.checks()).unwrap_or_default()
+        self.shared.runner(id).map(|runner| runner.checks()).unwrap_or_default()
     }
 
     /// Deletes the folder of an allocation that has ended, or of all those.
@@ -384,7 +305,7 @@ impl NodeAgent {
             return self.known(id)?.collect().await;
         }
         let mut result = Ok(());
-        for runner in self.0.all_runners().iter().filter(|runner| runner.is_garbage()) {
+        for runner in self.shared.all_runners().iter().filter(|runner| runner.is_garbage()) {
             result = result.and(runner.collect().await);
         }
         result
@@ -393,6 +314,6 @@ impl NodeAgent {
     /// Connects to a port inside an allocation's network, for a peer.
     pub(crate) async fn connect(&self, id: WorkId, port: u16) -> io::Result<Box<dyn crate::duplex::ByteStream>> {
         let allocation = self.allocation(id).ok_or(io::ErrorKind::NotFound)?;
-        self.0.containers.connect(&allocation, port).await
+        self.shared.containers.connect(&allocation, port).await
     }
 }

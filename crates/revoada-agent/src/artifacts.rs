@@ -23,9 +23,9 @@ use tokio_util::sync::CancellationToken;
 use self::limits::{ARTIFACT_TIME_MAX, DOWNLOAD_BYTES_MAX};
 use self::source::{ArtifactChecksum, ArtifactSource};
 use self::unpack::ArtifactWriter;
+use crate::clock::since_epoch;
 use crate::confined::ConfinedFolder;
 use crate::driver::TaskSetupError;
-use crate::encoding::since_epoch;
 use crate::task::TaskContext;
 
 /// The reason why an artifact is not in its place.

@@ -22,9 +22,10 @@ use tokio::time::Instant;
 
 use self::probe::ProbeOutcome;
 use self::services::OfferedCheck;
-use crate::encoding::since_epoch;
+use crate::clock::since_epoch;
+use crate::driver::RunningTask;
 use crate::subprocess::{self, ProgramExit};
-use crate::task::{RunningTask, TaskContext};
+use crate::task::TaskContext;
 
 /// Time after a task's start in which a check that has not passed yet is repeated quickly.
 const QUICK_PERIOD: Duration = Duration::from_secs(15);

@@ -50,11 +50,12 @@ use self::environment::EngineVariables;
 use self::network::SharedNetwork;
 use self::options::ContainerOptions;
 use self::pulls::ImagePulls;
-pub use self::sources::LoopbackRegistry;
-use crate::agent::AgentSettings;
-use crate::driver::{CommandLine, ContainerControl, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage};
+use crate::driver::{
+    CommandLine, ContainerControl, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage,
+};
 use crate::duplex::ByteStream;
-use crate::task::{AllocationContext, RunningTask, TaskContext};
+use crate::settings::AgentSettings;
+use crate::task::{AllocationContext, TaskContext};
 
 /// The names of the driver.
 const DRIVER_NAMES: [&str; 2] = ["docker", "podman"];

@@ -4,13 +4,14 @@
 //! the node's process has ended.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use revoada_core::jobs::StringMap;
 use serde::{Deserialize, Serialize};
 
-use crate::processes::TaskConfinement;
-use crate::task::{RunningTask, TaskContext};
+use crate::confinement::TaskConfinement;
+use crate::task::TaskContext;
 
 /// A program with its arguments, as data.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -73,6 +74,17 @@ pub(crate) struct TaskUsage {
 
 /// Adds a sentence to a task's events, such as `Downloading image`.
 pub(crate) type TaskProgress<'a> = &'a (dyn Fn(String) + Send + Sync);
+
+/// A task that runs.
+#[derive(Clone)]
+pub(crate) struct RunningTask {
+    /// The task.
+    pub task: Arc<TaskContext>,
+    /// Its driver.
+    pub driver: Arc<dyn TaskDriver>,
+    /// The process that its supervisor started, which leads a session.
+    pub pid: u32,
+}
 
 /// A way to run tasks.
 #[async_trait]

@@ -1,7 +1,5 @@
 //! Small conversions in the forms that Go's programs read and write.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// The characters that a query escapes. A space becomes `+`.
@@ -26,9 +24,4 @@ pub(crate) fn percent_decoded(text: &str) -> String {
 pub(crate) fn query_pair(part: &str) -> (String, String) {
     let mut pairs = form_urlencoded::parse(part.as_bytes()).into_owned();
     pairs.next().unwrap_or_default()
-}
-
-/// Returns the time since 1970.
-pub(crate) fn since_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

@@ -5,23 +5,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
-use std::sync::Arc;
-use std::time::Duration;
 
 use revoada_core::jobs::{DriverHealth, NodeFingerprint, StringMap};
-use revoada_net::task;
-use tokio::sync::oneshot;
 
-use crate::agent::{AgentSettings, AgentShared};
-use crate::folders;
+use crate::settings::AgentSettings;
 
-/// Time for which the start of an agent waits for the detection of its drivers, which then goes on beside it.
-pub(crate) const FIRST_WAIT_MAX: Duration = Duration::from_millis(250);
-/// The interval at which the container engine is checked, as in Nomad.
-const ENGINE_INTERVAL: Duration = Duration::from_secs(30);
-/// Time limit of the trial of `exec`.
-const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The speed of a processor that does not tell its own.
 const DEFAULT_MHZ: u64 = 2_000;
 /// The attributes that are the same everywhere. Job files ask for Consul whenever a service names no provider.
@@ -70,7 +58,7 @@ pub(crate) fn go_architecture(name: &str) -> &str {
     }
 }
 
-fn add_driver(fingerprint: &mut NodeFingerprint, name: &str) {
+pub(crate) fn add_driver(fingerprint: &mut NodeFingerprint, name: &str) {
     let health = DriverHealth {
         healthy: true,
         description: "Healthy".to_owned(),
@@ -129,55 +117,6 @@ pub(crate) fn of_machine(settings: &AgentSettings) -> NodeFingerprint {
     };
     add_driver(&mut fingerprint, "raw_exec");
     fingerprint
-}
-
-/// Returns true if `exec` can run a task here. Root in a container often cannot.
-async fn isolation_works(settings: &AgentSettings) -> bool {
-    let folder = settings.folder.join("probe");
-    let mut probe = tokio::process::Command::new(&settings.program);
-    probe
-        .args(["task", "probe"])
-        .arg(&folder)
-        .env_clear()
-        .kill_on_drop(true);
-    probe.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let create = move || folders::provide(rustix::fs::CWD, &folder, 0o755);
-    rustix::process::geteuid().is_root()
-        && task::blocking(create).await.is_ok()
-        && matches!(tokio::time::timeout(PROBE_TIME_MAX, probe.status()).await, Ok(Ok(status)) if status.success())
-}
-
-/// Adds the other drivers to an agent's fingerprint, and keeps that of the engine current. Drops `detected` after the
-/// first round.
-pub(crate) async fn keep(agent: Arc<AgentShared>, detected: oneshot::Sender<()>) {
-    let isolation = async {
-        if isolation_works(&agent.settings).await {
-            agent
-                .fingerprint
-                .send_modify(|fingerprint| add_driver(fingerprint, "exec"));
-        }
-    };
-    let check_engine = || async {
-        let engine = Box::pin(agent.containers.fingerprint()).await;
-        agent.fingerprint.send_if_modified(|fingerprint| {
-            let before = fingerprint.clone();
-            fingerprint
-                .drivers
-                .retain(|name, _| !matches!(name.as_str(), "docker" | "podman"));
-            fingerprint.drivers.extend(engine.drivers);
-            fingerprint.attributes.extend(engine.attributes);
-            *fingerprint != before
-        });
-    };
-    let work = async {
-        tokio::join!(isolation, check_engine());
-        drop(detected);
-        loop {
-            tokio::time::sleep(ENGINE_INTERVAL).await;
-            check_engine().await;
-        }
-    };
-    agent.detached.run_until_cancelled(work).await;
 }
 
 /// Returns the values of `${attr.…}`, `${meta.…}` and `${node.…}`.

@@ -8,9 +8,9 @@ use revoada_core::jobs::{Allocation, JobDocument, JobVersion, NamespacedName, St
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::agent::AgentSettings;
-use crate::driver::{CommandLine, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage};
-use crate::task::{AllocationContext, RunningTask, TaskContext};
+use crate::driver::{CommandLine, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage};
+use crate::settings::AgentSettings;
+use crate::task::{AllocationContext, TaskContext};
 
 /// The longest wait for a condition.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);

@@ -17,6 +17,8 @@ use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, chmodat, fchmod, fstat, mkdira
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
+use crate::clock::unix_time_ns;
+
 /// The folder with the folder of each allocation.
 const ALLOCATIONS: &str = "allocs";
 /// The folder with the agent's own files about each allocation.
@@ -158,7 +160,7 @@ pub(crate) fn delete(folder: &Path) -> io::Result<()> {
     // points.
     let mut trash = FolderTrash {
         top: top.as_fd(),
-        prefix: format!(".deleted-{}-", crate::allocation::now_ns()),
+        prefix: format!(".deleted-{}-", unix_time_ns()),
         count: 0,
     };
     let mut result = trash.empty(top.as_fd());
@@ -218,6 +220,16 @@ impl FolderTrash<'_> {
         self.count += 1;
         let _ = chmodat(self.top, &moved, Mode::RWXU, AtFlags::empty());
         Ok(())
+    }
+}
+
+/// Returns the sentence for a write that failed.
+pub(crate) fn write_failure(path: &Path, error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => format!(
+            "the node's disk is full (no space left on device), so {path:?} cannot be written: free some space there"
+        ),
+        _ => format!("cannot write {path:?}: {error}"),
     }
 }
 

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use revoada_core::error::ErrorChain;
 
 use crate::supervisor::{self, guard, halt};
-use crate::{containers, folders, processes};
+use crate::{confinement, containers, folders};
 
 /// Runs the hidden command `revoada task`: a supervisor or another process of the agent. Call it before any thread is
 /// started, and before any file is opened: it closes all descriptors but the standard three.
@@ -16,10 +16,10 @@ pub fn helper_main(arguments: &[OsString]) -> ExitCode {
     let (name, rest) = arguments.split_first().unzip();
     let result = match (name.and_then(|name| name.to_str()), rest.unwrap_or_default()) {
         (Some("network"), rest) => return containers::network_main(rest),
-        (Some("enter"), rest) => return processes::enter_main(rest),
+        (Some("enter"), rest) => return confinement::enter_main(rest),
         (Some("supervise"), [folder]) => supervisor::supervise_main(folder.as_ref()),
         (Some("guard"), [device]) => guard::guard_main(device.as_ref()),
-        (Some("probe"), [folder]) => processes::probe_main(folder.as_ref()).map_err(io::Error::other),
+        (Some("probe"), [folder]) => confinement::probe_main(folder.as_ref()).map_err(io::Error::other),
         _ => {
             eprintln!("only nodes run `revoada task`; to run a job, use `revoada apply -f FILE`");
             return ExitCode::from(2);

@@ -28,8 +28,9 @@ use serde_json::{Map, Value, json};
 use self::request::{ClientAnswer, ClientQuery, ClientRefusal, json_answer, json_body};
 use crate::NodeAgent;
 use crate::checks::{CheckResult, CheckStatus};
+use crate::driver::RunningTask;
 use crate::duplex::{ByteStream, stream_of};
-use crate::task::{AllocationContext, RunningTask};
+use crate::task::AllocationContext;
 
 /// The agent, as the routes see it. The methods are those of [`NodeAgent`].
 #[async_trait]

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use revoada_core::jobs::{Allocation, JobVersion, StringMap, TaskGroup, TaskSpec};
 
-use crate::agent::AgentSettings;
-use crate::driver::TaskDriver;
+use crate::settings::AgentSettings;
 
 /// The length of a text from which on no more variables are replaced in it.
 const INTERPOLATED_BYTES_MAX: usize = 1 << 20;
@@ -65,15 +64,4 @@ impl TaskContext {
         }
         result + text
     }
-}
-
-/// A task that runs.
-#[derive(Clone)]
-pub(crate) struct RunningTask {
-    /// The task.
-    pub task: Arc<TaskContext>,
-    /// Its driver.
-    pub driver: Arc<dyn TaskDriver>,
-    /// The process that its supervisor started, which leads a session.
-    pub pid: u32,
 }

@@ -9,7 +9,8 @@ use super::TidyFinding;
 use crate::source::{self, SourceFile};
 
 /// The crates that have no circles, and must not get one.
-const CHECKED: [&str; 5] = [
+const CHECKED: [&str; 6] = [
+    "revoada-agent",
     "revoada-host",
     "revoada-kubernetes",
     "revoada-net",

@@ -17,19 +17,20 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::board::{AllocationBoard, AllocationEnding};
-use super::events::{self, duration_text, event, now_ns, write_failure};
+use super::events::{self, duration_text, event};
 use super::lifecycle::TaskStopReason;
 use super::preparation::PreparedTask;
 use super::sleep_until_ms;
 use super::task_runner::{StartFailure, TaskRunner};
-use crate::driver::TaskLaunch;
+use crate::clock::{boot_time_ms, unix_time_ns};
+use crate::driver::{RunningTask, TaskLaunch};
+use crate::folders::write_failure;
 use crate::supervisor::link::HelperLink;
 use crate::supervisor::protocol::{
     LogRotation, SOCKET, SupervisorOrder, SupervisorPlan, SupervisorReport, SupervisorTerms, TaskEndCause, TaskExit,
-    TaskRun, line, now_ms,
+    TaskRun, line,
 };
 use crate::supervisor::{guard, halt};
-use crate::task::RunningTask;
 use crate::{process_table, signals};
 
 /// The interval at which the agent shows a supervisor life.
@@ -99,7 +100,7 @@ impl TaskRunner {
         let confinement = task::blocking(move || driver.confine(&task, &|message| drop(notes.send(message)))).await;
         noted.try_iter().for_each(|message| self.note("Driver", &message));
         let mut plan = SupervisorPlan {
-            number: now_ns().max(self.of.board.borrow().task(&self.name).ended_run + 1),
+            number: unix_time_ns().max(self.of.board.borrow().task(&self.name).ended_run + 1),
             allocation,
             task: self.name.clone(),
             launch,
@@ -230,9 +231,9 @@ impl TaskRunner {
         let (mut sent, mut repeat_at_ms, mut stop_due_ms) = (SupervisorTerms::default(), 0, None);
         loop {
             let terms = self.terms(&changes.borrow_and_update());
-            if terms != sent || now_ms() >= repeat_at_ms {
+            if terms != sent || boot_time_ms() >= repeat_at_ms {
                 attendance.send_terms(&terms);
-                (sent, repeat_at_ms) = (terms, now_ms() + LIFE_INTERVAL_MS);
+                (sent, repeat_at_ms) = (terms, boot_time_ms() + LIFE_INTERVAL_MS);
             }
             self.of.board.send_if_modified(|board| {
                 for name in board.live_mut(&self.name).signals.drain(..) {
@@ -240,7 +241,7 @@ impl TaskRunner {
                 }
                 false
             });
-            stop_due_ms = stop_due_ms.or(sent.should_stop.then(|| now_ms() + sent.kill_timeout_ms));
+            stop_due_ms = stop_due_ms.or(sent.should_stop.then(|| boot_time_ms() + sent.kill_timeout_ms));
             let due_ms = stop_due_ms
                 .into_iter()
                 .chain(sent.lease.map(|lease| lease.kill_at_ms))
@@ -249,13 +250,13 @@ impl TaskRunner {
             if let Some(run) = attendance
                 .run
                 .clone()
-                .filter(|_| overdue_ms.is_some_and(|time| now_ms() >= time))
+                .filter(|_| overdue_ms.is_some_and(|time| boot_time_ms() >= time))
             {
                 // The supervisor may be frozen.
                 task::blocking(move || (run.kill(), run.supervisor.signal(Signal::CONT))).await;
             }
             let next_ms = overdue_ms
-                .filter(|time| *time > now_ms())
+                .filter(|time| *time > boot_time_ms())
                 .unwrap_or(u64::MAX)
                 .min(repeat_at_ms);
             let report = tokio::select! {
@@ -320,7 +321,7 @@ impl TaskRunner {
                 self.explain(board, &reason);
                 let delay_ms = board.context.group.shutdown_delay / 1_000_000;
                 let is_of_group = matches!(reason, TaskStopReason::Ending(_));
-                group_due_ms = is_of_group.then(|| *board.shutdown_at_ms.get_or_insert(now_ms() + delay_ms));
+                group_due_ms = is_of_group.then(|| *board.shutdown_at_ms.get_or_insert(boot_time_ms() + delay_ms));
             }
             board.live_mut(&self.name).is_leaving = true;
         });
@@ -330,7 +331,7 @@ impl TaskRunner {
                 .ending
                 .is_some_and(|ending| ending >= AllocationEnding::Lost || board.context.allocation.no_shutdown_delay)
         };
-        let group_delay = Duration::from_millis(group_due_ms.map_or(0, |due| due.saturating_sub(now_ms())));
+        let group_delay = Duration::from_millis(group_due_ms.map_or(0, |due| due.saturating_sub(boot_time_ms())));
         self.delay(group_delay, &is_urgent).await;
         self.of
             .until(&|board| reason(board).is_none() || board.is_next_to_stop(self.spec(board)))
@@ -364,7 +365,7 @@ impl TaskRunner {
 
 /// Adds the sign of life to terms.
 fn with_life(terms: SupervisorTerms) -> SupervisorTerms {
-    let abandon_at_ms = now_ms() + milliseconds(TASKS_OUTLIVE_NODE);
+    let abandon_at_ms = boot_time_ms() + milliseconds(TASKS_OUTLIVE_NODE);
     SupervisorTerms { abandon_at_ms, ..terms }
 }
 

@@ -16,8 +16,10 @@ use super::events::{self, event};
 use super::lifecycle::LifecycleRole;
 use super::restarts::RestartCount;
 use crate::checks::ServiceHealth;
+use crate::clock::unix_time_ns;
+use crate::driver::RunningTask;
 use crate::supervisor::protocol::LeaseDeadlines;
-use crate::task::{AllocationContext, RunningTask};
+use crate::task::AllocationContext;
 
 /// The most signals that wait for one supervisor.
 const SIGNALS_MAX: usize = 16;
@@ -256,7 +258,7 @@ impl AllocationBoard {
     /// Marks a task that does not run as ended for good.
     pub fn bury(&mut self, name: &str) {
         let state = &mut self.task_mut(name).state;
-        (state.phase, state.finished_ns) = (TaskPhase::Dead, events::now_ns());
+        (state.phase, state.finished_ns) = (TaskPhase::Dead, unix_time_ns());
     }
 
     /// Lets the allocation end. One whose tasks have all ended keeps its outcome.

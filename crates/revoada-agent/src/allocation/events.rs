@@ -1,30 +1,13 @@
 //! The events of tasks, with Nomad's names and, where it has one, its sentence.
 
-use std::io::{self, ErrorKind};
-use std::path::Path;
 use std::time::Duration;
 
 use revoada_core::go_syntax::format_duration_ns;
 use revoada_core::jobs::TaskEvent;
 use revoada_core::jobs::limits::TASK_MESSAGE_BYTES_MAX;
 
-use crate::encoding::since_epoch;
+use crate::clock::unix_time_ns;
 use crate::supervisor::protocol::TaskExit;
-
-/// Returns the time since 1970.
-pub(crate) fn now_ns() -> u64 {
-    since_epoch().as_nanos().try_into().unwrap_or(u64::MAX)
-}
-
-/// Returns the sentence for a write that failed.
-pub(crate) fn write_failure(path: &Path, error: &io::Error) -> String {
-    match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => format!(
-            "the node's disk is full (no space left on device), so {path:?} cannot be written: free some space there"
-        ),
-        _ => format!("cannot write {path:?}: {error}"),
-    }
-}
 
 /// Returns a duration as Go prints it, to the millisecond.
 pub(super) fn duration_text(time: Duration) -> String {
@@ -41,7 +24,7 @@ fn printable(text: &str) -> String {
 pub(super) fn event(kind: &str, message: &str) -> TaskEvent {
     let mut event = TaskEvent {
         kind: kind.to_owned(),
-        time_ns: now_ns(),
+        time_ns: unix_time_ns(),
         message: printable(message),
         ..TaskEvent::default()
     };

@@ -7,8 +7,9 @@ use revoada_core::jobs::{AllocationHealth, TaskPhase, WorkId};
 use tokio::time::Instant;
 
 use super::board::AllocationBoard;
-use super::events::{duration_text, event, now_ns};
+use super::events::{duration_text, event};
 use super::lifecycle::{LifecycleRole, is_sidecar};
+use crate::clock::unix_time_ns;
 
 /// The conditions of a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,7 +112,7 @@ impl HealthWatch {
         board.progress.health = Some(AllocationHealth {
             healthy,
             deployment: rule.deployment,
-            time_ns: now_ns(),
+            time_ns: unix_time_ns(),
         });
         *self = Self::default();
         true

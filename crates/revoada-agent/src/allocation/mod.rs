@@ -13,6 +13,7 @@ mod lifecycle;
 mod preparation;
 mod requests;
 mod restarts;
+mod shared;
 mod store;
 mod task_runner;
 
@@ -30,16 +31,18 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use board::{AllocationBoard, AllocationEnding};
-pub(crate) use events::{now_ns, write_failure};
 use health::HealthWatch;
+pub(crate) use shared::AgentShared;
 use store::AllocationFiles;
 pub(crate) use store::StoredAllocation;
 use task_runner::TaskRunner;
 
-use crate::agent::{AgentSettings, AgentShared};
 use crate::checks;
-use crate::supervisor::protocol::{LeaseDeadlines, now_ms};
-use crate::task::{AllocationContext, RunningTask, TaskContext};
+use crate::clock::boot_time_ms;
+use crate::driver::RunningTask;
+use crate::settings::AgentSettings;
+use crate::supervisor::protocol::LeaseDeadlines;
+use crate::task::{AllocationContext, TaskContext};
 use crate::{environment, fingerprint, folders};
 
 /// Time for which the end of an allocation waits for the engine to delete its network.
@@ -48,7 +51,7 @@ const RELEASE_TIME_MAX: Duration = Duration::from_secs(15);
 /// Waits until a time on the clock of leases; for ever without one.
 async fn sleep_until_ms(time_ms: Option<u64>) {
     let Some(time_ms) = time_ms else { return pending().await };
-    while let Some(rest @ 1..) = time_ms.checked_sub(now_ms()) {
+    while let Some(rest @ 1..) = time_ms.checked_sub(boot_time_ms()) {
         sleep(Duration::from_millis(rest)).await;
     }
 }
@@ -177,7 +180,7 @@ impl AllocationRunner {
     /// Takes a new lease.
     pub fn renew(&self, lease: LeaseDeadlines) {
         if self.read(&|board| board.context.allocation.exclusive) {
-            self.change(&mut |board| board.renew(lease, now_ms()));
+            self.change(&mut |board| board.renew(lease, boot_time_ms()));
         }
     }
 
@@ -312,7 +315,7 @@ impl AllocationRunner {
         loop {
             let mut lease_end_ms = None;
             self.board.send_if_modified(|board| {
-                let (before, now) = (board.progress.ending, now_ms());
+                let (before, now) = (board.progress.ending, boot_time_ms());
                 board.check_lease(now);
                 lease_end_ms = board.lease.map(|lease| lease.kill_at_ms).filter(|end| now < *end);
                 health.look(board, Instant::now()) || board.progress.ending != before

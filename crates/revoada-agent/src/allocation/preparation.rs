@@ -10,11 +10,12 @@ use tokio::time::{sleep, timeout};
 
 use super::admission;
 use super::board::AllocationBoard;
-use super::events::{event, now_ns, write_failure};
+use super::events::event;
 use super::task_runner::{StartFailure, TaskRunner, random};
-use crate::driver::{TaskDriver, TaskLaunch, TaskSetupError};
-use crate::supervisor::protocol::now_ms;
-use crate::task::{RunningTask, TaskContext};
+use crate::clock::{boot_time_ms, unix_time_ns};
+use crate::driver::{RunningTask, TaskDriver, TaskLaunch, TaskSetupError};
+use crate::folders::write_failure;
+use crate::task::TaskContext;
 use crate::templates::{self, RenderedTemplates};
 use crate::{artifacts, checks, folders, signals};
 
@@ -109,7 +110,7 @@ impl TaskRunner {
             (not_before(&board), board.task(&self.name).state.last_restart_ns)
         };
         // A clock that was set back does not lengthen it.
-        let rest = Duration::from_nanos(due_ns.saturating_sub(now_ns().max(decided_ns)));
+        let rest = Duration::from_nanos(due_ns.saturating_sub(unix_time_ns().max(decided_ns)));
         if !rest.is_zero() {
             drop(timeout(rest, self.of.until(&|board| not_before(board) != due_ns)).await);
         }
@@ -119,7 +120,7 @@ impl TaskRunner {
     async fn wait_for_turn(&self) {
         let has_turn = |board: &AllocationBoard| board.may_start(self.spec(board));
         let has_lease = |board: &AllocationBoard| {
-            !board.context.allocation.exclusive || board.lease.is_some_and(|lease| now_ms() < lease.stop_at_ms)
+            !board.context.allocation.exclusive || board.lease.is_some_and(|lease| boot_time_ms() < lease.stop_at_ms)
         };
         self.of.until(&has_turn).await;
         if !self.of.read(&has_lease) {
@@ -136,7 +137,7 @@ impl TaskRunner {
         let is_first = self.of.read(&|board| !board.task(&self.name).has_artifacts);
         self.of.change(&mut |board| {
             if board.task(&self.name).recent.since_ns == 0 {
-                board.task_mut(&self.name).recent.since_ns = now_ns();
+                board.task_mut(&self.name).recent.since_ns = unix_time_ns();
                 board.record(&self.name, event("Task Setup", "Building Task Directory"));
             }
         });

@@ -10,8 +10,9 @@ use super::board::AllocationBoard;
 use super::events::event;
 use super::lifecycle::LifecycleRole;
 use crate::checks::CheckResult;
+use crate::driver::RunningTask;
 use crate::folders;
-use crate::task::{AllocationContext, RunningTask};
+use crate::task::AllocationContext;
 
 impl AllocationBoard {
     /// Returns the task with this name, or all that run. There is at least one.

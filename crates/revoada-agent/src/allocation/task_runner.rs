@@ -8,11 +8,12 @@ use revoada_core::jobs::{TaskEvent, TaskPhase, TaskSpec};
 
 use super::AllocationRunner;
 use super::board::{AllocationBoard, AllocationEnding};
-use super::events::{self, duration_text, event, now_ns};
+use super::events::{self, duration_text, event};
 use super::lifecycle::TaskStopReason;
 use super::restarts::{AttemptEnd, RestartVerdict, RestartedExits};
+use crate::clock::{boot_time_ms, unix_time_ns};
 use crate::folders;
-use crate::supervisor::protocol::{TaskEndCause, TaskExit, TaskRun, now_ms};
+use crate::supervisor::protocol::{TaskEndCause, TaskExit, TaskRun};
 
 /// The pause before a task starts again that its supervisor had to stop.
 const INTERRUPTION_PAUSE: Duration = Duration::from_millis(100);
@@ -169,7 +170,7 @@ impl TaskRunner {
         let task = board.task_mut(&self.name);
         task.state.phase = TaskPhase::Running;
         if std::mem::replace(&mut task.started_run, number) != number {
-            (task.has_started, task.state.started_ns) = (true, now_ns());
+            (task.has_started, task.state.started_ns) = (true, unix_time_ns());
             board.record(&self.name, event("Started", "Task started by client"));
         }
     }
@@ -190,7 +191,7 @@ impl TaskRunner {
         match exit.cause {
             TaskEndCause::Abandoned => board.end(AllocationEnding::Abandoned),
             TaskEndCause::Lease if !was_attended => self.adopt_lease(board, run),
-            _ => board.check_lease(now_ms()),
+            _ => board.check_lease(boot_time_ms()),
         }
         let is_stopped = board.progress.ending.is_some() && exit.cause != TaskEndCause::Itself;
         match (exit.cause, restart) {
@@ -223,7 +224,7 @@ impl TaskRunner {
         if let Some(lease) = run.lease {
             let newer = board.lease.replace(lease);
             board.is_lease_used = true;
-            board.renew(newer.unwrap_or(lease), now_ms());
+            board.renew(newer.unwrap_or(lease), boot_time_ms());
         }
     }
 
@@ -246,7 +247,7 @@ impl TaskRunner {
         match board
             .task_mut(&self.name)
             .recent
-            .decide(&policy, exits, end, now_ns(), random())
+            .decide(&policy, exits, end, unix_time_ns(), random())
         {
             RestartVerdict::Complete => board.bury(&self.name),
             _ if must_stop => self.end_waiting(board),
@@ -275,7 +276,7 @@ impl TaskRunner {
         board.record(&self.name, events::with(restarting, "restart_reason", reason));
         let task = board.task_mut(&self.name);
         task.state.restarts = task.state.restarts.saturating_add(1);
-        task.state.last_restart_ns = now_ns();
-        task.not_before_ns = now_ns().saturating_add(delay.as_nanos().try_into().unwrap_or(u64::MAX));
+        task.state.last_restart_ns = unix_time_ns();
+        task.not_before_ns = unix_time_ns().saturating_add(delay.as_nanos().try_into().unwrap_or(u64::MAX));
     }
 }

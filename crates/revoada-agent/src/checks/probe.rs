@@ -14,8 +14,8 @@ use revoada_net::outbound_url::escape_typed;
 use revoada_net::tls::ServerTrust;
 
 use super::{CheckStatus, run_script};
+use crate::driver::RunningTask;
 use crate::outbound;
-use crate::task::RunningTask;
 
 /// The time limit of a check that has none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,7 +7,8 @@ use revoada_core::jobs::{ServiceCheck, ServiceInstance, ServiceSpec};
 
 use super::CheckResult;
 use super::probe::CheckProbe;
-use crate::task::{AllocationContext, RunningTask, TaskContext};
+use crate::driver::RunningTask;
+use crate::task::{AllocationContext, TaskContext};
 
 /// A service and its checks.
 pub(super) struct OfferedService {

@@ -4,7 +4,6 @@
 //! mirrors. They belong to the machine's operator, and podman gives a mirror none of the credentials for its upstream.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -17,6 +16,7 @@ use revoada_net::task;
 use tokio::net::TcpStream;
 
 use super::images::ImageName;
+use crate::settings::LoopbackRegistry;
 
 /// The port that names the cluster's registry in an image, whichever port this node has.
 const USUAL_PORT: u16 = 5555;
@@ -28,20 +28,6 @@ const PROBE_BYTES_MAX: usize = 64 << 10;
 const CHALLENGE_MARK: &str = "service=\"revoada\"";
 /// The header in which it names its cluster.
 const CLUSTER_HEADER: &str = "x-revoada-cluster";
-
-/// Returns the registries that the cluster mirrors. It may block.
-pub type DeclaredUpstreams = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Send + Sync>;
-
-/// The cluster's registry on this machine.
-#[derive(Clone)]
-pub struct LoopbackRegistry {
-    /// Its port.
-    pub port: u16,
-    /// The digest of its cluster.
-    pub cluster: String,
-    /// The registries that it mirrors.
-    pub upstreams: DeclaredUpstreams,
-}
 
 /// The ways to an image.
 #[derive(Debug, Clone, PartialEq)]

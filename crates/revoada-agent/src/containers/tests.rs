@@ -15,7 +15,7 @@ use super::images::ImageName;
 use super::names::GroupDirectory;
 use super::nftables::PeerVerdict;
 use super::*;
-use crate::agent::PeerDialer;
+use crate::settings::PeerDialer;
 
 /// Plays podman. Each call is a line of `calls`; the image exists once `present` does; a pull lasts while `held` exists.
 const ENGINE_SCRIPT: &str = r#"#!/bin/sh

@@ -30,10 +30,10 @@ use super::limits::{
     REQUEST_TIME_MAX,
 };
 use super::request::{ClientAnswer, ClientQuery, ClientRefusal};
-use crate::driver::CommandLine;
+use crate::driver::{CommandLine, RunningTask};
 use crate::duplex::stream_of;
 use crate::subprocess::{OUTPUT_AFTER_EXIT, SessionLeader, output_pipe};
-use crate::task::{AllocationContext, RunningTask};
+use crate::task::AllocationContext;
 
 /// The longest reason in a close frame (RFC 6455, section 5.5).
 const REASON_BYTES_MAX: usize = 123;

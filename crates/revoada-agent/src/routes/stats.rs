@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::AllocationHost;
 use super::limits::{MEASURE_TIME_MAX, SAMPLE_TIME};
 use super::request::{ClientAnswer, json_answer, on_disk};
-use crate::allocation::now_ns;
-use crate::task::{AllocationContext, RunningTask};
+use crate::clock::unix_time_ns;
+use crate::driver::RunningTask;
+use crate::task::AllocationContext;
 
 /// The load of tasks. The shares are percents of one core.
 #[derive(Clone, Copy, Default)]
@@ -76,10 +77,10 @@ pub(super) async fn of_allocation(host: &dyn AllocationHost, of: &AllocationCont
         sum.resident_bytes += load.resident_bytes;
         sum.user += load.user;
         sum.system += load.system;
-        let fields = json!({"ResourceUsage": usage_json(load, core_mhz), "Pids": null, "Timestamp": now_ns()});
+        let fields = json!({"ResourceUsage": usage_json(load, core_mhz), "Pids": null, "Timestamp": unix_time_ns()});
         tasks.insert(task.task.spec.name.clone(), fields);
     }
-    json_answer(&json!({"ResourceUsage": usage_json(sum, core_mhz), "Tasks": tasks, "Timestamp": now_ns()}))
+    json_answer(&json!({"ResourceUsage": usage_json(sum, core_mhz), "Tasks": tasks, "Timestamp": unix_time_ns()}))
 }
 
 /// Answers with the usage of the machine.
@@ -98,7 +99,7 @@ pub(super) async fn of_machine(host: &dyn AllocationHost) -> ClientAnswer {
         Ok(json_answer(&json!({
             "Memory": memory_json(&kernel_file("meminfo")), "CPU": cores, "CPUTicksConsumed": consumed,
             "DiskStats": disk.as_slice(), "AllocDirStats": disk, "DeviceStats": null,
-            "Uptime": uptime.unwrap_or(0), "Timestamp": now_ns(),
+            "Uptime": uptime.unwrap_or(0), "Timestamp": unix_time_ns(),
         })))
     })
     .await

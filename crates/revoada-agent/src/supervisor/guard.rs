@@ -14,8 +14,9 @@ use rustix::process::Signal;
 use rustix::time::Timespec;
 
 use super::link::HelperLink;
-use super::protocol::{LineConnection, TaskRun, line, now_ms};
-use crate::agent::AgentSettings;
+use super::protocol::{LineConnection, TaskRun, line};
+use crate::clock::boot_time_ms;
+use crate::settings::AgentSettings;
 use crate::system;
 
 /// The socket of the guard, in the agent's folder.
@@ -124,7 +125,7 @@ pub(crate) fn guard_main(device: &Path) -> io::Result<()> {
             announced.for_each(|run| runs.accept(run));
             lines.is_ok()
         });
-        if runs.look(now_ms(), &TaskRun::kill) {
+        if runs.look(boot_time_ms(), &TaskRun::kill) {
             drop(watchdog.feed());
         }
         new = revoada_net::listener::accept_waiting(&listener).map(LineConnection::new);

@@ -33,11 +33,13 @@ use rustix::time::{self, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerF
 use deadlines::{StopAction, StopSchedule};
 use logs::RotatingLog;
 use protocol::{
-    LineConnection, SupervisorOrder, SupervisorPlan, SupervisorReport, TaskEndCause, TaskExit, TaskRun, line, now_ms,
+    LineConnection, SupervisorOrder, SupervisorPlan, SupervisorReport, TaskEndCause, TaskExit, TaskRun, line,
 };
 use refusal::FirstOutput;
 
+use crate::clock::boot_time_ms;
 use crate::driver::CommandLine;
+use crate::folders::write_failure;
 use crate::process_table::{self, ProcessStamp};
 use crate::{cgroups, signals, system};
 
@@ -119,7 +121,7 @@ pub(crate) fn supervise_main(folder: &Path) -> io::Result<()> {
         has_children: false,
         had_container: false,
     };
-    supervisor.schedule.accept(&supervisor.plan.terms, now_ms());
+    supervisor.schedule.accept(&supervisor.plan.terms, boot_time_ms());
     let exit = supervisor.supervise(folder, &lines);
     supervisor.finish(exit);
     Ok(())
@@ -156,7 +158,11 @@ impl TaskSupervisor {
     /// Runs the task until none of its processes is left. `orders` have arrived with the plan.
     fn supervise(&mut self, folder: &Path, orders: &[Vec<u8>]) -> TaskExit {
         let mut exit = TaskExit::default();
-        if self.schedule.lease.is_some_and(|lease| now_ms() >= lease.stop_at_ms) {
+        if self
+            .schedule
+            .lease
+            .is_some_and(|lease| boot_time_ms() >= lease.stop_at_ms)
+        {
             exit.cause = TaskEndCause::Lease;
         } else if let Err(mut reason) = self.start(folder) {
             reason.truncate(reason.floor_char_boundary(TASK_MESSAGE_BYTES_MAX));
@@ -182,8 +188,7 @@ impl TaskSupervisor {
 
     fn start(&mut self, folder: &Path) -> Result<(), String> {
         let path = folder.join(protocol::RECORD);
-        self.open_record(&path)
-            .map_err(|error| crate::allocation::write_failure(&path, &error))?;
+        self.open_record(&path).map_err(|error| write_failure(&path, &error))?;
         // The helpers that an engine leaves behind serve other containers too.
         if self.run.container.is_none() {
             process::set_child_subreaper(Some(process::getpid())).map_err(|error| error.to_string())?;
@@ -240,7 +245,7 @@ impl TaskSupervisor {
     fn follow(&mut self) {
         let mut killed_at_ms = None;
         while let Some(leader) = self.leader {
-            let now = now_ms();
+            let now = boot_time_ms();
             match self.schedule.look(now) {
                 StopAction::WaitUntil(time) => self.serve_once(time),
                 StopAction::Signal => {
@@ -306,10 +311,10 @@ impl TaskSupervisor {
         self.had_container |= self.run.leader.is_none();
         self.kill_all();
         while let Some(container) = self.run.container.clone() {
-            let limit = now_ms() + REMOVE_MS_MAX;
+            let limit = boot_time_ms() + REMOVE_MS_MAX;
             let command = self.ask_engine(&container.remove);
-            while command.is_some_and(|pid| self.engine_commands.contains(&pid)) && now_ms() < limit {
-                self.serve_once(now_ms() + KILL_PAUSE_MS_MAX);
+            while command.is_some_and(|pid| self.engine_commands.contains(&pid)) && boot_time_ms() < limit {
+                self.serve_once(boot_time_ms() + KILL_PAUSE_MS_MAX);
                 if !self.had_container {
                     self.kill();
                 }
@@ -321,8 +326,8 @@ impl TaskSupervisor {
             {
                 break;
             }
-            while now_ms() < limit && !self.kill() {
-                self.serve_while(now_ms() + KILL_PAUSE_MS_MAX, &|_| true);
+            while boot_time_ms() < limit && !self.kill() {
+                self.serve_while(boot_time_ms() + KILL_PAUSE_MS_MAX, &|_| true);
             }
             self.kill_all();
         }
@@ -336,7 +341,7 @@ impl TaskSupervisor {
         self.reap();
         while self.kill() {
             let pause_ms = milliseconds(backoff.next_pause());
-            self.serve_while(now_ms() + pause_ms, &|_| true);
+            self.serve_while(boot_time_ms() + pause_ms, &|_| true);
         }
     }
 
@@ -360,7 +365,7 @@ impl TaskSupervisor {
     }
 
     fn serve_while(&mut self, until_ms: u64, condition: &dyn Fn(&Self) -> bool) {
-        while now_ms() < until_ms && condition(self) {
+        while boot_time_ms() < until_ms && condition(self) {
             self.serve_once(until_ms);
         }
     }
@@ -400,7 +405,7 @@ impl TaskSupervisor {
         while let Some(signal) = system::next_signal(&self.signals) {
             // A machine that shuts down sends this to all processes.
             if signal == Signal::TERM.as_raw() {
-                self.schedule.stop(TaskEndCause::Halted, true, now_ms());
+                self.schedule.stop(TaskEndCause::Halted, true, boot_time_ms());
             }
         }
         self.reap();
@@ -448,11 +453,11 @@ impl TaskSupervisor {
     fn obey(&mut self, order: &[u8]) {
         match serde_json::from_slice(order) {
             Ok(SupervisorOrder::Terms(terms)) => {
-                self.schedule.accept(&terms, now_ms());
+                self.schedule.accept(&terms, boot_time_ms());
                 self.plan.terms = terms;
             }
             Ok(SupervisorOrder::Signal(name)) => self.signal(&name),
-            Ok(SupervisorOrder::Halt { gently }) => self.schedule.stop(TaskEndCause::Halted, gently, now_ms()),
+            Ok(SupervisorOrder::Halt { gently }) => self.schedule.stop(TaskEndCause::Halted, gently, boot_time_ms()),
             // It is of a later version.
             Err(_) => {}
         }
@@ -471,11 +476,15 @@ impl TaskSupervisor {
             Err(_) => return,
         };
         self.log_problem = written.err().map(|error| {
-            let failure = crate::allocation::write_failure(Path::new("alloc/logs"), &error);
+            let failure = write_failure(Path::new("alloc/logs"), &error);
             format!("The task keeps running, and its output is dropped: {failure}")
         });
-        if let Some(problem) = self.log_problem.clone().filter(|_| now_ms() >= self.log_report_at_ms) {
-            self.log_report_at_ms = now_ms() + LOG_REPORT_PAUSE_MS;
+        if let Some(problem) = self
+            .log_problem
+            .clone()
+            .filter(|_| boot_time_ms() >= self.log_report_at_ms)
+        {
+            self.log_report_at_ms = boot_time_ms() + LOG_REPORT_PAUSE_MS;
             self.report(&SupervisorReport::Logs(problem));
         }
     }

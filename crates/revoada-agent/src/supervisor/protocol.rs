@@ -14,9 +14,10 @@ use revoada_core::timestamp::milliseconds;
 use serde::{Deserialize, Serialize};
 
 use crate::cgroups;
+use crate::clock::since_boot_ms;
+use crate::confinement::TaskConfinement;
 use crate::driver::{ContainerControl, TaskLaunch};
 use crate::process_table::{self, ProcessStamp};
-use crate::processes::TaskConfinement;
 
 /// The socket of a supervisor, in its folder.
 pub(crate) const SOCKET: &str = "socket";
@@ -26,15 +27,6 @@ pub(crate) const RECORD: &str = "run.json";
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// The longest time for which a supervisor or a guard waits to send a message.
 const SEND_TIME_MAX: Duration = Duration::from_millis(100);
-
-fn since_boot_ms(time: BootTime) -> u64 {
-    milliseconds(time.since(BootTime::since_boot(Duration::ZERO)))
-}
-
-/// Returns the time on `CLOCK_BOOTTIME`.
-pub(crate) fn now_ms() -> u64 {
-    since_boot_ms(revoada_supervise::guard::boot_time())
-}
 
 /// Returns a message as a line.
 pub(crate) fn line(message: &impl Serialize) -> Vec<u8> {

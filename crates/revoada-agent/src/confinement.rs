@@ -3,6 +3,9 @@
 //! A new process takes them on between `fork` and `exec`, so the first program that sees the task's environment has the
 //! task's rights. Rejected: user namespaces for nodes without root, which many distributions switch off.
 
+mod root;
+mod users;
+
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
@@ -15,13 +18,13 @@ use rustix::process::{Gid, Pid, Signal, Uid, WaitOptions, waitpid};
 use rustix::thread::{self, CapabilitySet, CapabilitySets};
 use serde::{Deserialize, Serialize};
 
-use super::root::{self, RootMount};
-use super::users::{NOBODY, TaskUser};
+pub(crate) use self::root::RootMount;
+pub(crate) use self::users::{NOBODY, TaskUser};
 use crate::{cgroups, system};
 
 /// The start of each variable that `revoada task enter` gives to its command. With it, `LD_PRELOAD` means nothing to
 /// the helper.
-pub(super) const ENTER_PREFIX: &str = "TASK_";
+pub(crate) const ENTER_PREFIX: &str = "TASK_";
 /// The exit code of a command that cannot start, as a shell has it.
 const CANNOT_START: u8 = 127;
 

@@ -5,7 +5,7 @@ use std::fs;
 use serde::{Deserialize, Serialize};
 
 /// The user of `exec` tasks.
-pub(super) const NOBODY: &str = "nobody";
+pub(crate) const NOBODY: &str = "nobody";
 /// Its id, and that of its group, on a machine that does not list it.
 const NOBODY_ID: u32 = 65_534;
 
@@ -26,7 +26,7 @@ pub(crate) struct TaskUser {
 
 impl TaskUser {
     /// Finds a user by its name or its id.
-    pub(super) fn find(user: &str) -> Result<Self, String> {
+    pub(crate) fn find(user: &str) -> Result<Self, String> {
         let [users, groups] = ["/etc/passwd", "/etc/group"].map(|file| fs::read_to_string(file).unwrap_or_default());
         Self::find_in(user, &users, &groups)
             .ok_or_else(|| format!("user {user:?} does not exist on this node: create it there, or change `user`"))

@@ -4,10 +4,6 @@
 //! supervisor applies. Rejected: to run `exec` tasks by a container engine, which the machines that use this driver do
 //! not have.
 
-mod confinement;
-mod root;
-mod users;
-
 use std::os::fd::AsFd as _;
 use std::path::{Component, Path, PathBuf};
 
@@ -18,14 +14,11 @@ use rustix::fs::{CWD, FileType, Mode, OFlags};
 use rustix::thread::CapabilitySet;
 use serde_json::Value;
 
-pub(crate) use confinement::{TaskConfinement, enter_main, probe_main};
-use root::RootMount;
-use users::{NOBODY, TaskUser};
-
 use crate::cgroups::{self, CgroupLimits};
-use crate::driver::{CommandLine, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage};
+use crate::confinement::{ENTER_PREFIX, NOBODY, RootMount, TaskConfinement, TaskUser};
+use crate::driver::{CommandLine, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage};
 use crate::process_table::{self, ProcessRow};
-use crate::task::{RunningTask, TaskContext};
+use crate::task::TaskContext;
 use crate::{folders, signals};
 
 /// The search path of a task whose node has none, and of every `exec` task.
@@ -286,7 +279,7 @@ impl TaskDriver for ProcessDriver {
                 program: task.of.settings.program.clone(),
                 arguments: own.into_iter().chain(command).collect(),
                 env: env
-                    .map(|(name, value)| (format!("{}{name}", confinement::ENTER_PREFIX), value))
+                    .map(|(name, value)| (format!("{}{name}", ENTER_PREFIX), value))
                     .collect(),
                 folder: None,
             })

@@ -1,0 +1,69 @@
+//! Detects the drivers that depend on the machine: `exec` once, and the container engine again and again.
+
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use revoada_net::task;
+use tokio::sync::oneshot;
+
+use crate::allocation::AgentShared;
+use crate::fingerprint::add_driver;
+use crate::folders;
+use crate::settings::AgentSettings;
+
+/// Time for which the start of an agent waits for the detection of its drivers, which then goes on beside it.
+pub(crate) const FIRST_WAIT_MAX: Duration = Duration::from_millis(250);
+/// The interval at which the container engine is checked, as in Nomad.
+const ENGINE_INTERVAL: Duration = Duration::from_secs(30);
+/// Time limit of the trial of `exec`.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Returns true if `exec` can run a task here. Root in a container often cannot.
+async fn isolation_works(settings: &AgentSettings) -> bool {
+    let folder = settings.folder.join("probe");
+    let mut probe = tokio::process::Command::new(&settings.program);
+    probe
+        .args(["task", "probe"])
+        .arg(&folder)
+        .env_clear()
+        .kill_on_drop(true);
+    probe.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    let create = move || folders::provide(rustix::fs::CWD, &folder, 0o755);
+    rustix::process::geteuid().is_root()
+        && task::blocking(create).await.is_ok()
+        && matches!(tokio::time::timeout(PROBE_TIME_MAX, probe.status()).await, Ok(Ok(status)) if status.success())
+}
+
+/// Adds these drivers to an agent's fingerprint, and keeps that of the engine current. Drops `detected` after the
+/// first round.
+pub(crate) async fn run(agent: Arc<AgentShared>, detected: oneshot::Sender<()>) {
+    let isolation = async {
+        if isolation_works(&agent.settings).await {
+            agent
+                .fingerprint
+                .send_modify(|fingerprint| add_driver(fingerprint, "exec"));
+        }
+    };
+    let check_engine = || async {
+        let engine = Box::pin(agent.containers.fingerprint()).await;
+        agent.fingerprint.send_if_modified(|fingerprint| {
+            let before = fingerprint.clone();
+            fingerprint
+                .drivers
+                .retain(|name, _| !matches!(name.as_str(), "docker" | "podman"));
+            fingerprint.drivers.extend(engine.drivers);
+            fingerprint.attributes.extend(engine.attributes);
+            *fingerprint != before
+        });
+    };
+    let work = async {
+        tokio::join!(isolation, check_engine());
+        drop(detected);
+        loop {
+            tokio::time::sleep(ENGINE_INTERVAL).await;
+            check_engine().await;
+        }
+    };
+    agent.detached.run_until_cancelled(work).await;
+}

@@ -1,0 +1,69 @@
+//! The settings that a node gives its agent.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use revoada_core::declaration::UpstreamRegistry;
+use revoada_core::jobs::{HostVolume, StringMap, WorkId};
+
+/// Sends a request to the agent of an allocation of the same job: its path is
+/// `/v1/client/allocation/ID/connect?port=N`.
+pub type PeerDialer =
+    Arc<dyn Fn(axum::extract::Request) -> BoxFuture<'static, io::Result<axum::response::Response>> + Send + Sync>;
+
+/// The settings of an agent.
+#[derive(Clone)]
+pub struct AgentSettings {
+    /// The node's id.
+    pub node: WorkId,
+    /// The node's name.
+    pub name: String,
+    /// The cluster's region.
+    pub region: String,
+    /// The folder of its allocations, which the agent creates and owns. It is absolute.
+    pub folder: PathBuf,
+    /// The program whose hidden command `task ARGUMENTS…` calls [`helper_main`](crate::helper_main).
+    pub program: PathBuf,
+    /// The address of its allocations' ports.
+    pub address: IpAddr,
+    /// Its datacenter.
+    pub datacenter: String,
+    /// Its node pool.
+    pub pool: String,
+    /// Its node class.
+    pub class: String,
+    /// Its metadata.
+    pub meta: StringMap,
+    /// The folders that it offers to jobs.
+    pub volumes: BTreeMap<String, HostVolume>,
+    /// Processor time for tasks, instead of the machine's.
+    pub cpu_mhz: Option<u64>,
+    /// Memory for tasks, instead of the machine's.
+    pub memory_mb: Option<u64>,
+    /// The container engine; by default docker if it answers, otherwise podman.
+    pub engine: Option<PathBuf>,
+    /// The registry of the cluster, if this node serves one.
+    pub registry: Option<LoopbackRegistry>,
+    /// The device that resets the machine if exclusive work cannot be killed.
+    pub watchdog: Option<PathBuf>,
+    /// The way to other allocations.
+    pub peers: PeerDialer,
+}
+
+/// Returns the registries that the cluster mirrors. It may block.
+pub type DeclaredUpstreams = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Send + Sync>;
+
+/// The cluster's registry on this machine.
+#[derive(Clone)]
+pub struct LoopbackRegistry {
+    /// Its port.
+    pub port: u16,
+    /// The digest of its cluster.
+    pub cluster: String,
+    /// The registries that it mirrors.
+    pub upstreams: DeclaredUpstreams,
+}
