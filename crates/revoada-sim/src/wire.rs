@@ -567,7 +567,13 @@ impl NodeWire for SimWire {
             };
             let address = ways.address_of(self.place);
             process.enter(|| {
-                SimNodeRuntime::detach(transport.attend(theirs, address, handlers, (), CancellationToken::new()))
+                SimNodeRuntime::detach(transport.serve_incoming(
+                    theirs,
+                    address,
+                    handlers,
+                    (),
+                    CancellationToken::new(),
+                ))
             });
             (connection, there_and_back)
         };

@@ -161,7 +161,7 @@ impl ComponentSupervisor {
         let mut retry = RetryBackoff::default();
         loop {
             let began = Instant::now();
-            let attended = match &self.launch.lifetime {
+            let ended = match &self.launch.lifetime {
                 ComponentLifetime::OfNode => match self.start().await {
                     Ok((process, output)) => self.supervise(process, output).await,
                     Err(why) => Some(why),
@@ -171,7 +171,7 @@ impl ComponentSupervisor {
                     Err(why) => Some(why),
                 },
             };
-            let Some(why) = attended else { return };
+            let Some(why) = ended else { return };
             if began.elapsed() >= limits::PROGRAM_STEADY {
                 retry.reset();
             }

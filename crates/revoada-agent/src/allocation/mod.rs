@@ -5,11 +5,11 @@
 //! nothing polls, and dropping the runner leaves the supervisors alone.
 
 mod admission;
-mod attendance;
 mod board;
 mod events;
 mod health;
 mod lifecycle;
+mod monitor;
 mod preparation;
 mod requests;
 mod restarts;

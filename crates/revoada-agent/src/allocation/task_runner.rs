@@ -183,14 +183,14 @@ impl TaskRunner {
             board.record(&self.name, events::terminated(&exit));
         }
         let live = board.live_mut(&self.name);
-        let was_attended = std::mem::take(live).is_examined;
+        let was_examined = std::mem::take(live).is_examined;
         live.is_examined = true;
         let task = board.task_mut(&self.name);
         (task.state.phase, task.ended_run) = (TaskPhase::Pending, run.number.max(task.ended_run));
         let (restart, is_killed) = (task.restart.take(), std::mem::take(&mut task.is_killed));
         match exit.cause {
             TaskEndCause::Abandoned => board.end(AllocationEnding::Abandoned),
-            TaskEndCause::Lease if !was_attended => self.adopt_lease(board, run),
+            TaskEndCause::Lease if !was_examined => self.adopt_lease(board, run),
             _ => board.check_lease(boot_time_ms()),
         }
         let is_stopped = board.progress.ending.is_some() && exit.cause != TaskEndCause::Itself;

@@ -50,7 +50,8 @@ pub(super) enum HolderRequest {
     /// Returns a connection to a port of the network.
     Connect(u16),
     /// Keeps the holder alive as long as the connection lasts. With `true`, a line follows whenever the listening ports change.
-    Attend(bool),
+    #[serde(rename = "Attend")] // A holder outlives an upgrade of its node.
+    KeepAlive(bool),
 }
 
 /// The answer of the holder.
@@ -145,12 +146,12 @@ struct NetworkHolder {
     proxy: Mutex<Option<TcpListener>>,
     /// The listening ports at the last look, with their addresses.
     listening: Mutex<BTreeMap<u16, IpAddr>>,
-    /// Number of agents that attend.
+    /// Number of agents that keep it alive.
     agents: Mutex<usize>,
     agents_changed: Condvar,
 }
 
-/// Serves requests on a socket, until no agent has attended for [`ORPHAN_TIME`].
+/// Serves requests on a socket, until no agent has kept it alive for [`ORPHAN_TIME`].
 pub(super) fn serve(path: &Path) -> io::Result<()> {
     let listener = UnixListener::bind(path)?;
     // The agent may be another user. Only it reaches the folder.
@@ -193,12 +194,12 @@ impl NetworkHolder {
         };
         send_socket(&stream, socket.as_ref())?;
         stream.write_all(&line_of(&result)?)?;
-        let HolderRequest::Attend(reports) = request else {
+        let HolderRequest::KeepAlive(reports) = request else {
             return Ok(());
         };
         *self.agents.lock() += 1;
         self.agents_changed.notify_all();
-        let ended = self.attend(stream, reports);
+        let ended = self.keep_alive(stream, reports);
         *self.agents.lock() -= 1;
         self.agents_changed.notify_all();
         ended
@@ -217,7 +218,7 @@ impl NetworkHolder {
             }
             HolderRequest::Listen => Some(self.proxy()?.into()),
             HolderRequest::Connect(port) => Some(self.connect(*port)?.into()),
-            HolderRequest::Attend(_) => None,
+            HolderRequest::KeepAlive(_) => None,
         };
         Ok((String::new(), socket))
     }
@@ -244,7 +245,7 @@ impl NetworkHolder {
         }
     }
 
-    fn attend(&self, mut stream: UnixStream, reports: bool) -> io::Result<()> {
+    fn keep_alive(&self, mut stream: UnixStream, reports: bool) -> io::Result<()> {
         let (start, mut reported) = (Instant::now(), None);
         loop {
             if reports {

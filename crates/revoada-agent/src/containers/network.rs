@@ -209,7 +209,7 @@ impl SharedNetwork {
         Ok(())
     }
 
-    /// Attends to the holder, whenever there is one, until the future is dropped.
+    /// Follows the holder, whenever there is one, until the future is dropped.
     pub async fn keep(
         &self,
         drivers: &Arc<ContainerDrivers>,
@@ -222,8 +222,8 @@ impl SharedNetwork {
         };
         loop {
             starts.mark_unchanged();
-            let attending = async {
-                let Err(error) = self.attend(drivers, of, &mut connections, &publish).await else {
+            let following = async {
+                let Err(error) = self.follow_holder(drivers, of, &mut connections, &publish).await else {
                     return;
                 };
                 if is_gone(&error) {
@@ -236,7 +236,7 @@ impl SharedNetwork {
             };
             // A new request makes the holder look at the ports often again.
             tokio::select! {
-                () = Box::pin(attending) => {}
+                () = Box::pin(following) => {}
                 _ = starts.changed() => {}
             }
         }
@@ -256,14 +256,14 @@ impl SharedNetwork {
     }
 
     /// Reports the ports, forwards connections and follows the assignment, until the holder fails.
-    async fn attend(
+    async fn follow_holder(
         &self,
         drivers: &Arc<ContainerDrivers>,
         of: &AllocationContext,
         connections: &mut PeerConnections,
         publish: &(dyn Fn(Vec<u16>) + Sync),
     ) -> io::Result<()> {
-        let reports = HolderRequest::Attend(has_names(of)).send(&self.socket).await?;
+        let reports = HolderRequest::KeepAlive(has_names(of)).send(&self.socket).await?;
         let reporting = async |mut reports: HolderAnswer| loop {
             publish(reports.ports().await?);
         };

@@ -563,3 +563,9 @@ fn listeners_on_the_loopback_address_are_not_offered_to_other_groups() {
     assert_eq!(["0.0.0.0:80", "[::]:80", "127.77.1.2:80"].map(is_offered), [true; 3]);
     assert_eq!(["127.0.0.1:80", "127.77.0.1:4", "[::1]:80"].map(is_offered), [false; 3]);
 }
+
+#[test]
+fn a_holder_of_an_earlier_version_understands_the_request_that_keeps_it_alive() {
+    let request = serde_json::to_string(&holder::HolderRequest::KeepAlive(true)).unwrap();
+    assert_eq!(request, r#"{"Attend":true}"#);
+}

@@ -212,7 +212,7 @@ impl KubeApiServerBackend {
                     needed: needed.to_string(),
                 });
             }
-            mirroring.spawn(Arc::clone(&mirroring).attend());
+            mirroring.spawn(Arc::clone(&mirroring).probe_forever());
             if !config.patient {
                 let patience = config.patience;
                 let ready = timeout(patience, mirroring.ready()).await;

@@ -229,7 +229,7 @@ impl KubeMirror {
     }
 
     /// Probes the server forever.
-    pub(super) async fn attend(self: Arc<Self>) {
+    pub(super) async fn probe_forever(self: Arc<Self>) {
         loop {
             let pause = match self.contact().await {
                 Ok(()) => KUBE_PROBE_EVERY,

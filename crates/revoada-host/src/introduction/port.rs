@@ -300,7 +300,11 @@ impl PeerPort {
                 refused: Arc::default(),
                 opened: Instant::now(),
             };
-            task::spawn(closed.clone().run_until_cancelled_owned(door.attend(listener)));
+            task::spawn(
+                closed
+                    .clone()
+                    .run_until_cancelled_owned(door.accept_connections(listener)),
+            );
         }
         Ok(Self {
             nodes: NodeConnections(Arc::new(Mutex::new(receiver))),
@@ -332,7 +336,7 @@ enum PeerPortClient {
 }
 
 impl PeerPortListener {
-    async fn attend(self, mut listener: TcpListener) {
+    async fn accept_connections(self, mut listener: TcpListener) {
         let patience = Duration::from_millis(limits::HANDSHAKE_MS_CONTENDED);
         let mut places = HandshakePlaces::new(limits::HANDSHAKES_MAX, patience);
         let mut tasks = tokio::task::JoinSet::new();

@@ -318,7 +318,7 @@ impl NodeTransport {
             let place = handshakes.take().await;
             let (tcp, address) = listener::accept(&mut listener).await;
             let HandshakePlace { place, over } = handshakes.start(place);
-            tasks.spawn_boxed(self.clone().attend(tcp, address, handlers.clone(), place, over));
+            tasks.spawn_boxed(self.clone().serve_incoming(tcp, address, handlers.clone(), place, over));
         }
     }
 }
@@ -500,7 +500,7 @@ impl<R: Runtime> NodeTransport<R> {
 
     /// Serves one incoming connection, from its handshake to its end. After the handshake `slot` is dropped and `over`
     /// is cancelled. Cancelling `over` earlier ends the handshake.
-    pub async fn attend<S: Send>(
+    pub async fn serve_incoming<S: Send>(
         self: Arc<Self>,
         socket: SocketOf<R>,
         address: SocketAddr,

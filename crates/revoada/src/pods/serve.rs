@@ -213,7 +213,7 @@ async fn exec(
         let ended = async { session.ended().await.map_err(|error| error.to_string()) };
         match upgrade.await {
             Ok(connection) => tokio::select! {
-                () = attend(streams, ended, TokioIo::new(connection)) => {}
+                () = copy_streams(streams, ended, TokioIo::new(connection)) => {}
                 error = revoked => tracing::info!(%error, "ended a command in a Pod"),
             },
             Err(error) => tracing::debug!(%error, "a connection was not upgraded to a command's"),
@@ -232,7 +232,7 @@ struct CommandStreams {
 
 /// Copies the streams between a command and its caller, until either has ended. `ended` gives the command's exit code,
 /// and ends the command when it is dropped.
-async fn attend(
+async fn copy_streams(
     streams: CommandStreams,
     ended: impl Future<Output = Result<i32, String>>,
     connection: impl AsyncRead + AsyncWrite,
@@ -320,7 +320,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(30);
 
-    async fn attend_to(script: &str, connection: tokio::io::DuplexStream) {
+    async fn run_script(script: &str, connection: tokio::io::DuplexStream) {
         let mut command = tokio::process::Command::new("sh");
         command.args(["-c", script]).kill_on_drop(true);
         command
@@ -334,13 +334,13 @@ mod tests {
             stderr: command.stderr.take(),
         };
         let ended = async move { Ok(command.wait().await.unwrap().code().unwrap()) };
-        attend(streams, ended, connection).await;
+        copy_streams(streams, ended, connection).await;
     }
 
     #[tokio::test]
     async fn a_command_is_given_its_input_and_gives_its_output_and_its_code() {
         let (here, there) = tokio::io::duplex(1 << 16);
-        let attending = tokio::spawn(attend_to("cat; echo no >&2; exit 7", there));
+        let running = tokio::spawn(run_script("cat; echo no >&2; exit 7", there));
         let mut caller = messages(here);
         for message in [Message::Input("words".into()), Message::EndOfInput] {
             caller.send(message.encode()).await.unwrap();
@@ -355,21 +355,21 @@ mod tests {
             }
         }
         assert_eq!((&*out, &*errors, code), (&b"words"[..], &b"no\n"[..], Some(7)));
-        attending.await.unwrap();
+        running.await.unwrap();
     }
 
     #[tokio::test]
     async fn a_command_ends_when_its_caller_has_gone() {
         let (here, there) = tokio::io::duplex(1 << 16);
-        let attending = tokio::spawn(attend_to("cat", there));
+        let running = tokio::spawn(run_script("cat", there));
         drop(here);
-        tokio::time::timeout(PATIENCE, attending).await.unwrap().unwrap();
+        tokio::time::timeout(PATIENCE, running).await.unwrap().unwrap();
     }
 
     #[tokio::test]
     async fn a_command_that_reads_nothing_ends_when_its_caller_has_gone() {
         let (here, there) = tokio::io::duplex(1 << 16);
-        let attending = tokio::spawn(attend_to("exec sleep 1000", there));
+        let running = tokio::spawn(run_script("exec sleep 1000", there));
         let mut caller = messages(here);
         // More than the pipe to the command holds, so that the rest waits.
         for _ in 0..8 {
@@ -380,7 +380,7 @@ mod tests {
             }
         }
         drop(caller);
-        tokio::time::timeout(PATIENCE, attending).await.unwrap().unwrap();
+        tokio::time::timeout(PATIENCE, running).await.unwrap().unwrap();
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! The agent's side of a run: starts or finds the supervisor, shows it life, and stops the task when the board says so.
+//! The agent's side of a run: starts or finds the supervisor, sends it heartbeats, and stops the task when the board says so.
 //!
 //! Only the supervisor's report or its exit ends a run. So a task never starts while a process of its last run is
 //! alive.
@@ -33,15 +33,15 @@ use crate::supervisor::protocol::{
 use crate::supervisor::{guard, halt};
 use crate::{process_table, signals};
 
-/// The interval at which the agent shows a supervisor life.
-const LIFE_INTERVAL_MS: u64 = 2_000;
+/// The interval at which the agent sends a supervisor a heartbeat.
+const HEARTBEAT_INTERVAL_MS: u64 = 2_000;
 /// Time after a supervisor should have killed its task at which the agent does that itself.
 const OVERDUE_MS: u64 = 1_000;
 /// The first and the longest pause before the agent tries again to reach a supervisor, or to kill what one has left.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
 
 /// The state of the agent's connection to one supervisor.
-struct Attendance {
+struct RunMonitor {
     link: HelperLink,
     guard: Option<HelperLink>,
     /// The run, as far as it is known.
@@ -110,11 +110,11 @@ impl TaskRunner {
         };
         self.of.change(&mut |board| {
             board.is_lease_used |= board.lease.is_some();
-            plan.terms = with_life(self.terms(board));
+            plan.terms = with_heartbeat(self.terms(board));
         });
         link.send(&line(&plan)).await;
         let run = TaskRun::of(&plan);
-        let ended = self.attend(link, guard, Some(run.clone()), &plan.launch).await;
+        let ended = self.monitor_run(link, guard, Some(run.clone()), &plan.launch).await;
         Ok(match ended {
             Some(ended) => ended,
             None => self.remains(Some(run.clone())).await.unwrap_or(run),
@@ -127,7 +127,7 @@ impl TaskRunner {
         if let Some(link) = self.connect().await {
             let guard = self.guard().await.inspect_err(|reason| self.note("Driver", reason));
             if let Some(ended) = self
-                .attend(link, guard.ok().flatten(), None, &TaskLaunch::default())
+                .monitor_run(link, guard.ok().flatten(), None, &TaskLaunch::default())
                 .await
             {
                 return Some(ended);
@@ -188,8 +188,8 @@ impl TaskRunner {
         Some(run)
     }
 
-    /// Stays with a run until its supervisor reports the end; none if that exits without.
-    async fn attend(
+    /// Monitors a run until its supervisor reports the end; none if that exits without.
+    async fn monitor_run(
         &self,
         link: HelperLink,
         guard: Option<HelperLink>,
@@ -197,7 +197,7 @@ impl TaskRunner {
         launch: &TaskLaunch,
     ) -> Option<TaskRun> {
         let (sender, report) = oneshot::channel();
-        let mut attendance = Attendance {
+        let mut monitor = RunMonitor {
             link,
             guard,
             run,
@@ -211,33 +211,33 @@ impl TaskRunner {
         };
         let ended = tokio::select! {
             biased;
-            ended = self.follow(&mut attendance) => ended,
+            ended = self.follow(&mut monitor) => ended,
             ended = accompany => ended,
             ended = async { self.stop_when_due().await; pending().await } => ended,
         };
-        let ended = match (ended, attendance.run) {
+        let ended = match (ended, monitor.run) {
             (None, known @ Some(_)) => self.remains(known).await,
             (ended, _) => ended,
         };
-        if let (Some(guard), Some(ended)) = (&mut attendance.guard, &ended) {
+        if let (Some(guard), Some(ended)) = (&mut monitor.guard, &ended) {
             guard::announce(guard, ended);
         }
         ended
     }
 
     /// Sends the terms and the signals, and reads the reports.
-    async fn follow(&self, attendance: &mut Attendance) -> Option<TaskRun> {
+    async fn follow(&self, monitor: &mut RunMonitor) -> Option<TaskRun> {
         let mut changes = self.of.board.subscribe();
         let (mut sent, mut repeat_at_ms, mut stop_due_ms) = (SupervisorTerms::default(), 0, None);
         loop {
             let terms = self.terms(&changes.borrow_and_update());
             if terms != sent || boot_time_ms() >= repeat_at_ms {
-                attendance.send_terms(&terms);
-                (sent, repeat_at_ms) = (terms, boot_time_ms() + LIFE_INTERVAL_MS);
+                monitor.send_terms(&terms);
+                (sent, repeat_at_ms) = (terms, boot_time_ms() + HEARTBEAT_INTERVAL_MS);
             }
             self.of.board.send_if_modified(|board| {
                 for name in board.live_mut(&self.name).signals.drain(..) {
-                    attendance.link.offer(&line(&SupervisorOrder::Signal(name)));
+                    monitor.link.offer(&line(&SupervisorOrder::Signal(name)));
                 }
                 false
             });
@@ -247,7 +247,7 @@ impl TaskRunner {
                 .chain(sent.lease.map(|lease| lease.kill_at_ms))
                 .min();
             let overdue_ms = due_ms.map(|due_ms| due_ms.saturating_add(OVERDUE_MS));
-            if let Some(run) = attendance
+            if let Some(run) = monitor
                 .run
                 .clone()
                 .filter(|_| overdue_ms.is_some_and(|time| boot_time_ms() >= time))
@@ -260,15 +260,15 @@ impl TaskRunner {
                 .unwrap_or(u64::MAX)
                 .min(repeat_at_ms);
             let report = tokio::select! {
-                report = attendance.link.receive() => report,
+                report = monitor.link.receive() => report,
                 _ = changes.changed() => continue,
                 () = sleep_until_ms(Some(next_ms)) => continue,
             };
             match report.map(|report| serde_json::from_str(&report)) {
                 Some(Ok(SupervisorReport::Ended(run))) => return Some(run),
                 Some(Ok(SupervisorReport::Running(run, template_env))) => {
-                    attendance.run = Some(run.clone());
-                    if let Some(running) = attendance.running.take() {
+                    monitor.run = Some(run.clone());
+                    if let Some(running) = monitor.running.take() {
                         drop(running.send((run, template_env)));
                     }
                     repeat_at_ms = 0;
@@ -279,7 +279,7 @@ impl TaskRunner {
                 None => {
                     let mut pause = RETRY;
                     pause.wait().await;
-                    (attendance.link, repeat_at_ms) = (self.connect().await?, 0);
+                    (monitor.link, repeat_at_ms) = (self.connect().await?, 0);
                 }
             }
         }
@@ -363,19 +363,19 @@ impl TaskRunner {
     }
 }
 
-/// Adds the sign of life to terms.
-fn with_life(terms: SupervisorTerms) -> SupervisorTerms {
+/// Adds the heartbeat to terms.
+fn with_heartbeat(terms: SupervisorTerms) -> SupervisorTerms {
     let abandon_at_ms = boot_time_ms() + milliseconds(TASKS_OUTLIVE_NODE);
     SupervisorTerms { abandon_at_ms, ..terms }
 }
 
-impl Attendance {
+impl RunMonitor {
     fn send_terms(&mut self, terms: &SupervisorTerms) {
         if let (Some(guard), Some(run)) = (&mut self.guard, &mut self.run) {
             run.lease = run.lease.max(terms.lease);
             guard::announce(guard, run);
         }
         self.link
-            .offer(&line(&SupervisorOrder::Terms(with_life(terms.clone()))));
+            .offer(&line(&SupervisorOrder::Terms(with_heartbeat(terms.clone()))));
     }
 }
