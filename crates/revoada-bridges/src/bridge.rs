@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
+use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyspaceView, ObservedKey};
 use revoada_core::resource::{KindSelector, Resource, ResourceRef, key, parse_key, stored};
 use revoada_core::snapshot::SnapshotContent;
@@ -393,15 +394,6 @@ impl<P: BridgePeer> StoreBackend for Bridge<P> {
         let entries = wanted.len() as u64;
         let (_, ours) = self.ours().await?;
         let mut done = 0;
-        let partly = |done: u64, reference: &ResourceRef, error: StoreError| match done {
-            0 => error,
-            done => StoreError::outcome_unknown_because(
-                format_args!(
-                    "{done} resources were restored, but {reference} was not; run the restore again to continue"
-                ),
-                error,
-            ),
-        };
         let is_so = |there: &ResourceRef, resource: &Resource| {
             let applied = ours.get(there).map(|(applied, _)| applied);
             applied.is_some_and(|applied| applied.same_content(resource))
@@ -416,7 +408,7 @@ impl<P: BridgePeer> StoreBackend for Bridge<P> {
                 // A failure after the last resource is reported for that one.
                 let at = others.get(applied.len()).or(others.last());
                 return Err(match at {
-                    Some(at) => partly(done, &at.reference, error),
+                    Some(at) => restored_partly(done, &at.reference, error),
                     None => error,
                 });
             }
@@ -425,10 +417,10 @@ impl<P: BridgePeer> StoreBackend for Bridge<P> {
         let mut kept = BTreeSet::new();
         for resource in &wanted {
             let placed = self.placed(&resource.reference, false).await;
-            let placed = placed.map_err(|error| partly(done, &resource.reference, error))?;
+            let placed = placed.map_err(|error| restored_partly(done, &resource.reference, error))?;
             if !written.contains(&*placed) && !is_so(&placed, resource) {
                 let applied = self.apply_one(resource, None, false).await;
-                applied.map_err(|error| partly(done, &placed, error))?;
+                applied.map_err(|error| restored_partly(done, &placed, error))?;
                 done += 1;
             }
             kept.insert(placed.into_owned());
@@ -454,7 +446,7 @@ impl<P: BridgePeer> StoreBackend for Bridge<P> {
                 }
             }
             if let Some((reference, error)) = failed {
-                return Err(partly(done, &reference, error));
+                return Err(restored_partly(done, &reference, error));
             }
         }
         let revision = self.peer.restored(self.mirror(), snapshot.inspection.revision).await?;
@@ -466,6 +458,21 @@ impl<P: BridgePeer> StoreBackend for Bridge<P> {
         health.checks.extend(self.peer.checks().await);
         health
     }
+}
+
+/// Returns the error of a restore that has changed `done` resources and then failed at `reference`.
+fn restored_partly(done: u64, reference: &ResourceRef, error: StoreError) -> StoreError {
+    if done == 0 {
+        return error;
+    }
+    let next = match error.kind() {
+        ErrorKind::Invalid | ErrorKind::Denied | ErrorKind::Unauthenticated | ErrorKind::Unsupported => {
+            "the backend refuses it: correct the cause, then run the restore again"
+        }
+        _ => "run the restore again to continue",
+    };
+    let what = format_args!("{done} resources were restored, but {reference} was not; {next}");
+    StoreError::outcome_unknown_because(what, error)
 }
 
 #[cfg(test)]

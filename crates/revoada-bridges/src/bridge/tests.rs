@@ -113,3 +113,11 @@ async fn a_restore_tells_also_a_failure_behind_the_last_resource() {
     let error = other.restore(&mut &*all).await.unwrap_err();
     assert!(matches!(error, StoreError::OutcomeUnknown(_)), "{error}");
 }
+
+#[test]
+fn a_restore_that_the_backend_refuses_asks_for_a_correction_first() {
+    let reference = ResourceRef::of(&serde_json::json!({"kind": "ConfigMap", "metadata": {"name": "a"}})).unwrap();
+    let advice = |error| restored_partly(2, &reference, error).to_string();
+    assert!(advice(StoreError::invalid("no")).ends_with("correct the cause, then run the restore again"));
+    assert!(advice(StoreError::outcome_unknown("late")).ends_with("run the restore again to continue"));
+}

@@ -212,7 +212,7 @@ fn problem(made: &KubeconfigMade, certs: &CertsStatus, now: SystemTime) -> Optio
 pub fn no_kubernetes(error: CliError) -> CliError {
     if error.kind() == ErrorKind::NotFound {
         return CliError::new(ErrorKind::Unsupported, "this cluster does not run Kubernetes")
-            .hint("`revoada up --api kubernetes` starts one that does, in another folder");
+            .hint("`revoada up --api kubernetes --dir DIR` creates one that does, in a new folder");
     }
     error
 }

@@ -167,7 +167,7 @@ pub async fn exec(context: &CommandContext, arguments: &ExecArguments) -> Comman
             .await
     };
     let other_cluster =
-        "`revoada up --api nomad` or `--api bare-metal-supervisor` starts one that does, in another folder";
+        "`revoada up --api nomad --dir DIR` (or --api bare-metal-supervisor) creates one that does, in a new folder";
     let mut running = match context.call(asked).await {
         Ok(running) => running,
         Err(error) => return Err(no_containers(context, error, "exec", other_cluster).await),

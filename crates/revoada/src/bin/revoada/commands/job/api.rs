@@ -90,8 +90,10 @@ pub fn if_found(answer: Result<Value, CliError>) -> Result<Option<Value>, CliErr
 }
 
 /// The remedy for a cluster that runs no jobs.
-pub const SWITCH_ON: &str = "`revoada up --api nomad` starts a cluster that runs jobs; to switch this one, set `face: { kind: \
-                             nomad }` in what `revoada get Cluster` prints, and apply that";
+pub const SWITCH_ON: &str = "\
+    a cluster with the API pure-raft can switch: run `revoada up --api nomad` if `up` created it, or else set \
+    `face: { kind: nomad }` in the output of `revoada get Cluster` and apply that. Otherwise create a cluster with \
+    `revoada up --api nomad --dir DIR`";
 
 /// Refuses a cluster that does not serve Nomad's API.
 pub async fn require(context: &CommandContext) -> Result<(), CliError> {

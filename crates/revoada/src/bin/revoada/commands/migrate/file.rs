@@ -52,8 +52,8 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> Comm
             cluster.name, cluster.revision
         );
         return Err(CliError::new(ErrorKind::Conflict, message).hint(
-            "create a new cluster (`revoada up --api etcd`), or start an etcd from the snapshot and copy its keys with \
-             --from etcd://",
+            "create a new cluster (`revoada up --api etcd --dir DIR`), or start an etcd from the snapshot and copy \
+             its keys with --from etcd://HOST:PORT",
         ));
     }
     if !cluster.id.starts_with("etcd/") {

@@ -301,8 +301,10 @@ fn attempt() -> Result<u64, CliError> {
 fn failed(error: &CopyError) -> CliError {
     let failure = CliError::from(Failure::of(error.kind(), error));
     match (error, error.kind()) {
-        (CopyError::Destination(_), ErrorKind::Unsupported) => failure
-            .hint("the node does not serve the etcd API: use `revoada up --api etcd`, or `etcd:` in its configuration"),
+        (CopyError::Destination(_), ErrorKind::Unsupported) => failure.hint(
+            "the node does not serve the etcd API: if the cluster declares that API, add the section `etcd` \
+             to the node's configuration; otherwise create a cluster with `revoada up --api etcd --dir DIR`",
+        ),
         _ => failure,
     }
 }
