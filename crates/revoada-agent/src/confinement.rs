@@ -210,6 +210,6 @@ pub(crate) fn probe_main(folder: &Path) -> Result<(), String> {
     command.args(["-c", ":"]).env_clear();
     match waitpid(Some(confinement.start(command)?), WaitOptions::empty()) {
         Ok(Some((_, status))) if status.exit_status() == Some(0) => Ok(()),
-        _ => Err("a shell does not run in a task's root".to_owned()),
+        _ => Err("a test run of /bin/sh in a task's root failed".to_owned()),
     }
 }

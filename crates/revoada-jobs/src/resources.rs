@@ -111,7 +111,8 @@ impl RunningBackend {
                 let why = read_body(answer.into_body()).await.unwrap_or_default();
                 let (reference, why) = (&results[position].reference, String::from_utf8_lossy(&why));
                 return Err(StoreError::outcome_unknown(format_args!(
-                    "everything is stored, but {reference} and the work after it may not run ({why}): apply it again"
+                    "all resources are stored, but the jobs of {reference} and of later resources may not have been \
+                     submitted ({why}): apply them again"
                 )));
             }
         }

@@ -67,7 +67,7 @@ pub(super) fn report(host: &KubernetesHost) {
             let stop = FenceTiming::of(host.genesis.declaration().strategy().consensus.election_timeout).stop;
             let means = match &host.watchdog {
                 Some(device) => format!("{} resets the machine if that fails", device.display()),
-                None => "no watchdog is configured for what cannot be killed".to_owned(),
+                None => "no `watchdog` is configured to reset the machine if that fails".to_owned(),
             };
             let stop = stop.as_secs();
             let why = format!("without a leader for {stop} s, this machine stops all its Pods; {means}");

@@ -150,8 +150,8 @@ impl KubernetesSettings {
         let kind = genesis.declaration().face().kind();
         let runs_work = matches!(kind, FaceKind::Kubernetes | FaceKind::Nomad);
         if here.watchdog.is_some() && (!runs_work || here.address.is_loopback()) {
-            let why = "the configuration has a `watchdog`, which only a node that runs Pods or jobs on a machine of its own \
-                       uses: remove it";
+            let why = "the configuration has a `watchdog`, which needs the API kubernetes or nomad and a node \
+                       address that is not loopback: remove it";
             return Err(unsupported(why.to_owned()));
         }
         match (&here.config, kind) {

@@ -162,7 +162,7 @@ impl PodComponents {
         };
         if folder.is_foreign(&received.value) {
             let why = format!(
-                "{} had a CA of another cluster, and was replaced with all certificates that the kubelet had from there",
+                "{} held another cluster's CA: this node replaced it, and the kubelet's certificates from that cluster",
                 path.join("ca.crt").display()
             );
             host.conditions.happened("changed-authority", &why);

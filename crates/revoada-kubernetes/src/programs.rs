@@ -251,10 +251,10 @@ fn version_skew(name: &str, found: KubernetesMinorVersion, reached: KubernetesMi
             "not all API servers of the cluster have reached {found} yet: upgrade them first"
         )),
         KUBE_CONTROLLER_MANAGER | KUBE_SCHEDULER if found.0 + 1 < servers => Some(format!(
-            "the cluster's API servers are {reached}: upstream allows it to be one version older"
+            "the cluster's API servers run {reached}, and Kubernetes allows it to be at most one minor version older"
         )),
         _ if found.0 + 3 < servers => Some(format!(
-            "the cluster's API servers are {reached}: upstream allows it to be three versions older"
+            "the cluster's API servers run {reached}, and Kubernetes allows it to be at most three minor versions older"
         )),
         _ => None,
     }

@@ -80,8 +80,8 @@ async fn kubeconfig(State(host): State<Arc<KubernetesHost>>, Query(wanted): Quer
         return refusal;
     }
     if wanted.outside && host.place.outside.is_none() {
-        let message = "the declaration has no address for clients outside of the cluster: that would be \
-                       face.outside, for example api.example.org:6444";
+        let message = "the declaration has no address for clients outside of the cluster: set face.outside, for \
+                       example to api.example.org:6444";
         return refused(ErrorKind::Unsupported, message);
     }
     match made(&host, &wanted, valid) {

@@ -89,7 +89,7 @@ impl RegistryCall {
         if !text.contains('@') && text.parse().is_ok_and(is_local) {
             return Ok(text);
         }
-        let why = format!("this registry is not {text:.100?}: call it `localhost`, or by its IP address");
+        let why = format!("this registry refuses the host name {text:.100?}: use `localhost` or its IP address");
         Err(RegistryError::new(RegistryCode::Denied, why))
     }
 

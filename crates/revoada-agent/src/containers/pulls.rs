@@ -465,7 +465,7 @@ fn pull_failure(source: &ImageSource, error: &EngineCallError) -> TaskSetupError
     let (refusal, registry) = (PullRefusal::of(error), &source.name.registry);
     let advice = match refusal {
         _ if source.name.is_id() => {
-            "this node has no image with that id, or it came with other credentials; name it by its registry".to_owned()
+            "this node has no image with that id, or pulled it with other credentials; use REGISTRY/NAME:TAG".to_owned()
         }
         PullRefusal::Missing if source.is_own() => {
             "the image does not exist; check its name and tag, or push it".to_owned()

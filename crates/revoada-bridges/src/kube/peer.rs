@@ -416,7 +416,7 @@ impl BridgePeer for KubePeer {
                 name: "kinds".to_owned(),
                 ok: true,
                 detail: format!(
-                    "Kubernetes {} at {} has {kinds} kinds, and {followed} of them are followed",
+                    "Kubernetes {} at {} has {kinds} kinds, and this node watches {followed} of them",
                     known.version, mirroring.server.url
                 ),
             });

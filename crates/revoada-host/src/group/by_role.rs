@@ -62,8 +62,8 @@ impl<R: Runtime> NodeRaftGroup<R> {
         });
         let Some((node, name, is_fit)) = found else {
             return Err(GroupChangeError::Refused(format!(
-                "no node of this cluster has the URL {}: the cluster file lists its members, and adding one only \
-                 brings back a member that was removed",
+                "no node of this cluster has the URL {}: `member add` can only add a removed member again; add a \
+                 new machine with `revoada join`",
                 urls.join(", ")
             )));
         };

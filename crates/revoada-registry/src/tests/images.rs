@@ -31,7 +31,7 @@ async fn a_pushed_image_is_pulled_without_a_login_and_is_no_web_page() {
     let elsewhere = test.get(&format!("/v2/team/blobs/{}", digest(page))).await;
     elsewhere.fails(404, "BLOB_UNKNOWN", "team has no blob");
     let rebound = test.send("GET /v2/team/shop/manifests/1", &[("host", "page.example:5555")], "");
-    rebound.await.fails(403, "DENIED", "call it `localhost`");
+    rebound.await.fails(403, "DENIED", "use `localhost`");
 }
 
 #[tokio::test]

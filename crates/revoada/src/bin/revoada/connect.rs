@@ -49,9 +49,9 @@ const FAILURES_SHOWN_MAX: usize = 8;
 pub const DEFAULT_DIR: &str = "./.revoada";
 
 /// The hint for a cluster without a leader.
-const WITHOUT_QUORUM: &str = "the cluster has no quorum: start the voters that are down (`revoada status`); until then `status` \
-                              and reads with --stale work, the latter only on a node's control socket if \
-                              the cluster has users; if the voters are lost permanently, see `revoada recover --help`";
+const WITHOUT_QUORUM: &str = "\
+    the cluster has no quorum: start the voters that `revoada status` shows as down. Reads with --stale still work; if \
+    the cluster has users, only on a node's control socket. If the voters are lost permanently, see `revoada recover --help`";
 
 /// The global flags, which every command receives.
 #[derive(Debug, Clone)]

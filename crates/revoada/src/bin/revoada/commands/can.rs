@@ -154,8 +154,8 @@ fn meanings(
         let names: Vec<String> = found.iter().map(ToString::to_string).collect();
         found.retain(|kind| kind.group.is_empty());
         if found.len() != 1 {
-            let message = printable(&format!("{typed} fits {}", names.join(" and ")));
-            return Err(CliError::invalid(message).hint("type the kind exactly as it is here"));
+            let message = printable(&format!("{typed} is ambiguous, it matches {}", names.join(" and ")));
+            return Err(CliError::invalid(message).hint("pass one of these kinds, spelled exactly as shown"));
         }
     }
     let meaning = |kind: KindSelector| RuleResource {

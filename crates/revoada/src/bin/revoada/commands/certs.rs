@@ -163,7 +163,7 @@ fn render_nodes(https: &HttpsStatus, colour: bool) -> String {
         table.row([node.name.as_str().into(), node.url.as_str().into(), shows]);
     }
     let next = if https.ca.is_none() {
-        "\nthe HTTPS API has no CA yet: it needs a leader, and `revoada upgrade finish`\n"
+        "\nthe HTTPS API has no CA yet: the leader creates it; after an upgrade, run `revoada upgrade finish`\n"
     } else if https.nodes.iter().any(|node| node.shows == ShownCertificate::Own) {
         "\na node serves its own http.crt until `revoada certs rotate --https`\n"
     } else {

@@ -133,7 +133,7 @@ pub fn declaration_of(file: &Path, in_force: &ClusterDeclaration) -> Result<Clus
 pub async fn compare(context: &CommandContext, request: &DeclarationRequest) -> Result<PlannedDeclaration, CliError> {
     let level = context.find().await?.status.cluster.feature_level.unwrap_or_default();
     if level < FeatureLevel::DECLARES.number() {
-        let message = "the cluster can change when all nodes run this version, and the upgrade is finished";
+        let message = "the declaration cannot change until all nodes run this version and the upgrade is finished";
         return Err(CliError::new(ErrorKind::Conflict, message)
             .hint("`revoada upgrade status` shows which node is next; then run `revoada upgrade finish`"));
     }

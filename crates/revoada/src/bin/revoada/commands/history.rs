@@ -84,7 +84,7 @@ pub async fn explain_absence<T>(
         error.hint("this node is older than 0.5.0, and records no versions")
     } else if documents::is_meant(context, &kind.typed).await.unwrap_or(false) {
         CliError::new(ErrorKind::NotFound, "only Nomad's API has the versions of jobs")
-            .hint("use `nomad job history` and `nomad job revert`; `revoada job env` prints their variables")
+            .hint("use `nomad job history` and `nomad job revert`; `revoada job env` prints their environment")
     } else if kind.means("Cluster") {
         CliError::new(ErrorKind::NotFound, "the cluster keeps no versions of its declaration")
             .hint("`revoada get Cluster` prints it, `apply` changes it, and `audit --kind Cluster` shows who did")

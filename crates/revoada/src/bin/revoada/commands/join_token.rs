@@ -81,7 +81,7 @@ pub struct CreateTokenArguments {
 /// The terms under which a machine joins.
 #[derive(Debug, Args)]
 pub struct JoinPermitArguments {
-    /// Time until the token expires
+    /// Time within which the machine must join
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = humantime::parse_duration)]
     pub ttl: Duration,
     /// Name of the new node [default: the next free one]

@@ -261,7 +261,7 @@ fn resolve(typed: &KindSelector, there: Vec<KindSelector>) -> Result<ResolvedKin
                 "{typed} is ambiguous, it matches {}: nothing was done",
                 enumerated(&names)
             );
-            return Err(CliError::invalid(message).hint("type the kind exactly as it is here"));
+            return Err(CliError::invalid(message).hint("pass one of these kinds, spelled exactly as shown"));
         }
     };
     Ok(ResolvedKind {

@@ -20,7 +20,7 @@ use crate::failure::{CliError, CommandExit, CommandOutcome};
 /// A container of a Pod, or tasks of a job.
 #[derive(Debug, Args)]
 pub struct OfPod {
-    /// Name of a Pod; or pod/NAME, job/NAME, deployment/NAME or statefulset/NAME
+    /// Name of a Pod; or pod/NAME, job/NAME, deployment/NAME or statefulset/NAME; for `logs` also node/NAME
     pub pod: String,
     /// Container, task or Compose service, if there are several
     #[arg(short = 'c', long, visible_alias = "task", value_name = "NAME")]
@@ -134,7 +134,7 @@ fn of_node(arguments: &LogsArguments, wanted: LogOptions) -> Result<LogOptions, 
             .is_some()
     {
         return Err(CliError::invalid(
-            "node/NAME is the log of the node itself, which has no parts",
+            "node/NAME is the node's own log, and takes no -c, --group, --alloc or component",
         ));
     }
     let Some(lines) = &arguments.of.namespace else {

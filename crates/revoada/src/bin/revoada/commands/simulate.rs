@@ -297,7 +297,7 @@ fn render(
     let mut row = |what: &str, cell: &dyn Fn(&Report) -> TableCell| {
         table.row(std::iter::once(TableCell::from(what)).chain(reports.iter().map(cell)));
     };
-    row("nodes, and how many vote", &|report| {
+    row("nodes", &|report| {
         let Report {
             nodes, voters_declared, ..
         } = report;
@@ -340,11 +340,7 @@ fn render(
         &|report| &report.reduced_redundancy,
         TextStyle::Plain,
     );
-    periods(
-        "one more failure would stop it",
-        &|report| &report.no_loss_survived,
-        TextStyle::Plain,
-    );
+    periods("no redundancy", &|report| &report.no_loss_survived, TextStyle::Plain);
     let kinds = |of: &dyn Fn(&Report) -> &BTreeMap<&'static str, u64>| -> BTreeSet<&'static str> {
         reports.iter().flat_map(|report| of(report).keys().copied()).collect()
     };

@@ -231,7 +231,7 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
     if with_users && users.is_none() {
         let message = format!("{} holds no revoada users; nothing was changed", path.display());
         return Err(CliError::invalid(message)
-            .hint("without --with-users, the existing ones are kept; etcd users need no flag"));
+            .hint("leave out --with-users: the cluster keeps its users, and etcd's users need no flag"));
     }
     let RespondingNode { client, status } = context.find().await?;
     if keys > 0 && !stores_etcd_keys(context).await {

@@ -49,9 +49,9 @@ pub async fn run(context: &CommandContext, arguments: UiArguments) -> CommandOut
     if let Some(name) = wanted.filter(|name| status.untrusted.iter().any(|node| node.name == *name)) {
         let error = CliError::new(
             ErrorKind::NotFound,
-            format!("{name} is untrusted, and does not serve the web page"),
+            format!("{name} is untrusted, and does not serve the web UI"),
         );
-        return Err(error.hint("leave out --node: the page of every other node shows it"));
+        return Err(error.hint("leave out --node: the web UI of any trusted node shows this node too"));
     }
     let nodes = status.nodes;
     if let Some(name) = wanted.filter(|name| nodes.iter().all(|node| node.name != *name)) {
@@ -101,7 +101,7 @@ async fn ask(endpoint: Endpoint) -> Result<PageTicket, CliError> {
             ..ticket
         }),
         Ok(Err(error)) if error.kind() == ErrorKind::NotFound => {
-            let error = CliError::new(ErrorKind::Unsupported, "the node's version of revoada has no web page");
+            let error = CliError::new(ErrorKind::Unsupported, "the node's version of revoada has no web UI");
             Err(error.hint("`revoada status` shows the versions of the nodes"))
         }
         Ok(Err(error)) => Err(error.into()),

@@ -107,7 +107,7 @@ async fn remove(context: &CommandContext, text: &str) -> Result<(), CliError> {
     let removed = context.call(async |client| client.remove_file(text).await).await;
     let file = removed.map_err(
         |error| match error.kind() == ErrorKind::NotFound && text.contains(':') {
-            true => error.hint("a client of the registry deletes images, such as `skopeo delete` or `crane delete`"),
+            true => error.hint("to delete an image, use a registry client, such as `skopeo delete` or `crane delete`"),
             false => error,
         },
     )?;

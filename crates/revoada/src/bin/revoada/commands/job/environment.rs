@@ -154,10 +154,12 @@ pub async fn when_ready(
 /// Runs `job env`.
 pub async fn run(context: &CommandContext) -> CommandOutcome {
     if context.is_remote() {
-        return Err(CliError::invalid("this command reads the files of a node on this machine").hint(
-            "elsewhere, NOMAD_ADDR is https:// and the `jobs.listen` of a node, and `revoada token create` creates a \
-             NOMAD_TOKEN",
-        ));
+        return Err(
+            CliError::invalid("this command reads the files of a node on this machine").hint(
+                "on another machine, set NOMAD_ADDR to https://IP:PORT with a node's `jobs.listen`, NOMAD_CACERT to a \
+                 copy of its ca.crt, and NOMAD_TOKEN to a token from `revoada token create`",
+            ),
+        );
     }
     let machine = context.machine()?;
     let environment = match context.local() {

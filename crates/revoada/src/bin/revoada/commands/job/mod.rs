@@ -248,7 +248,7 @@ async fn scale(context: &CommandContext, job: &NamedJob, words: &[String]) -> Co
     // The message is Nomad's.
     let answer = answer.map_err(|error| match error.failure.message.contains("active deployment") {
         true => error.hint(format!(
-            "try again when `revoada job status {}` shows that it has ended",
+            "try again when `revoada job status {}` shows that the deployment has ended",
             job.as_arguments()
         )),
         false => error,

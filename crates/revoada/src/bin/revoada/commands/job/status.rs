@@ -20,8 +20,8 @@ const TASKS_SHOWN_MAX: usize = 5;
 const EVENTS_SHOWN_MAX: usize = 4;
 /// The cases in which a lease alone does not keep work from running twice.
 const WITHOUT_WATCHDOG: &str = "\
-on a node without a `watchdog`, that does not cover a task that survives
-SIGKILL, or loses both its node and its supervisor
+without a `watchdog` on its node, a task can still run twice if it survives
+SIGKILL, or if the node's process and the task's supervisor both die
 ";
 
 pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
@@ -176,7 +176,7 @@ fn advice(name: &str, namespace: &str, more: usize) -> String {
     let logs = printable(&format!("`revoada logs job/{job}` prints the output of the tasks"));
     match more {
         0 => format!("{logs}\n"),
-        _ => format!("-o json has the events of {more} more\n{logs}\n"),
+        _ => format!("-o json shows the events of the other failing tasks ({more})\n{logs}\n"),
     }
 }
 

@@ -313,7 +313,7 @@ pub async fn purge(
     }
     if if_revision.is_some() {
         return Err(
-            CliError::invalid("Nomad's API cannot delete a job only at one revision").hint("leave out --if-revision"),
+            CliError::invalid("Nomad's API has no conditional deletion of jobs").hint("leave out --if-revision")
         );
     }
     let request = NomadRequest::delete(&["job", &named.name]).with("purge", "true");

@@ -168,7 +168,7 @@ impl NodeLauncher {
             && address_of(Path::new(THIS_PROGRAM)).ok() != choice.installed
             && self.may_replace(program)
         {
-            tracing::warn!("another program was installed after the last rollout, and this node runs that");
+            tracing::warn!("another program was installed after the last rollout, so this node runs the installed one");
             choice.replace();
         } else if choice.stage == ChoiceStage::Trying {
             choice.fail("the node was stopped, or lost power, during its trial".to_owned());
@@ -198,7 +198,7 @@ impl NodeLauncher {
         };
         tracing::warn!(
             version = ?newer.version,
-            "the installed program may be too old for this node's data, so the node keeps that of the last rollout: \
+            "the installed program may be too old for this node's data, so the node keeps the last rollout's: \
              install a newer one, or run `revoada upgrade rollback`"
         );
         false

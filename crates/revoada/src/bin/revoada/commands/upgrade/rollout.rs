@@ -177,8 +177,10 @@ async fn verify(client: &Client, program: &Path, signature: &str) -> Result<(), 
             .hint("get both files again from where they were published")
             .exit(1),
         ReleaseSignatureError::Malformed => refused(ErrorKind::Invalid, &error).hint(sign_hint(program)),
-        ReleaseSignatureError::Legacy => refused(ErrorKind::Invalid, &error)
-            .hint(format!("{}, version 0.10 or later, without -l", sign_hint(program))),
+        ReleaseSignatureError::Legacy => refused(ErrorKind::Invalid, &error).hint(format!(
+            "{}; use minisign 0.10 or later, without -l",
+            sign_hint(program)
+        )),
     })
 }
 
