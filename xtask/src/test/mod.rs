@@ -81,7 +81,8 @@ impl TestRunPlan {
 
     /// Returns true if the user asked for nothing but these steps or their parts.
     fn is_limited_to(&self, steps: &[&str]) -> bool {
-        let is_among = |name: &String| steps.iter().any(|step| name.starts_with(step));
+        let bare = |name: &str| name.trim_start_matches("the ").to_owned();
+        let is_among = |name: &String| steps.iter().any(|step| bare(name).starts_with(&bare(step)));
         !self.only.is_empty() && self.only.iter().all(is_among)
     }
 }
@@ -424,6 +425,7 @@ mod tests {
     fn a_long_step_alone_waits_for_no_peers() {
         let peers = |arguments: &[&str]| TestRunPlan::parse(arguments).unwrap().peers().0;
         assert!(peers(&["--long", "--only", "long runs"]).is_empty());
+        assert!(peers(&["--long", "--only", "generated code"]).is_empty());
         assert_eq!(
             peers(&["--long", "--only", "long runs", "--only", "unit"]),
             peers::names()
