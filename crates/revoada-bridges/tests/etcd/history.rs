@@ -35,7 +35,7 @@ async fn a_watch_goes_on_behind_what_it_missed() {
     let mut watch = backend.watch(WatchRequest::of(kind).after(began)).await.unwrap();
 
     etcd.kill(0);
-    etcd.move_door(0);
+    etcd.move_client_port(0);
     etcd.run(0);
     // Another node and a user write meanwhile.
     let other = etcd.backend().await;
@@ -47,7 +47,7 @@ async fn a_watch_goes_on_behind_what_it_missed() {
         "kind: ConfigMap\nmetadata: {name: b}\ndata: {value: by-hand}",
     ]);
     etcd.kill(0);
-    etcd.move_door(0);
+    etcd.move_client_port(0);
     etcd.run(0);
 
     let told = [next(&mut watch).await, next(&mut watch).await, next(&mut watch).await];
@@ -130,14 +130,14 @@ async fn a_watch_is_reset_where_what_it_missed_was_compacted() {
         .unwrap();
 
     etcd.kill(0);
-    etcd.move_door(0);
+    etcd.move_client_port(0);
     etcd.run(0);
     let other = etcd.backend().await;
     apply(&*other, config("a", "2")).await.unwrap();
     let newest = apply(&*other, config("a", "3")).await.unwrap();
     etcd.ctl(&["compact", &newest.to_string()]);
     etcd.kill(0);
-    etcd.move_door(0);
+    etcd.move_client_port(0);
     etcd.run(0);
 
     let event = next(&mut watch).await;

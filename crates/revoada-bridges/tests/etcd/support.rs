@@ -57,7 +57,7 @@ pub struct Etcd {
 
 struct Member {
     client: u16,
-    /// Second port for clients, see [`Etcd::move_door`].
+    /// Second port for clients, see [`Etcd::move_client_port`].
     other: u16,
     peer: u16,
     process: Option<Child>,
@@ -136,7 +136,7 @@ impl Etcd {
 
     /// Moves a member to its other port for clients, or back, so that clients of the old port find nothing there. The
     /// member must be down.
-    pub fn move_door(&mut self, index: usize) {
+    pub fn move_client_port(&mut self, index: usize) {
         let member = &mut self.members[index];
         std::mem::swap(&mut member.client, &mut member.other);
     }

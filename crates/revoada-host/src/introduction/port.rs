@@ -288,7 +288,7 @@ impl PeerPort {
             let hint = "";
             let failed = |source| BootError::Listen { address, hint, source };
             let listener = bind_etcd(address).await.map_err(failed)?;
-            let door = PeerPortListener {
+            let port_listener = PeerPortListener {
                 acceptor: introductions
                     .tls
                     .server
@@ -303,7 +303,7 @@ impl PeerPort {
             task::spawn(
                 closed
                     .clone()
-                    .run_until_cancelled_owned(door.accept_connections(listener)),
+                    .run_until_cancelled_owned(port_listener.accept_connections(listener)),
             );
         }
         Ok(Self {
@@ -345,9 +345,13 @@ impl PeerPortListener {
             let place = places.take().await;
             let (tcp, address) = accept(&mut listener).await;
             let HandshakePlace { place, over } = places.start(place);
-            let door = self.clone();
+            let port_listener = self.clone();
             tasks.spawn_boxed(async move {
-                if over.run_until_cancelled(door.answer(tcp, address)).await.is_none() {
+                if over
+                    .run_until_cancelled(port_listener.answer(tcp, address))
+                    .await
+                    .is_none()
+                {
                     tracing::debug!(%address, "closed a connection, because others were waiting for its slot");
                 }
                 over.cancel();

@@ -227,7 +227,7 @@ fn files(folder: &Path) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_client_of_etcd_sees_a_revision_go_back_when_a_backup_is_restored() {
     let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
-    let ctl = match Ctl::of(cluster.etcd_endpoints()) {
+    let ctl = match Ctl::of(cluster.etcd_endpoint_list()) {
         Ok(ctl) => ctl,
         Err(missing) => return not_run("a backup restored under etcd's clients", &missing),
     };
@@ -356,7 +356,7 @@ async fn a_snapshot_that_etcd_made_begins_a_new_cluster_with_the_same_revisions(
     assert_eq!((&plan["keys"], &plan["leases"]), (&48.into(), &1.into()), "{plan}");
     let migrated = json_of(&cluster, &["migrate", "--from", saved, "--yes"]).await;
     assert_eq!(migrated["revision"], source.revision(), "{migrated}");
-    let here = Ctl::of(cluster.etcd_endpoints()).unwrap();
+    let here = Ctl::of(cluster.etcd_endpoint_list()).unwrap();
     assert_eq!(here.keys(), source.keys(), "keys, values, leases and every number");
     assert_eq!(here.revision(), source.revision());
     assert!(
@@ -412,7 +412,7 @@ async fn a_migration_whose_etcd_is_killed_in_the_middle_goes_on_where_it_was() {
     source.run(&["put", "shared", "the same"]);
 
     let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
-    let here = Ctl::of(cluster.etcd_endpoints()).unwrap();
+    let here = Ctl::of(cluster.etcd_endpoint_list()).unwrap();
     here.run(&["put", "others", "stays"]);
     here.run(&["put", "shared", "the same"]);
     let from = format!("etcd://{}", etcd.address());
@@ -494,7 +494,7 @@ async fn a_migration_shows_a_certificate_to_an_etcd_that_asks_for_one() {
         output.status.success().then_some(()).ok_or(format!("{output:?}"))
     })
     .await;
-    assert!(Ctl::of(cluster.etcd_endpoints()).unwrap().contents() == there);
+    assert!(Ctl::of(cluster.etcd_endpoint_list()).unwrap().contents() == there);
 
     let refused = async |flags: &[&str]| {
         let output = ran(revoada(&cluster, &[&migrate[..], flags].concat())).await;
@@ -535,7 +535,7 @@ async fn a_migration_trusts_the_certificate_of_an_etcd_with_auto_tls() {
         &["migrate", "--yes", "--from", &from, "--cacert", certificate],
     )
     .await;
-    let here = Ctl::of(cluster.etcd_endpoints()).unwrap();
+    let here = Ctl::of(cluster.etcd_endpoint_list()).unwrap();
     assert_eq!(here.run(&["get", "key", "--print-value-only"]), "value\n");
 }
 

@@ -25,7 +25,7 @@ struct Scenario {
 impl Scenario {
     fn start(cluster: &TestCluster, program: &std::path::Path, words: &[&str]) -> Self {
         let mut process = Command::new(program)
-            .args(["--endpoints", &cluster.etcd_endpoints()])
+            .args(["--endpoints", &cluster.etcd_endpoint_list()])
             .args(words)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

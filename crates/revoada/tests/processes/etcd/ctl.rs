@@ -40,7 +40,7 @@ impl Etcdctl {
     fn by(program: PathBuf, cluster: &TestCluster) -> Result<Self, String> {
         Ok(Self {
             program,
-            endpoints: cluster.etcd_endpoints(),
+            endpoints: cluster.etcd_endpoint_list(),
             user: None,
         })
     }

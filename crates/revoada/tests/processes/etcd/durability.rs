@@ -21,7 +21,7 @@ async fn each_acknowledged_put_of_an_etcd_client_was_synced_by_a_majority_before
     let leader = cluster.leader().await;
     let attach = |node| Strace::attach(node, cluster.path());
     let traced: Vec<_> = cluster.nodes.iter().map(attach).collect();
-    let node = cluster.etcd_doors()[leader].connect().await.unwrap();
+    let node = cluster.etcd_endpoints()[leader].connect().await.unwrap();
     let mut puts = Vec::new();
     // One after the other, so that what is synced meanwhile is synced for this one.
     until("all puts are acknowledged", PATIENCE * 2, async || {

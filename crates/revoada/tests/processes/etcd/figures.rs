@@ -64,17 +64,17 @@ const DASHBOARD: [&str; 6] = [
 #[tokio::test]
 async fn each_member_serves_what_the_mixin_of_etcd_uses_and_counts_failures_of_others() {
     let mut cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
-    let doors = cluster.etcd_doors();
+    let endpoints = cluster.etcd_endpoints();
     let sum = |samples: &Samples, name: &str| -> Option<f64> {
         let of_name = |sample: &str| sample.split('{').next() == Some(name);
         let found = samples.iter().filter(|(sample, _)| of_name(sample));
         found.map(|(_, value)| *value).reduce(|sum, value| sum + value)
     };
-    for door in &doors {
-        let node = door.connect().await.unwrap();
+    for endpoint in &endpoints {
+        let node = endpoint.connect().await.unwrap();
         node.kv().put(put("counted", "x")).await.unwrap();
         until("all others answer a probe", PATIENCE, async || {
-            let samples = scraped(door.address).await?;
+            let samples = scraped(endpoint.address).await?;
             for name in ALERTS.iter().chain(&DASHBOARD) {
                 assert!(sum(&samples, name).is_some(), "{name} is missing: {samples:#?}");
             }
@@ -87,16 +87,16 @@ async fn each_member_serves_what_the_mixin_of_etcd_uses_and_counts_failures_of_o
             }
         })
         .await;
-        let samples = scraped(door.address).await.unwrap();
+        let samples = scraped(endpoint.address).await.unwrap();
         for name in DASHBOARD {
             assert!(sum(&samples, name) > Some(0.0), "{name} is 0");
         }
     }
     let failures = "etcd_network_peer_sent_failures_total";
-    let before = sum(&scraped(doors[0].address).await.unwrap(), failures);
+    let before = sum(&scraped(endpoints[0].address).await.unwrap(), failures);
     cluster.nodes[1].kill();
     until("a failure is counted", PATIENCE, async || {
-        let now = sum(&scraped(doors[0].address).await?, failures);
+        let now = sum(&scraped(endpoints[0].address).await?, failures);
         if now > before { Ok(()) } else { Err(format!("{now:?}")) }
     })
     .await;
@@ -106,16 +106,16 @@ async fn each_member_serves_what_the_mixin_of_etcd_uses_and_counts_failures_of_o
 async fn alerts_and_dashboards_of_etcd_find_their_figures() {
     const PUTS: u32 = 20;
     let mut cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
-    let doors = cluster.etcd_doors();
+    let endpoints = cluster.etcd_endpoints();
     let leader = cluster.leader().await;
-    let node = doors[leader].connect().await.unwrap();
+    let node = endpoints[leader].connect().await.unwrap();
     for number in 0..PUTS {
         node.kv().put(put(&format!("counted-{number}"), "x")).await.unwrap();
     }
     // A key that is none: refused.
     node.kv().put(put("", "x")).await.unwrap_err();
 
-    let reported = scraped(doors[leader].address).await.unwrap();
+    let reported = scraped(endpoints[leader].address).await.unwrap();
     let of = |name: &str| {
         *reported
             .get(name)
@@ -161,11 +161,11 @@ async fn alerts_and_dashboards_of_etcd_find_their_figures() {
     assert!(of("revoada_log_syncs") >= syncs("count"));
 
     let other = (leader + 1) % 3;
-    let before = scraped(doors[other].address).await.unwrap();
+    let before = scraped(endpoints[other].address).await.unwrap();
     assert_eq!(before["etcd_server_is_leader"], 0.0);
     cluster.nodes[leader].kill();
     until("the others count another leader", PATIENCE, async || {
-        let now = scraped(doors[other].address).await?;
+        let now = scraped(endpoints[other].address).await?;
         let name = "etcd_server_leader_changes_seen_total";
         match (now[name] > before[name], now["etcd_server_has_leader"]) {
             (true, 1.0) => Ok(()),

@@ -20,7 +20,7 @@ async fn patroni_and_etcd3gw_work_with_the_gateway() {
         Err(missing) => return not_run("clients of the JSON gateway", &missing),
     };
     let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
-    let address = cluster.etcd_doors()[0].address;
+    let address = cluster.etcd_endpoints()[0].address;
     let mut command = Command::new(python);
     command
         .args(["-c", include_str!("gateway.py")])
@@ -51,7 +51,7 @@ async fn only_pages_of_the_listener_itself_and_of_named_origins_use_an_api() {
     cluster.nodes[0].config.cors = "https://named.example".parse().unwrap();
     cluster.start_all();
     cluster.settled().await;
-    let address: SocketAddr = cluster.etcd_doors()[0].address;
+    let address: SocketAddr = cluster.etcd_endpoints()[0].address;
     let control = cluster.nodes[0].config.control_socket();
     for (origin, status) in [("http://evil.example", "403"), (&format!("http://{address}"), "200")] {
         let etcd = asked(TcpStream::connect(address).await.unwrap(), "GET /version", origin).await;

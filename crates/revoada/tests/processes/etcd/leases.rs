@@ -7,15 +7,15 @@ use revoada_etcd_api::etcdserverpb::{
     RangeRequest,
 };
 
-use crate::support::{Channel, Door, PATIENCE, TestCluster, library_for_clocks, not_run, steady, until};
+use crate::support::{Channel, EtcdEndpoint, PATIENCE, TestCluster, library_for_clocks, not_run, steady, until};
 
 const KEY: &[u8] = b"leased";
 /// In seconds.
 const TTL: i64 = 4;
 
-async fn open(door: &Door) -> Channel {
+async fn open(endpoint: &EtcdEndpoint) -> Channel {
     until("the face answers", PATIENCE, async || {
-        door.connect().await.map_err(|error| error.to_string())
+        endpoint.connect().await.map_err(|error| error.to_string())
     })
     .await
 }
@@ -75,11 +75,11 @@ async fn a_lease_lives_as_long_as_it_says_by_whichever_node_and_clock() {
     cluster.nodes.iter_mut().for_each(|node| node.with_own_clock(&library));
     cluster.start_all();
     let (leader, _) = cluster.settled().await;
-    let doors = cluster.etcd_doors();
+    let endpoints = cluster.etcd_endpoints();
     let mut others = (0..3).filter(|node| *node != leader);
     for (node, seconds) in [(others.next().unwrap(), -3_600), (others.next().unwrap(), 3_600)] {
         cluster.nodes[node].set_clock(seconds);
-        let (wrong, right) = (open(&doors[node]).await, open(&doors[leader]).await);
+        let (wrong, right) = (open(&endpoints[node]).await, open(&endpoints[leader]).await);
         let id = grant(&wrong).await;
         let kept = futures::stream::iter([LeaseKeepAliveRequest { id }]);
         let mut kept = wrong.lease().lease_keep_alive(kept).await.unwrap().into_inner();
@@ -98,13 +98,13 @@ async fn a_lease_lives_as_long_as_it_says_by_whichever_node_and_clock() {
 #[tokio::test]
 async fn leases_have_their_whole_time_again_when_nobody_led_for_longer_than_that() {
     let mut cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
-    let doors = cluster.etcd_doors();
-    let id = grant(&open(&doors[0]).await).await;
+    let endpoints = cluster.etcd_endpoints();
+    let id = grant(&open(&endpoints[0]).await).await;
     cluster.kill_all();
     // What is tested is that this time does not count.
     tokio::time::sleep(Duration::from_secs(TTL as u64 + 1)).await;
     cluster.start_all();
-    let channel = open(&doors[1]).await;
+    let channel = open(&endpoints[1]).await;
     let there = until("somebody leads again", PATIENCE, async || is_there(&channel).await).await;
     assert!(there, "the lease has ended while nobody could keep it alive");
     assert!((0..=TTL).contains(&left(&channel, id).await));
@@ -116,7 +116,7 @@ async fn leases_have_their_whole_time_again_when_nobody_led_for_longer_than_that
 async fn leases_have_their_whole_time_again_by_a_leader_that_has_run_for_longer() {
     let mut cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
     let (leader, _) = cluster.settled().await;
-    let doors = cluster.etcd_doors();
+    let endpoints = cluster.etcd_endpoints();
     // What is tested is that this time does not count either.
     tokio::time::sleep(Duration::from_secs(TTL as u64 + 1)).await;
     let young = (leader + 1) % 3;
@@ -128,7 +128,7 @@ async fn leases_have_their_whole_time_again_by_a_leader_that_has_run_for_longer(
         if leader == young {
             return Ok(());
         }
-        let channel = doors[leader].connect().await.map_err(|error| error.to_string())?;
+        let channel = endpoints[leader].connect().await.map_err(|error| error.to_string())?;
         let members = channel.cluster().member_list(MemberListRequest::default()).await;
         let members = members.map_err(|status| status.to_string())?.into_inner().members;
         let target_id = members
@@ -140,9 +140,9 @@ async fn leases_have_their_whole_time_again_by_a_leader_that_has_run_for_longer(
         Err(format!("{moved:?}"))
     })
     .await;
-    let id = grant(&open(&doors[young]).await).await;
+    let id = grant(&open(&endpoints[young]).await).await;
     cluster.nodes[young].kill();
-    let channel = open(&doors[leader]).await;
+    let channel = open(&endpoints[leader]).await;
     let there = until("somebody leads again", PATIENCE, async || is_there(&channel).await).await;
     assert!(there && (0..=TTL).contains(&left(&channel, id).await));
     ends(&channel).await;

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tonic::Code;
 
 use super::gateway::asked;
-use crate::support::{Channel, Door, PATIENCE, not_run, peer, program, reserved_port, until};
+use crate::support::{Channel, EtcdEndpoint, PATIENCE, not_run, peer, program, reserved_port, until};
 
 const READY: &str = "ready to serve client requests";
 
@@ -166,11 +166,11 @@ impl Members {
     /// A client of one member that sends requests of any size, which etcdctl does not.
     async fn kv(&self, member: usize) -> KvClient<Channel> {
         let address = SocketAddr::from(([127, 0, 0, 1], self.ports[member].0));
-        let door = Door {
+        let endpoint = EtcdEndpoint {
             address,
             namespace: None,
         };
-        door.connect().await.unwrap().kv()
+        endpoint.connect().await.unwrap().kv()
     }
 
     /// Adds a member, once the group is healthy enough for that.

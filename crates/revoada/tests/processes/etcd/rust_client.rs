@@ -14,7 +14,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Runs a scenario to its end, and returns everything that it printed.
 async fn run(cluster: &TestCluster, program: &Path, scenario: &str) -> Vec<Value> {
     let mut command = Command::new(program);
-    command.args([&cluster.etcd_endpoints(), scenario]).kill_on_drop(true);
+    command
+        .args([&cluster.etcd_endpoint_list(), scenario])
+        .kill_on_drop(true);
     let output = tokio::time::timeout(PATIENCE, command.output()).await;
     let output = output.unwrap_or_else(|_| panic!("{scenario} does not end")).unwrap();
     let (reported, message) = (
@@ -113,7 +115,7 @@ async fn everything_that_the_rust_crate_etcd_client_asks_is_answered() {
         .iter()
         .map(|url| url.as_str().unwrap())
         .collect();
-    let endpoints = cluster.etcd_endpoints();
+    let endpoints = cluster.etcd_endpoint_list();
     assert_eq!(urls, endpoints.split(',').collect());
     assert!(
         reported[0]["added"].is_string(),

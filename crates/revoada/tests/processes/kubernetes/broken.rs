@@ -58,11 +58,12 @@ async fn what_is_wrong_with_a_program_is_told_and_the_cluster_goes_on() {
         let holder = format!("(pid {})", std::process::id());
         let server =
             server.filter(|seen| seen.detail.contains(&holder) && seen.detail.contains("kubernetes.api_server"));
-        let door = node.programs.iter().find(|seen| seen.name == "api-address");
-        let door = door.filter(|seen| seen.detail.contains(&holder) && seen.detail.contains("kubernetes.address"));
+        let listener = node.programs.iter().find(|seen| seen.name == "api-address");
+        let listener =
+            listener.filter(|seen| seen.detail.contains(&holder) && seen.detail.contains("kubernetes.address"));
         let all = [
             server.cloned(),
-            door.cloned(),
+            listener.cloned(),
             of(KUBE_CONTROLLER_MANAGER, "is not listening"),
             // It was tried several times by then, further apart each time.
             of(KUBE_SCHEDULER, "kube-scheduler`); next attempt in 4s")

@@ -39,7 +39,7 @@ impl ControlPlane {
         started.spawn(
             "kube-apiserver",
             &server,
-            &started.server_words(&cluster.etcd_endpoints()),
+            &started.server_words(&cluster.etcd_endpoint_list()),
         );
         // Controllers give up where nobody answers.
         let api = started.api();

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::etcd_client::StoredKey;
 use super::local_cluster::{LocalCluster, tests_folder};
-use crate::support::{Door, free_address, program};
+use crate::support::{EtcdEndpoint, free_address, program};
 
 /// The kinds of the resources in an archive.
 pub const KINDS: [&str; 2] = ["ConfigMap", "Release"];
@@ -99,7 +99,7 @@ pub async fn history(cluster: &LocalCluster) -> Vec<String> {
 
 /// The process of a member that is started by etcd's flags, alone in its cluster.
 pub struct MemberProcess {
-    pub door: Door,
+    pub endpoint: EtcdEndpoint,
     process: Child,
 }
 
@@ -129,11 +129,11 @@ impl MemberProcess {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let door = Door {
+        let endpoint = EtcdEndpoint {
             address: client,
             namespace: None,
         };
-        Self { door, process }
+        Self { endpoint, process }
     }
 
     /// Sends SIGTERM and waits for the end.

@@ -109,7 +109,7 @@ async fn archive_cluster(target: &Path) -> ExpectedCluster {
     apply_resources(&cluster).await;
     replace_voter(&cluster).await;
 
-    let client = EtcdClient::connect(&cluster.etcd_doors()[0]).await;
+    let client = EtcdClient::connect(&cluster.etcd_endpoints()[0]).await;
     for number in 0..30 {
         client.put(&format!("/k/{number}"), "first", 0).await.unwrap();
     }
@@ -154,7 +154,7 @@ async fn archive_member(target: &Path) -> Vec<super::etcd_client::StoredKey> {
     let folder = tempfile::tempdir().unwrap();
     let data_dir = folder.path().join("a.etcd");
     let member = MemberProcess::start(&data_dir);
-    let client = EtcdClient::connect(&member.door).await;
+    let client = EtcdClient::connect(&member.endpoint).await;
     for number in 0..20 {
         client.put(&format!("m{number}"), &"v".repeat(number), 0).await.unwrap();
     }

@@ -13,7 +13,7 @@ use revoada_etcd_api::etcdserverpb::{
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
-use crate::support::{Channel, Door, PATIENCE, until};
+use crate::support::{Channel, EtcdEndpoint, PATIENCE, until};
 
 /// A key with its value and revisions, as the etcd API returns it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,21 +29,21 @@ pub struct StoredKey {
 /// A connection to one node.
 pub struct EtcdClient {
     channel: Channel,
-    door: Door,
+    endpoint: EtcdEndpoint,
 }
 
 impl EtcdClient {
     /// Connects to a node that may be down.
-    pub async fn try_connect(door: &Door) -> io::Result<Self> {
-        let channel = door.connect().await?;
-        let door = door.clone();
-        Ok(Self { channel, door })
+    pub async fn try_connect(endpoint: &EtcdEndpoint) -> io::Result<Self> {
+        let channel = endpoint.connect().await?;
+        let endpoint = endpoint.clone();
+        Ok(Self { channel, endpoint })
     }
 
     /// Waits until the node accepts a connection and serves a linearizable read.
-    pub async fn connect(door: &Door) -> Self {
+    pub async fn connect(endpoint: &EtcdEndpoint) -> Self {
         until("the etcd API serves reads", PATIENCE, async || {
-            let client = Self::try_connect(door).await.map_err(|error| error.to_string())?;
+            let client = Self::try_connect(endpoint).await.map_err(|error| error.to_string())?;
             client
                 .range("ready", "", 0)
                 .await
@@ -54,7 +54,7 @@ impl EtcdClient {
     }
 
     fn auth(&self) -> AuthClient<Channel> {
-        let origin = format!("http://{}", self.door.address).parse().unwrap();
+        let origin = format!("http://{}", self.endpoint.address).parse().unwrap();
         AuthClient::with_origin(self.channel.clone(), origin)
     }
 

@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::etcd_client::EtcdClient;
-use crate::support::{Door, LOOK_AGAIN, counted};
+use crate::support::{EtcdEndpoint, LOOK_AGAIN, counted};
 
 /// Time limit for one put, after which its outcome counts as unknown.
 const PUT_TIMEOUT: Duration = Duration::from_secs(6);
@@ -22,9 +22,9 @@ pub struct EtcdWriter {
 }
 
 impl EtcdWriter {
-    pub fn start(doors: Vec<Door>) -> Self {
+    pub fn start(endpoints: Vec<EtcdEndpoint>) -> Self {
         let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let writer = tokio::spawn(write(doors, stop.clone(), acknowledged.clone()));
+        let writer = tokio::spawn(write(endpoints, stop.clone(), acknowledged.clone()));
         Self {
             stop,
             acknowledged,
@@ -44,17 +44,21 @@ impl EtcdWriter {
     }
 }
 
-async fn write(doors: Vec<Door>, stop: Arc<AtomicBool>, acknowledged: Arc<AtomicUsize>) -> BTreeMap<String, i64> {
+async fn write(
+    endpoints: Vec<EtcdEndpoint>,
+    stop: Arc<AtomicBool>,
+    acknowledged: Arc<AtomicUsize>,
+) -> BTreeMap<String, i64> {
     let (mut keys, mut newest) = (BTreeMap::new(), 0);
     let mut client = None;
     for number in 0_usize.. {
         if stop.load(Ordering::SeqCst) {
             break;
         }
-        let door = &doors[number % doors.len()];
+        let endpoint = &endpoints[number % endpoints.len()];
         let connected = match client.take() {
             Some(connected) => connected,
-            None => match EtcdClient::try_connect(door).await {
+            None => match EtcdClient::try_connect(endpoint).await {
                 Ok(connected) => connected,
                 Err(_) => {
                     tokio::time::sleep(LOOK_AGAIN).await;

@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::support::{Door, PATIENCE, UpTempDir, free_address, until};
+use crate::support::{EtcdEndpoint, PATIENCE, UpTempDir, free_address, until};
 
 /// Number of lines of each node's log that a failed test shows.
 const LOG_TAIL_LINES: usize = 15;
@@ -149,13 +149,13 @@ impl LocalCluster {
     }
 
     /// The etcd API of every node.
-    pub fn etcd_doors(&self) -> Vec<Door> {
+    pub fn etcd_endpoints(&self) -> Vec<EtcdEndpoint> {
         let record = self.record();
-        let door = |node: &Value| Door {
+        let endpoint = |node: &Value| EtcdEndpoint {
             address: node["etcd"].as_str().unwrap().parse().unwrap(),
             namespace: None,
         };
-        record["nodes"].as_array().unwrap().iter().map(door).collect()
+        record["nodes"].as_array().unwrap().iter().map(endpoint).collect()
     }
 
     /// Exports the chain, and returns the report of its verification with the initial members' keys alone.

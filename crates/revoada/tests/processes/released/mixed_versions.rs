@@ -24,7 +24,7 @@ async fn upgrade_under_load(test: &str, order: UpgradeOrder) {
         .map(|name| mixed.cluster.folder().join("nodes").join(name).join("control.sock"))
         .collect();
     let native = Load::start(&sockets, 2, "written");
-    let etcd = EtcdWriter::start(mixed.cluster.etcd_doors());
+    let etcd = EtcdWriter::start(mixed.cluster.etcd_endpoints());
 
     let mut has_gone_back = false;
     while let Some(node) = mixed.next(&mixed.cluster.fully_redundant().await, order) {
@@ -71,8 +71,8 @@ async fn assert_resources_kept(cluster: &LocalCluster, acknowledged: &BTreeMap<S
 
 /// Asserts that every node returns every acknowledged key at its revision.
 async fn assert_keys_kept(cluster: &LocalCluster, acknowledged: &BTreeMap<String, i64>) {
-    for door in cluster.etcd_doors() {
-        let stored = EtcdClient::connect(&door).await.keys(0).await;
+    for endpoint in cluster.etcd_endpoints() {
+        let stored = EtcdClient::connect(&endpoint).await.keys(0).await;
         let stored: BTreeMap<_, _> = stored
             .into_iter()
             .map(|stored| (stored.key, (stored.value, stored.mod_revision)))

@@ -28,7 +28,7 @@ async fn a_released_cluster_is_reopened_with_all_of_its_content() {
         );
         assert_eq!(archive::resources(&cluster).await, expected.resources);
 
-        let client = EtcdClient::connect(&cluster.etcd_doors()[0]).await;
+        let client = EtcdClient::connect(&cluster.etcd_endpoints()[0]).await;
         assert_eq!(client.keys(0).await, expected.keys);
         assert_eq!(client.keys(expected.old_revision).await, expected.old_keys);
         let lease = client.lease(expected.lease).await;
@@ -79,7 +79,7 @@ async fn a_member_is_started_on_a_released_data_dir() {
         let folder = tempfile::Builder::new().prefix("rv").tempdir().unwrap();
         unpack(&archive.join("member.tar.gz"), folder.path());
         let member = MemberProcess::start(&folder.path().join("a.etcd"));
-        let client = EtcdClient::connect(&member.door).await;
+        let client = EtcdClient::connect(&member.endpoint).await;
         assert_eq!(client.keys(0).await, expected(&archive).member);
         member.stop();
     }

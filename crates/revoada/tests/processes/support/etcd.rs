@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use revoada::core::declaration::{DraftDeclaration, FabricFace};
 use revoada::node::config::{EtcdApiConfig, Quota};
 
-use super::{Door, Hosts, TestCluster, free_address, steady};
+use super::{EtcdEndpoint, Hosts, TestCluster, free_address, steady};
 
 /// The room that keys of these clusters have, which is not what they would have by themselves.
 pub const ETCD_QUOTA_BYTES: u64 = 3 << 30;
@@ -60,18 +60,18 @@ impl TestCluster {
     }
 
     /// Returns the addresses of the etcd API on all nodes.
-    pub fn etcd_doors(&self) -> Vec<Door> {
-        let doors = self.nodes.iter().filter_map(|node| {
-            Some(Door {
+    pub fn etcd_endpoints(&self) -> Vec<EtcdEndpoint> {
+        let endpoints = self.nodes.iter().filter_map(|node| {
+            Some(EtcdEndpoint {
                 address: node.config.etcd.as_ref()?.listen,
                 namespace: node.namespace().map(str::to_owned),
             })
         });
-        doors.collect()
+        endpoints.collect()
     }
 
     /// Returns the URLs of the etcd API on all nodes, separated by commas.
-    pub fn etcd_endpoints(&self) -> String {
+    pub fn etcd_endpoint_list(&self) -> String {
         let urls = self
             .nodes
             .iter()

@@ -32,7 +32,7 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// The address of a node's etcd API.
 #[derive(Debug, Clone)]
-pub struct Door {
+pub struct EtcdEndpoint {
     pub address: SocketAddr,
     /// The network namespace in which that address is.
     pub namespace: Option<String>,
@@ -45,7 +45,7 @@ pub struct Channel {
     origin: Uri,
 }
 
-impl Door {
+impl EtcdEndpoint {
     pub async fn connect(&self) -> io::Result<Channel> {
         let stream = match &self.namespace {
             None => tokio::time::timeout(CONNECT, TcpStream::connect(self.address)).await??,

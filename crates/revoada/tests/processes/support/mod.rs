@@ -30,7 +30,7 @@ pub use caller::counted;
 pub use cluster::{NodeProcess, TestCluster, config_map, patient, program, program_with_failpoints, steady};
 pub use disk::{OwnDisk, SLOW_WRITES_PER_SECOND};
 pub use etcd::ETCD_QUOTA_BYTES;
-pub use grpc::{Channel, Door};
+pub use grpc::{Channel, EtcdEndpoint};
 pub use hosts::Hosts;
 pub use load::{Load, Written};
 pub use machines::Machines;

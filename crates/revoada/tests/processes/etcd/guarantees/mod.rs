@@ -14,7 +14,7 @@ use revoada_sim::etcd_history::{EtcdHistory, EtcdWatch, EtcdWatchResponse};
 use tokio::sync::watch as channel;
 use tokio::task::JoinHandle;
 
-use crate::support::{Door, Hosts, PATIENCE, TestCluster, counted, judged_by_porcupine, not_run, until};
+use crate::support::{EtcdEndpoint, Hosts, PATIENCE, TestCluster, counted, judged_by_porcupine, not_run, until};
 pub use asking::put;
 use asking::{limited, range, revision};
 use watchers::{Plan, Watcher};
@@ -24,7 +24,7 @@ const WRITERS: usize = 4;
 
 /// Writers and watchers at work.
 struct Clients {
-    doors: Vec<Door>,
+    endpoints: Vec<EtcdEndpoint>,
     shared: Arc<Shared>,
     writers: Vec<JoinHandle<Account>>,
     watchers: Vec<JoinHandle<Vec<EtcdWatch>>>,
@@ -110,15 +110,16 @@ fn plans() -> Vec<Plan> {
 }
 
 impl Clients {
-    fn start(doors: Vec<Door>, seed: u64) -> Self {
+    fn start(endpoints: Vec<EtcdEndpoint>, seed: u64) -> Self {
         let shared = Arc::new(Shared::default());
         let (last, received) = channel::channel(None);
-        let writer = |number| tokio::spawn(Writer::new(number, doors.clone(), seed, shared.clone()).run());
-        let watcher = |(number, plan)| tokio::spawn(Watcher::new(number, doors.clone(), plan, received.clone()).run());
+        let writer = |number| tokio::spawn(Writer::new(number, endpoints.clone(), seed, shared.clone()).run());
+        let watcher =
+            |(number, plan)| tokio::spawn(Watcher::new(number, endpoints.clone(), plan, received.clone()).run());
         Self {
             writers: (0..WRITERS).map(writer).collect(),
             watchers: plans().into_iter().enumerate().map(watcher).collect(),
-            doors,
+            endpoints,
             shared,
             last,
         }
@@ -148,7 +149,7 @@ impl Clients {
         }
         received.operations.sort_by_key(|operation| operation.start_ns);
         let newest = until("a linearizable read at the end", PATIENCE, async || {
-            let node = self.doors[0].connect().await.map_err(|error| error.to_string())?;
+            let node = self.endpoints[0].connect().await.map_err(|error| error.to_string())?;
             let reported = limited(node.kv().range(range("none", false))).await;
             reported
                 .map(|reported| revision(reported.header.as_ref()))
@@ -163,8 +164,8 @@ impl Clients {
                 .watches
                 .extend(reported.expect("a watcher is not told everything").unwrap());
         }
-        for (place, door) in self.doors.iter().enumerate() {
-            let reader = Watcher::new(place, vec![door.clone()], Plan::default(), self.last.subscribe());
+        for (place, endpoint) in self.endpoints.iter().enumerate() {
+            let reader = Watcher::new(place, vec![endpoint.clone()], Plan::default(), self.last.subscribe());
             let reported = tokio::time::timeout(PATIENCE, reader.run()).await;
             let mut reported = reported.unwrap_or_else(|_| panic!("node-{place} does not tell the whole history"));
             assert_eq!(
@@ -226,7 +227,7 @@ impl WatchObservations {
 #[tokio::test]
 async fn what_etcd_guarantees_of_writes_and_watches_holds_while_leaders_are_killed() {
     let mut cluster = TestCluster::start_with_etcd("cluster-3m-nw", 5).await;
-    let clients = Clients::start(cluster.etcd_doors(), 21);
+    let clients = Clients::start(cluster.etcd_endpoints(), 21);
     for _ in 0..3 {
         clients.more(80).await;
         let leader = cluster.leader().await;
@@ -251,7 +252,7 @@ async fn what_etcd_guarantees_of_writes_and_watches_holds_while_the_network_fall
     let mut cluster = TestCluster::prepare_with_etcd_on(&hosts, "cluster-3m-nw");
     cluster.start_all();
     cluster.settled().await;
-    let clients = Clients::start(cluster.etcd_doors(), 22);
+    let clients = Clients::start(cluster.etcd_endpoints(), 22);
     clients.more(80).await;
     let (_, workers) = cluster.followers_and_workers().await;
     let leader = cluster.leader().await;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tonic::Request;
 
 use super::asking::revision;
-use crate::support::{Door, LOOK_AGAIN};
+use crate::support::{EtcdEndpoint, LOOK_AGAIN};
 
 /// Interval between a watcher's requests for its progress.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
@@ -55,7 +55,7 @@ impl Default for Plan {
 /// See the module.
 pub struct Watcher {
     number: usize,
-    doors: Vec<Door>,
+    endpoints: Vec<EtcdEndpoint>,
     plan: Plan,
     /// Once it is known, the revision at which everybody may stop.
     last: channel::Receiver<Option<u64>>,
@@ -68,10 +68,10 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    pub fn new(number: usize, doors: Vec<Door>, plan: Plan, last: channel::Receiver<Option<u64>>) -> Self {
+    pub fn new(number: usize, endpoints: Vec<EtcdEndpoint>, plan: Plan, last: channel::Receiver<Option<u64>>) -> Self {
         Self {
             number,
-            doors,
+            endpoints,
             after: (!plan.from_now).then_some(0),
             plan,
             last,
@@ -82,10 +82,10 @@ impl Watcher {
 
     /// Watches until a bookmark shows that it has received everything, and returns all of its watches.
     pub async fn run(mut self) -> Vec<EtcdWatch> {
-        let mut place = self.number % self.doors.len();
+        let mut place = self.number % self.endpoints.len();
         while !self.knows_all() {
             self.watch(place).await;
-            place = (place + 1) % self.doors.len();
+            place = (place + 1) % self.endpoints.len();
             tokio::time::sleep(LOOK_AGAIN).await;
         }
         self.reported
@@ -98,7 +98,7 @@ impl Watcher {
 
     /// One watch on one node, to its end.
     async fn watch(&mut self, place: usize) {
-        let Ok(node) = self.doors[place].connect().await else {
+        let Ok(node) = self.endpoints[place].connect().await else {
             return;
         };
         let (asks, asked) = mpsc::channel(16);

@@ -19,7 +19,7 @@ use revoada_sim::history::{
 use tonic::Status;
 
 use super::asking::{limited, op, outcome_of, put, range, revision, shown};
-use crate::support::{Chance, Channel, Door, LOOK_AGAIN};
+use crate::support::{Chance, Channel, EtcdEndpoint, LOOK_AGAIN};
 
 /// Number of registers in use at a time, and the number of operations after which new ones replace them: the search for
 /// an order takes longer, the longer the history of a register is.
@@ -72,7 +72,7 @@ struct Session {
 /// One client.
 pub struct Writer {
     number: usize,
-    doors: Vec<Door>,
+    endpoints: Vec<EtcdEndpoint>,
     turn: usize,
     shared: Arc<Shared>,
     chance: Chance,
@@ -90,11 +90,11 @@ struct Change {
 }
 
 impl Writer {
-    pub fn new(number: usize, doors: Vec<Door>, seed: u64, shared: Arc<Shared>) -> Self {
+    pub fn new(number: usize, endpoints: Vec<EtcdEndpoint>, seed: u64, shared: Arc<Shared>) -> Self {
         Self {
             number,
             turn: number,
-            doors,
+            endpoints,
             shared,
             chance: Chance::new(seed ^ (number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             asked: 0,
@@ -126,8 +126,8 @@ impl Writer {
 
     async fn connect(&mut self) -> Option<Session> {
         self.turn += 1;
-        let place = self.turn % self.doors.len();
-        let Ok(channel) = self.doors[place].connect().await else {
+        let place = self.turn % self.endpoints.len();
+        let Ok(channel) = self.endpoints[place].connect().await else {
             tokio::time::sleep(LOOK_AGAIN).await;
             return None;
         };
