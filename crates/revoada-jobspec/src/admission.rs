@@ -17,6 +17,7 @@ use std::fmt;
 
 use revoada_core::jobs::JobDocument;
 use revoada_core::jobs::limits::JOB_BYTES_MAX;
+use revoada_core::text::is_hidden;
 use serde_json::Value;
 
 pub use host::host_options;
@@ -130,7 +131,7 @@ impl JobFindings {
 /// Returns one short line that a terminal shows as text.
 fn printable(text: &str) -> String {
     let shown = text.chars().take(FINDING_CHARS_MAX);
-    shown.map(|c| if c.is_control() { ' ' } else { c }).collect()
+    shown.map(|c| if is_hidden(c) { ' ' } else { c }).collect()
 }
 
 /// Fills in the defaults of a job in Nomad's JSON, and removes the fields that the server keeps. It does not validate.

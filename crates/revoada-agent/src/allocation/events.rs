@@ -5,6 +5,7 @@ use std::time::Duration;
 use revoada_core::go_syntax::format_duration_ns;
 use revoada_core::jobs::TaskEvent;
 use revoada_core::jobs::limits::TASK_MESSAGE_BYTES_MAX;
+use revoada_core::text::is_hidden;
 
 use crate::clock::unix_time_ns;
 use crate::supervisor::protocol::TaskExit;
@@ -17,7 +18,7 @@ pub(super) fn duration_text(time: Duration) -> String {
 
 /// Returns a text of limited length, which cannot control a terminal.
 fn printable(text: &str) -> String {
-    text[..text.floor_char_boundary(TASK_MESSAGE_BYTES_MAX)].replace(char::is_control, " ")
+    text[..text.floor_char_boundary(TASK_MESSAGE_BYTES_MAX)].replace(is_hidden, " ")
 }
 
 /// Returns an event of this moment.

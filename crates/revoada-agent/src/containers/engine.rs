@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use revoada_core::jobs::StringMap;
+use revoada_core::text::is_hidden;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_net::search_path::find_program;
 use rustix::process::{Pid, Signal};
@@ -303,7 +304,7 @@ impl CallOutput {
             let mut lines = text.lines().map(str::trim).rev();
             let line = lines.find(|line| !line.is_empty() && !is_usage(line))?;
             let letters = line.strip_prefix("Error: ").unwrap_or(line).chars();
-            Some(letters.filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect())
+            Some(letters.filter(|c| !is_hidden(*c)).take(MESSAGE_CHARS_MAX).collect())
         })
     }
 }
