@@ -279,7 +279,7 @@ impl TaskDriver for ProcessDriver {
                 program: task.of.settings.program.clone(),
                 arguments: own.into_iter().chain(command).collect(),
                 env: env
-                    .map(|(name, value)| (format!("{}{name}", ENTER_PREFIX), value))
+                    .map(|(name, value)| (format!("{ENTER_PREFIX}{name}"), value))
                     .collect(),
                 folder: None,
             })
