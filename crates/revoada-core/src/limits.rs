@@ -398,7 +398,7 @@ pub const DIFFERENCES_MAX: usize = 100;
 /// Length at which a text in such a difference is cut, in bytes.
 pub const DIFFERENCE_TEXT_BYTES_MAX: usize = 4_096;
 /// Time without a message from a quorum, or from a leader, after which a node reports that there is none, in
-/// milliseconds.
+/// milliseconds; but no sooner than after [`SILENT_HEARTBEATS_MIN`].
 pub const QUORUM_SILENCE_MS_MAX: u64 = 2_000;
 /// Time for which a node relies on its last check that its state is kept up to date, in milliseconds.
 pub const CURRENT_STATE_MS: u64 = 250;
@@ -441,6 +441,8 @@ pub const HTTP2_PING_MS: u64 = 20_000;
 pub const GOODBYE_MS_MAX: u64 = 1_000;
 /// Number of gossip rounds without a message after which a node may be declared dead.
 pub const SILENT_ROUNDS_MIN: u32 = 5;
+/// Number of Raft's heartbeat intervals without a message after which a node may count as unreachable.
+pub const SILENT_HEARTBEATS_MIN: u32 = 3;
 /// Difference between two nodes' clocks above which a warning is shown, in milliseconds; it includes the delay of the
 /// gossip by which they are compared.
 pub const CLOCKS_APART_MS_MAX: u64 = 30_000;

@@ -141,12 +141,11 @@ impl<R: Runtime> RaftKeyspace<R> {
         self.consensus.read(|state| look(state.versions()));
     }
 
-    /// Returns the time since this node heard from the leader or, if it leads, from a quorum; none if it never did.
-    fn silence(&self, view: &RaftView) -> Option<Duration> {
+    /// Returns true if this node has heard from the leader or, if it leads, from a quorum within this time.
+    fn has_contact(&self, view: &RaftView, within: Duration) -> bool {
         match view.leads {
-            true if view.voters.len() == 1 => Some(Duration::ZERO),
-            true => view.quorum_answered,
-            false => Some(self.consensus.leader_silence()),
+            true => view.voters.len() == 1 || view.quorum_answered.is_some_and(|ago| ago <= within),
+            false => self.consensus.leader_silence() <= within,
         }
     }
 
@@ -214,11 +213,6 @@ impl<R: Runtime> RaftKeyspace<R> {
         })
         .await
     }
-}
-
-/// True if a node has no contact with the cluster's leader or quorum.
-fn is_silent(silence: Option<Duration>) -> bool {
-    silence.is_none_or(|silence| silence > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX))
 }
 
 /// Estimates the size of a lease in a command.
@@ -308,7 +302,9 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
     fn is_current(&self) -> bool {
         let now_ms = self.consensus.own_time_ms();
         self.freshness.is_known(now_ms) || {
-            let has_contact = !is_silent(self.silence(&self.consensus.view()));
+            // Rare heartbeats do not extend this: it bounds the time for which a node without contact trusts its users.
+            let within = Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX);
+            let has_contact = self.has_contact(&self.consensus.view(), within);
             let revision = self.consensus.read(|state| state.keyspace().revision());
             self.freshness.examine(now_ms, has_contact, revision)
         }
@@ -326,7 +322,7 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
     async fn checks(&self) -> Vec<HealthCheck> {
         let view = self.consensus.view();
         // After a leader fails, it is still reported until another is elected.
-        let silent = is_silent(self.silence(&view));
+        let silent = !self.has_contact(&view, self.consensus.quorum_silence_max());
         let (ok, detail) = match view.leader {
             Some(leader) => {
                 let name = self.consensus.name_of(&leader);

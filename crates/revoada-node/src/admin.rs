@@ -248,24 +248,17 @@ impl<R: Runtime> NodeAdmin<R> {
         let dead =
             |id: &NodeId| *id != driver.me && view.get(id).is_none_or(|peer| peer.membership == MemberLiveness::Dead);
         let leader = raft.leader.filter(|leader| !dead(leader));
+        let silence_max = driver.consensus.quorum_silence_max();
         let state = match (leader, raft.applied) {
             (_, 0) => QuorumState::Forming,
             (None, _) => QuorumState::NoQuorum,
             // A leader without an answer from a quorum for this long has lost its leadership.
             (Some(_), _)
-                if raft.leads
-                    && raft.voters.len() > 1
-                    && raft
-                        .quorum_answered
-                        .is_none_or(|ago| ago > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX)) =>
+                if raft.leads && raft.voters.len() > 1 && raft.quorum_answered.is_none_or(|ago| ago > silence_max) =>
             {
                 QuorumState::NoQuorum
             }
-            _ if !raft.leads
-                && driver.consensus.leader_silence() > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX) =>
-            {
-                QuorumState::NoQuorum
-            }
+            _ if !raft.leads && driver.consensus.leader_silence() > silence_max => QuorumState::NoQuorum,
             // A leader on the minority side of a partition still reaches some nodes, but has no quorum either.
             _ if !raft.leads && raft.voters.iter().filter(|id| dead(id)).count() * 2 >= raft.voters.len() => {
                 QuorumState::NoQuorum

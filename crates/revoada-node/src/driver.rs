@@ -265,6 +265,7 @@ impl<R: Runtime> Driver<R> {
         let now = InstantOf::<R>::now();
         let at = |since: InstantOf<R>| now_ms.saturating_sub(milliseconds(now.saturating_duration_since(since)));
         let failsafe = self.genesis.declaration().strategy().membership.failsafe_timeout;
+        let failsafe = self.consensus.allow_for_heartbeats(failsafe);
         let view = self.view.borrow();
         let mut membership: BTreeMap<NodeId, NodeObservation> = view
             .iter()
@@ -370,8 +371,9 @@ impl<R: Runtime> Driver<R> {
         let direct_contacts = self.direct_contacts.lock();
         let last = answered.max(direct_contacts.formed_with.get(id).copied());
         let leads_since = direct_contacts.leads_since.filter(|_| raft.leads);
+        let silence_min = self.consensus.allow_for_heartbeats(self.silence_min);
         let fell_silent = last.zip(leads_since).and_then(|(last, leads_since)| {
-            (now.saturating_duration_since(last.max(leads_since)) >= self.silence_min).then_some(last)
+            (now.saturating_duration_since(last.max(leads_since)) >= silence_min).then_some(last)
         });
         let joined_ms = self
             .consensus

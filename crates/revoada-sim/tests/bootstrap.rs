@@ -1,4 +1,4 @@
-//! Scripted faults in the first seconds of a simulated cluster.
+//! Scripted faults in the first seconds of a simulated cluster, and unusual declarations.
 //!
 //! Keep tests that start a cluster out of `src/`: the binary of the unit tests would compile the whole node a second time.
 
@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use openraft_rt::{AsyncRuntime, Instant as _};
 use revoada_attest::NodeKey;
-use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
+use revoada_core::FeatureLevel;
+use revoada_core::declaration::{ClusterDeclaration, DraftDeclaration, prescribed_for};
 use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_core::keyspace::{KeyspaceOperation, Txn, TxnOp};
 use revoada_sim::cluster::{SimCluster, name_of};
@@ -16,6 +17,8 @@ use revoada_sim::executor::{SimInstant, SimRuntime};
 use revoada_sim::pace::ClusterPace;
 use revoada_sim::runtime::SimNodeRuntime;
 use revoada_store::Keyspace;
+use revoada_store::admin::QuorumState;
+use revoada_store::admin::declaring::DeclarationRequest;
 
 #[test]
 fn five_nodes_form_write_lose_their_leader_and_are_whole_again() {
@@ -61,14 +64,43 @@ fn five(seed: u64) -> Arc<SimCluster> {
 }
 
 fn cluster_of(topology: &str, nodes: u8, seed: u64) -> Arc<SimCluster> {
+    declared_cluster(prescribed_for(topology, nodes.into()).unwrap(), nodes, seed)
+}
+
+fn declared_cluster(draft: DraftDeclaration, nodes: u8, seed: u64) -> Arc<SimCluster> {
     let keys: Vec<_> = (1..=nodes).map(|n| NodeKey::from_seed([n; 32])).collect();
-    let declaration = ClusterDeclaration::prove(prescribed_for(topology, nodes.into()).unwrap()).unwrap();
+    let declaration = ClusterDeclaration::prove(draft).unwrap();
     let initial_members = keys
         .iter()
         .enumerate()
         .map(|(place, key)| (key.id(), InitialMember::named(name_of(place))));
-    let genesis = Arc::new(Genesis::prove(declaration, initial_members, None).unwrap());
+    let genesis = Genesis::prove(declaration, initial_members, None).unwrap();
+    let genesis = Arc::new(genesis.at_level(FeatureLevel::NEWEST));
     SimCluster::new(seed, ClusterPace::PRESCRIBED, genesis, keys, 0)
+}
+
+#[test]
+fn an_idle_cluster_with_rare_heartbeats_keeps_its_quorum_and_its_voters_reachable() {
+    let mut draft = prescribed_for("quorum-3m", 3).unwrap();
+    draft.strategy.consensus.election_timeout = Duration::from_secs(10);
+    draft.strategy.consensus.heartbeat = Duration::from_secs(4);
+    let cluster = declared_cluster(draft, 3, 1);
+    SimRuntime::with_seed(1).block_on(async move {
+        (0..3).for_each(|place| cluster.start(place));
+        SimNodeRuntime::sleep(Duration::from_secs(40)).await;
+        for place in [0, 1, 2, 0, 1, 2] {
+            // A status reads from the leader, which counts as contact: each one needs a pause before it.
+            SimNodeRuntime::sleep(Duration::from_millis(3_300)).await;
+            let node = cluster.running(place).unwrap();
+            let checks = node.keyspace.checks().await;
+            assert!(checks.iter().all(|check| check.ok), "{checks:?}");
+            let leader = cluster.running(cluster.leader().unwrap()).unwrap();
+            let unchanged = DeclarationRequest::dry_run(cluster.genesis.declaration());
+            assert_eq!(leader.admin.change_declaration(unchanged).await.unwrap().survives, 1);
+            assert_eq!(node.admin.status().await.unwrap().cluster.state, QuorumState::Formed);
+        }
+        cluster.end_all();
+    });
 }
 
 #[test]

@@ -69,8 +69,9 @@ pub struct MembershipStrategy {
     /// The suspicion level of the phi-accrual detector from which a node counts as dead; 1 to 16.
     #[schemars(range(min = 1.0, max = 16.0))]
     pub phi_threshold: f64,
-    /// The silence after which the leader counts a node as unreachable; shorter than the reconciliation interval. A dead
-    /// node has also been silent for five gossip intervals, and is past `phiThreshold`.
+    /// The silence after which the leader counts a node as unreachable, or three heartbeats if they take longer; shorter
+    /// than the reconciliation interval. A dead node has also been silent for five gossip intervals, and is past
+    /// `phiThreshold`.
     #[serde(serialize_with = "duration::serialize")]
     #[schemars(with = "DurationText")]
     pub failsafe_timeout: Duration,

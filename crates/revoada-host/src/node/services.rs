@@ -644,7 +644,7 @@ impl NodeServices {
 /// Hands leadership to another voter before a planned stop, so that nobody has to wait for an election.
 async fn hand_over(consensus: &Consensus) {
     let raft = consensus.view();
-    let near = Duration::from_millis(limits::SUCCESSOR_SILENCE_MS_MAX);
+    let near = consensus.allow_for_heartbeats(Duration::from_millis(limits::SUCCESSOR_SILENCE_MS_MAX));
     // A leader counts itself among the nodes that have answered.
     let successor = raft
         .matched

@@ -177,6 +177,7 @@ pub struct Consensus<R: Runtime = Tokio> {
     gone: Arc<AtomicBool>,
     epochs: Arc<EpochGuard<R>>,
     leader_contact: SharedLeaderContact<R>,
+    heartbeat: Duration,
     me: NodeId,
     raft: Raft<R>,
     shared: Arc<SharedAppliedState<R>>,
@@ -200,6 +201,7 @@ impl<R: Runtime> Clone for Consensus<R> {
             gone: self.gone.clone(),
             epochs: self.epochs.clone(),
             leader_contact: self.leader_contact.clone(),
+            heartbeat: self.heartbeat,
             me: self.me,
             raft: self.raft.clone(),
             shared: self.shared.clone(),
@@ -348,6 +350,7 @@ impl<R: Runtime> OpenedConsensus<R> {
                 shared.clone(),
             ),
             leader_contact,
+            heartbeat: config.heartbeat,
             reads: LinearizableReads::start(raft.clone(), peers.clone(), config.id, shared.clone(), uptime),
             peers,
             on_their_way,
@@ -653,6 +656,17 @@ impl<R: Runtime> Consensus<R> {
     /// Returns the time since this node last heard from a leader or, if it never did, since it started.
     pub fn leader_silence(&self) -> Duration {
         elapsed::<R>(self.leader_contact.lock().at)
+    }
+
+    /// Extends a limit of silence between the leader and a node, so that an idle cluster with rare heartbeats stays within
+    /// it. A heartbeat that follows an append is skipped, so a healthy node may be silent for two intervals.
+    pub fn allow_for_heartbeats(&self, limit: Duration) -> Duration {
+        limit.max(self.heartbeat * limits::SILENT_HEARTBEATS_MIN)
+    }
+
+    /// Returns the time without a message from a leader, or from a quorum, after which this node reports that there is none.
+    pub fn quorum_silence_max(&self) -> Duration {
+        self.allow_for_heartbeats(Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX))
     }
 
     /// Returns the counters of the log.

@@ -87,7 +87,7 @@ impl<R: Runtime> NodeAdmin<R> {
     /// Returns true if no leader has sent this node anything lately, so that its own roles may be old or empty.
     pub(crate) fn is_out_of_contact(&self) -> bool {
         let consensus = &self.driver.consensus;
-        let is_silent = consensus.leader_silence() > Duration::from_millis(limits::QUORUM_SILENCE_MS_MAX);
+        let is_silent = consensus.leader_silence() > consensus.quorum_silence_max();
         let raft = consensus.view();
         !raft.leads && (is_silent || raft.applied == 0)
     }
