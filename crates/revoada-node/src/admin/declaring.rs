@@ -5,8 +5,8 @@ use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::FeatureLevel;
 use revoada_core::declaration::{
-    ClusterDeclaration, ContentStrategy, DeclarationChange, DeclaredDifference, FaceKind, differences, needs_restart,
-    refusals,
+    BackendKind, ClusterDeclaration, ContentStrategy, DeclarationChange, DeclaredDifference, FaceKind, differences,
+    needs_restart, refusals,
 };
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::machine::{ClusterCommand, ReplicatedState};
@@ -39,6 +39,11 @@ fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
     })
 }
 
+/// Returns true if it declares the Nomad API over a backend with which no node starts.
+fn cannot_serve_nomad(declaration: &ClusterDeclaration) -> bool {
+    declaration.face().kind() == FaceKind::Nomad && declaration.backend().kind() != BackendKind::Openraft
+}
+
 /// Returns the fields in which the next declaration differs from the one in force.
 ///
 /// # Errors
@@ -50,7 +55,18 @@ fn compare(
     has_node: impl Fn(&str) -> bool,
 ) -> Result<Vec<DeclaredDifference>, LeaderRefusal> {
     let differences = differences(in_force, next);
-    let mut refused = refusals(&differences);
+    let mut judged = differences.clone();
+    if cannot_serve_nomad(in_force) && next.face().kind() == FaceKind::PureRaft {
+        // Earlier versions committed that switch. No node has started with it, so there are no jobs to abandon.
+        judged.retain(|difference| !matches!(&*difference.path, "face.kind" | "face.region"));
+    }
+    let mut refused = refusals(&judged);
+    if cannot_serve_nomad(next) && !cannot_serve_nomad(in_force) {
+        let backend = next.backend().kind();
+        refused.push(format!(
+            "face.kind: the API nomad needs the backend openraft, not {backend}"
+        ));
+    }
     match next.witness().filter(|_| next.witness() != in_force.witness()) {
         Some(_) if nodes != PAIR_AND_WITNESS => refused.push(format!(
             "topology.witness: a pair and its witness are {PAIR_AND_WITNESS} nodes, and the cluster has {nodes}"
@@ -195,5 +211,35 @@ impl<R: Runtime> NodeAdmin<R> {
             None => decide(&self.driver, request).await,
         };
         answer.map_err(Into::into)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use revoada_core::declaration::check;
+
+    use super::*;
+
+    fn change(backend: &str, from: &str, to: &str) -> Result<(), String> {
+        let [from, to] = [from, to].map(|face| {
+            let text = format!(
+                "apiVersion: revoada.dev/v1\nkind: Cluster\nname: lab\nstrategy: {{consensus: {{size: 1}}}}\n\
+                 face: {{kind: {face}}}\ntopology: {{kind: solo}}\nbackend: {{kind: {backend}}}\n"
+            );
+            check(text.as_bytes(), None).unwrap().into_result().unwrap()
+        });
+        compare(&from, &to, 1, |_| true)
+            .map(drop)
+            .map_err(|refusal| refusal.why)
+    }
+
+    #[test]
+    fn the_nomad_api_is_switched_on_only_over_openraft_and_off_only_where_it_never_ran() {
+        assert_eq!(change("openraft", "pure-raft", "nomad"), Ok(()));
+        let refusal = change("memory", "pure-raft", "nomad").unwrap_err();
+        assert!(refusal.ends_with("needs the backend openraft, not memory"), "{refusal}");
+        assert_eq!(change("memory", "nomad", "pure-raft"), Ok(()));
+        let refusal = change("openraft", "nomad", "pure-raft").unwrap_err();
+        assert!(refusal.contains("face.kind: nomad → pure-raft"), "{refusal}");
     }
 }
