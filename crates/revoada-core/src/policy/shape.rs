@@ -68,7 +68,7 @@ struct VoterChoice<'a> {
     /// Nodes that become voters.
     fill: Vec<&'a NodeRecord>,
     prepare: BTreeSet<NodeId>,
-    /// The only exchange is for a better spread.
+    /// The only exchange is for the witness, or for a better spread.
     spreads: bool,
     why: Vec<String>,
 }
@@ -149,8 +149,22 @@ fn site(record: &NodeRecord) -> NodeSite<'_> {
     }
 }
 
-/// Chosen, spared, leading, fit, crowding of its site, and its name in reverse order: the lowest key leaves first.
-type DropKey<'a> = (bool, bool, bool, bool, Reverse<Crowding>, Reverse<NaturalName<'a>>);
+/// Returns true if the declaration names the node as a voter.
+fn is_witness(draft: &PlanDraft<'_>, record: &NodeRecord) -> bool {
+    draft.intent.topology.witness() == Some(record.name.as_str())
+}
+
+/// Chosen, spared, leading, fit, the witness, crowding of its site, and its name in reverse order: the lowest key leaves
+/// first.
+type DropKey<'a> = (
+    bool,
+    bool,
+    bool,
+    bool,
+    bool,
+    Reverse<Crowding>,
+    Reverse<NaturalName<'a>>,
+);
 
 /// Its promotion is committed, and the membership has not followed yet.
 fn is_half_done(draft: &PlanDraft<'_>, record: &NodeRecord) -> bool {
@@ -265,6 +279,7 @@ impl<'a> VoterChoice<'a> {
                     wish,
                     draft.lacks_programs(&record.id),
                     sites.crowding(site(record)),
+                    !is_witness(draft, record),
                     damped,
                     draft.lag(&record.id),
                     name_order(record),
@@ -330,6 +345,7 @@ impl<'a> VoterChoice<'a> {
             spares && record.asked,
             record.id == self.draft.observed.leader,
             fit,
+            is_witness(self.draft, record),
             crowded,
             Reverse(name_order(record)),
         )
@@ -376,11 +392,12 @@ impl<'a> VoterChoice<'a> {
         }
     }
 
-    /// Exchanges one voter for a worker in a zone or rack with fewer voters. Voters are spread when they are chosen,
-    /// and a zone that failed has none when it returns. This happens only in a stable cluster, where all declared
-    /// voters vote, are alive and have caught up; one at a time, and the next no sooner than a minute later. A node
-    /// whose role an operator requested is never moved. The exchange is one joint change like any other, so the cluster
-    /// never tolerates fewer failures meanwhile.
+    /// Exchanges one voter for a worker in a zone or rack with fewer voters, or for the declared witness if the spread
+    /// stays as good. Voters are spread when they are chosen, and a zone that failed has none when it returns. This
+    /// happens only in a stable cluster, where all declared voters vote, are alive and have caught up; one at a time, and
+    /// the next no sooner than a minute later. The witness keeps its vote, a node that lacks Kubernetes' programs gets
+    /// none, and a node whose role an operator requested is never moved. The exchange is one joint change like any other,
+    /// so the cluster never tolerates fewer failures meanwhile.
     ///
     /// Rejected: choosing all voters again. Most would move for nothing.
     fn spread_again(&mut self) {
@@ -400,7 +417,10 @@ impl<'a> VoterChoice<'a> {
             return;
         }
         let mut sites = sites_of(draft, self.stay.iter().copied());
-        if sites.is_spread() {
+        // A witness breaks ties: it does not replace a sole voter.
+        let has_witness = draft.intent.topology.witness().is_some() && self.declared > 1;
+        let lacks_witness = has_witness && !self.stay.iter().any(|one| is_witness(draft, one));
+        if sites.is_spread() && !lacks_witness {
             return;
         }
         let now = sites.total();
@@ -426,27 +446,30 @@ impl<'a> VoterChoice<'a> {
             });
             sites.remove(site(record));
             let (index, victim) = leaves?;
+            let total = total?;
+            let is_better = total < now || total == now && lacks_witness && is_witness(draft, record);
             let rank = (
-                total?,
+                !is_witness(draft, record),
+                total,
                 !draft.is_ready(&record.id),
                 draft.lag(&record.id),
                 name_order(record),
             );
-            movable(victim).then_some((rank, index, *record))
+            (is_better && movable(victim) && !is_witness(draft, victim)).then_some((rank, index, *record))
         });
-        let Some((rank, index, record)) = judged.min_by(|a, b| a.0.cmp(&b.0)) else {
+        let Some((_, index, record)) = judged.min_by(|a, b| a.0.cmp(&b.0)) else {
             return;
         };
-        if rank.0 >= now {
-            return;
-        }
         if !draft.is_ready(&record.id) {
             self.prepare.insert(record.id);
             return;
         }
         self.spreads = true;
         let victim = self.stay.remove(index);
-        let reason = format!("the location of {} has fewer voters", record.name);
+        let reason = match is_witness(draft, record) {
+            true => format!("{} is the declared witness", record.name),
+            false => format!("the location of {} has fewer voters", record.name),
+        };
         self.dropped.push((victim, reason));
         self.fill.push(record);
     }
@@ -567,6 +590,9 @@ impl<'a> VoterChoice<'a> {
             let outgoing = outgoing_voters.get(index);
             if let Some(record) = self.fill.get(index) {
                 let reason = match outgoing {
+                    Some((outgoing, _)) if self.spreads && is_witness(draft, record) => {
+                        format!("is the declared witness; replaces {}", outgoing.name)
+                    }
                     Some((outgoing, _)) if self.spreads => {
                         format!("replaces {}, whose location has more voters", outgoing.name)
                     }

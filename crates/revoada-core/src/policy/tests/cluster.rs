@@ -91,6 +91,13 @@ impl TopologyStrategy for TestShape {
             Self::BuiltIn(topology) => topology.others(nodes),
         }
     }
+
+    fn witness(&self) -> Option<&str> {
+        match self {
+            Self::BuiltIn(topology) => topology.witness(),
+            Self::Fixed(_) | Self::AllOdd | Self::Ratio | Self::Even => None,
+        }
+    }
 }
 
 /// A node as the others observe it.

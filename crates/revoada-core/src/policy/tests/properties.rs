@@ -9,7 +9,7 @@ use revoada_attest::{NodeId, TransitionKind};
 use super::cluster::{TestCluster, TestShape, id};
 use crate::policy::{OperatorRequestKind, PlanStep, PlannedNodes, rehearse, voters_declared};
 use crate::roles::{MemberLiveness, NodeRecord, PendingRoleChange};
-use crate::topology::MeshAllPeers;
+use crate::topology::{MeshAllPeers, TopologyStrategy as _};
 
 #[derive(Debug, Clone)]
 enum Event {
@@ -308,7 +308,12 @@ impl Watched {
             demotions,
             ..
         } = self;
-        assert!(promotions <= causes, "{promotions} promotions for {causes} causes");
+        // A witness that was replaced takes its vote back, which is a second promotion for that cause.
+        let returns = self.cluster.shape.witness().map_or(0, |_| *causes);
+        assert!(
+            *promotions <= causes + returns,
+            "{promotions} promotions for {causes} causes"
+        );
         assert!(
             *demotions <= promotions + self.emptied,
             "{demotions} demotions for {promotions} promotions"

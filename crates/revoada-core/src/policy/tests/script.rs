@@ -54,6 +54,7 @@ fn shape(word: &str) -> TestShape {
         "all-odd" => TestShape::AllOdd,
         "ratio" => TestShape::Ratio,
         "even" => TestShape::Even,
+        "witnessed" => TestShape::witnessed(),
         fixed => TestShape::Fixed(fixed.trim_start_matches("fixed-").parse().expect("fixed-N")),
     }
 }
@@ -273,6 +274,7 @@ stories! {
     a_half_executed_plan_is_continued: "continuation",
     a_new_voter_comes_from_another_zone: "spread",
     voters_are_spread_again_when_a_lost_zone_is_back: "spread_again",
+    a_witness_keeps_its_vote_and_gets_it_back: "witness",
     one_detector_moves_nothing: "one_detector",
     a_voter_that_forgot_is_taken_in_again: "log_went_back",
 }
