@@ -681,6 +681,40 @@ fn only_a_backend_that_is_another_system_can_be_impatient() {
     assert_eq!(judged(&with(&[("backend", etcd), ("face", face)])).findings, []);
 }
 
+#[test]
+fn certificates_beside_addresses_without_tls_are_not_served() {
+    let unused = |backend: Value| {
+        let file = with(&[("backend", backend), ("face", json!({"kind": "pure-raft"}))]);
+        let findings = judged(&file).findings.into_iter();
+        let not_served = findings.filter(|finding| finding.code == FindingCode::NotServed);
+        not_served.map(|finding| finding.path).collect::<Vec<_>>().join(" ")
+    };
+    let etcd = |endpoints| json!({"kind": "etcd", "endpoints": endpoints, "ca": "/a", "cert": "/b", "key": "/c"});
+    assert_eq!(unused(etcd(["http://a:1", "http://b:1"])), "backend.ca backend.cert");
+    assert_eq!(unused(etcd(["http://a:1", "https://b:1"])), "");
+    assert_eq!(
+        unused(etcd(["a:1", "b:1"])),
+        "",
+        "without a scheme, the files switch TLS on"
+    );
+    assert_eq!(unused(json!({"kind": "nomad-http", "ca": "/a"})), "backend.ca");
+    assert_eq!(
+        unused(json!({"kind": "nomad-http", "address": "https://a", "ca": "/a"})),
+        ""
+    );
+    assert_eq!(
+        unused(json!({"kind": "kube-apiserver", "endpoint": "http://a", "ca": "/a"})),
+        "backend.ca"
+    );
+    assert_eq!(unused(json!({"kind": "kube-apiserver", "ca": "/a"})), "");
+}
+
+#[test]
+fn a_heartbeat_below_a_millisecond_is_not_served() {
+    let found = |heartbeat| codes(&with(&[("strategy.consensus.heartbeat", json!(heartbeat))]));
+    assert_eq!([found("999us"), found("1ms")], ["not-served", ""]);
+}
+
 /// The rule is younger than the first release, which called such values coherent.
 #[test]
 fn a_cluster_that_exists_keeps_values_that_are_not_served() {

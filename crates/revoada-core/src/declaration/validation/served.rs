@@ -3,7 +3,10 @@
 //! Each is refused for a new cluster: what is declared is kept or refused, never ignored. Rejected: to remove the fields. A
 //! cluster that states one would no longer open, and a later version acts on them.
 
-use super::{DeclarationValidator, FindingCode, OPERATOR_SIGNATURE, REQUIRES_SIGNATURE, SEAL_INTERVAL};
+use std::time::Duration;
+
+use super::{DeclarationValidator, FindingCode, HEARTBEAT, OPERATOR_SIGNATURE, REQUIRES_SIGNATURE, SEAL_INTERVAL};
+use crate::declaration::backend::BackendConfig;
 use crate::declaration::duration;
 use crate::declaration::strategy::{FabricStrategy, Placement};
 
@@ -35,6 +38,46 @@ impl DeclarationValidator<'_> {
         if !backend.patient && !backend.kind().is_foreign() && self.read(&["backend.kind"]) {
             let message = format!("the backend {} has no other system to wait for", backend.kind().name());
             self.is_not_served(PATIENT, &message, "remove it, or write the default, true");
+        }
+        let heartbeat = strategy.consensus.heartbeat;
+        if !heartbeat.is_zero() && heartbeat < Duration::from_millis(1) {
+            self.is_not_served(
+                HEARTBEAT,
+                "Raft counts in whole milliseconds",
+                "write 1ms or more, e.g. 50ms",
+            );
+        }
+        self.unused_certificates();
+    }
+
+    /// Finds files for TLS beside addresses that all begin with `http://`: their owner believes the connection encrypted.
+    fn unused_certificates(&mut self) {
+        let is_plain = |address: &String| address.trim().starts_with("http://");
+        let (address, files) = match &self.parts.backend.config {
+            BackendConfig::Etcd {
+                endpoints, ca, cert, ..
+            } if !endpoints.is_empty() && endpoints.iter().all(is_plain) => {
+                ("backend.endpoints", vec![("backend.ca", ca), ("backend.cert", cert)])
+            }
+            BackendConfig::NomadHttp { address, ca, .. } if is_plain(address) => {
+                ("backend.address", vec![("backend.ca", ca)])
+            }
+            BackendConfig::KubeApiserver { endpoint, ca, .. } if endpoint.as_ref().is_some_and(is_plain) => {
+                ("backend.endpoint", vec![("backend.ca", ca)])
+            }
+            _ => return,
+        };
+        // An address that could not be read has a finding already, and may begin with `https://`.
+        if self.parts.unread.iter().any(|unread| unread.starts_with(address)) {
+            return;
+        }
+        for (path, _) in files.into_iter().filter(|(_, file)| file.is_some()) {
+            let message = "a connection to an address with http:// is not encrypted, and uses no certificate";
+            self.is_not_served(
+                path,
+                message,
+                format!("remove the files for TLS; or, for a new cluster, write https:// in {address}"),
+            );
         }
     }
 
