@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_core::Role;
+use revoada_core::declaration::FaceKind;
 use revoada_core::genesis::Genesis;
 use revoada_net::backoff::Backoff;
 use revoada_node::VERSION;
@@ -22,7 +23,7 @@ pub const START_LOG_TARGET: &str = "revoada::start";
 const START_LOOK: Duration = Duration::from_millis(250);
 const START_LOOKS_LAST: Duration = Duration::from_secs(4);
 
-/// Logs the identity and the addresses of a node that starts.
+/// Logs the identity and the addresses of a node that starts, and what it does not do of its declaration.
 pub(super) fn starts(config: &NodeConfig, genesis: &Genesis) {
     let cluster = genesis.declaration().name();
     let digest = genesis.digest().short();
@@ -47,6 +48,13 @@ pub(super) fn starts(config: &NodeConfig, genesis: &Genesis) {
         config.listen,
         others.join(", ")
     );
+    for finding in genesis.declaration().not_served() {
+        let (path, message, remedy) = (&finding.path, &finding.message, &finding.remedy);
+        tracing::warn!(target: START_LOG_TARGET, "the declaration's {path} has no effect: {message}; {remedy}");
+    }
+    if genesis.declaration().audit() && genesis.declaration().face().kind() == FaceKind::Etcd {
+        tracing::warn!(target: START_LOG_TARGET, "the audit log does not record requests to the etcd API");
+    }
 }
 
 /// Waits until the node takes part in its cluster, and logs who leads, its role, and that it is ready.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::support::{Machine, PATIENCE, Site, until};
+use crate::support::{Machine, PATIENCE, Site, TestCluster, until};
 
 /// The declaration in force, with another topology.
 fn with_topology(text: &str, kind: &str) -> String {
@@ -170,4 +170,13 @@ fn resources_in_memory_outlive_a_change_that_restarts_the_services() {
     );
     assert!(machine.folder.join("audit.log").exists(), "the node has restarted");
     machine.does(&["get", "ConfigMap", "kept"], "");
+}
+
+#[tokio::test]
+async fn a_node_of_an_existing_cluster_warns_of_a_declared_value_without_effect() {
+    let mut cluster = TestCluster::prepare_as("solo", 1, |draft| draft.strategy.attestation.seal_interval *= 2);
+    cluster.start_all();
+    cluster.settled().await;
+    let log = cluster.nodes[0].log_text();
+    assert!(log.contains("strategy.attestation.sealInterval has no effect"), "{log}");
 }
