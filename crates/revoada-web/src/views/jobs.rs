@@ -68,7 +68,7 @@ impl JobAddress {
 }
 
 pub fn runs_jobs(visit: &PageVisit) -> bool {
-    visit.status.cluster.id.split('/').next() == Some(FaceKind::Nomad.name())
+    visit.request.page.surroundings.genesis.declaration().face().kind() == FaceKind::Nomad
 }
 
 /// Reads from Nomad's API; without a quorum, from this node's copy of the jobs.

@@ -8,6 +8,7 @@ use std::io::{BufWriter, Seek as _, Write as _};
 use std::path::Path;
 
 use revoada_bridges::etcd::{EtcdSnapshotSummary, FileError, SnapshotFile};
+use revoada_core::declaration::FaceKind;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::FIRST_REVISION;
 use revoada_core::text::counted;
@@ -15,6 +16,7 @@ use revoada_net::task;
 
 use super::progress::MigrationProgress;
 use super::{KeyMigrationPlan, KeyMigrationResult, MigrateArguments, left_behind, must_know};
+use crate::commands::declare;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::note;
@@ -56,7 +58,8 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> Comm
              its keys with --from etcd://HOST:PORT",
         ));
     }
-    if !cluster.id.starts_with("etcd/") {
+    let declared = Box::pin(declare::in_force(context)).await;
+    if declared.is_ok_and(|declaration| declaration.face().kind() != FaceKind::Etcd) {
         note(format!(
             "warning: {} does not serve the etcd API, so etcd clients will not reach these keys",
             cluster.name
