@@ -18,7 +18,8 @@ pub struct BackendSpec {
     /// The kind of the backend, with its settings.
     #[serde(flatten)]
     pub config: BackendConfig,
-    /// An audit log records every request; its lines are chained, and synced before a change is acknowledged.
+    /// An audit log records reads as well as changes; its lines are chained, and synced before a change is acknowledged.
+    /// It lacks the requests to etcd's API, and has those to Kubernetes only for revoada's users.
     #[serde(default)]
     pub audit: bool,
     /// A node starts although the backend's system is unreachable, and keeps trying to connect. If false, it refuses to
@@ -56,10 +57,10 @@ pub enum BackendConfig {
         /// A file that holds a bearer token.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         bearer_token_file: Option<String>,
-        /// A file with the CA certificate of the server, if no kubeconfig has it.
+        /// A file with the CA certificate of the server; default: the kubeconfig's, or the machine's.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         ca: Option<String>,
-        /// The minimum version of Kubernetes that the server must have, e.g. `1.30`.
+        /// The minimum version of Kubernetes that the server must have; `1.30` by default and at least.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         api_version: Option<String>,
     },
@@ -92,7 +93,7 @@ pub enum BackendConfig {
         /// systemd reloads its units after each change.
         #[serde(default = "auto_reload")]
         auto_reload: bool,
-        /// The address of the bus; default: the standard one.
+        /// The address of the bus, which overrides `userUnits`; default: the standard one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         address: Option<String>,
     },

@@ -42,7 +42,7 @@ pub struct FabricStrategy {
 #[serde(rename_all = "camelCase", default)]
 #[schemars(deny_unknown_fields)]
 pub struct ConsensusStrategy {
-    /// The number of voters that the cluster must be able to start from.
+    /// The number of voters that the cluster must be able to start from. The topology decides how many nodes vote.
     #[schemars(range(min = 1))]
     pub size: u32,
     /// The time without a message from the leader after which a follower starts an election.
@@ -53,7 +53,8 @@ pub struct ConsensusStrategy {
     #[serde(serialize_with = "duration::serialize")]
     #[schemars(with = "DurationText")]
     pub heartbeat: Duration,
-    /// The number of log entries after which a snapshot is taken.
+    /// The number of log entries after which a snapshot is taken, once the log has grown by 16 MiB and by the size of the
+    /// data. A log that outgrows the data by 128 MiB causes one sooner.
     pub snapshot_interval: u64,
 }
 

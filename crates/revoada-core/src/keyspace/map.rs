@@ -9,11 +9,10 @@
 //! would cost more writes than the space is worth. A node at the end of the tree is split at its end rather than in the
 //! middle, so rising keys fill their nodes.
 //!
-//! Writes and look-ups cost about as much as in `imbl::OrdMap`, which cannot count; `examples/keyspace_bench.rs`
-//! compares them.
+//! `examples/keyspace_bench.rs` measures it.
 //!
-//! Rejected: a second map with the number of keys in each section of the first, which has to be kept consistent with
-//! it.
+//! Rejected: `imbl::OrdMap`, which cannot count; and a second map with the number of keys in each section of the
+//! first, which has to be kept consistent with it.
 
 use std::cmp::Ordering;
 use std::mem;

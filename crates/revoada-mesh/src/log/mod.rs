@@ -9,7 +9,7 @@
 //! - `format` defines the bytes, `recovery` reads them back, `disk` makes the system calls.
 //! - [`FaultHook`] makes the disk fail on purpose.
 //!
-//! Rejected: a general key-value engine (fjall, redb, raft-engine; the ADR on the storage engine has the numbers). A
+//! Rejected: a general key-value engine (fjall, redb, raft-engine; `benches/storage` compares them). A
 //! log is written once, read from its end and cut at both ends; a general engine costs more than it needs.
 
 mod disk;
