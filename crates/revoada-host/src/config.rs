@@ -11,7 +11,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use revoada_core::genesis::InitialMember;
 use revoada_core::limits;
+use revoada_core::placement::NodeSite;
 use serde::{Deserialize, Serialize};
 
 pub use crate::web_origin::{AllowedOrigins, InvalidOrigin};
@@ -41,10 +43,10 @@ pub struct NodeConfig {
     /// Addresses or host names of the nodes to contact first.
     #[serde(default)]
     pub seeds: SeedNodes,
-    /// Its zone.
+    /// Its zone; by default that in the cluster file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// Its rack.
+    /// Its rack; by default that in the cluster file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// Its control socket; `control.sock` in its folder by default.
@@ -218,6 +220,16 @@ impl NodeConfig {
         self
     }
 
+    /// Returns its zone and rack. Those of the cluster file are the default, unless the node has moved to another zone.
+    pub(crate) fn site<'a>(&'a self, initial_member: Option<&'a InitialMember>) -> NodeSite<'a> {
+        let first =
+            initial_member.filter(|first| self.zone.is_none() || first.zone.is_none() || first.zone == self.zone);
+        NodeSite {
+            zone: self.zone.as_deref().or_else(|| first?.zone.as_deref()),
+            rack: self.rack.as_deref().or_else(|| first?.rack.as_deref()),
+        }
+    }
+
     /// Address under which other nodes reach it, as far as it is configured.
     pub fn address(&self) -> SocketAddr {
         self.advertise.unwrap_or(self.listen)
@@ -337,6 +349,21 @@ mod tests {
             .unwrap();
             let file = config.http.unwrap().client_ca.unwrap();
             assert!(file.is_absolute() && file.ends_with("people.crt"));
+        }
+    }
+
+    #[test]
+    fn the_cluster_file_gives_the_zone_and_the_rack_unless_the_node_has_moved() {
+        let first = InitialMember::named("a").in_zone("z").in_rack("r");
+        for (fields, zone, rack) in [
+            ("", "z", Some("r")),
+            ("rack: s", "z", Some("s")),
+            ("zone: z", "z", Some("r")),
+            ("zone: y", "y", None),
+        ] {
+            let config = load(&format!("{LEAST}{fields}")).unwrap();
+            let site = config.site(Some(&first));
+            assert_eq!((site.zone, site.rack), (Some(zone), rack), "{fields}");
         }
     }
 }

@@ -12,6 +12,7 @@ use revoada_attest::NodeId;
 use revoada_core::Digest;
 use revoada_core::declaration::FaceSpec;
 use revoada_core::error::ErrorKind;
+use revoada_core::placement::NodeSite;
 use revoada_jobs::{
     AgentSettings, HostVolume, JobsService, JobsSettings, LeaderSettings, LoopbackRegistry, NOMAD_PATH, WorkId,
     WorkRoster,
@@ -36,6 +37,7 @@ pub(crate) struct NodeJobs {
 /// A node, as its agent needs it.
 pub(crate) struct AgentPlace<'a> {
     pub config: &'a NodeConfig,
+    pub site: NodeSite<'a>,
     /// The digest of its cluster.
     pub cluster: Digest,
     pub region: &'a str,
@@ -55,8 +57,10 @@ impl NodeJobs {
         };
         let listeners = NomadListeners::bind(node.options, node.access.clone(), node.certificates).await?;
         let content = declaration.strategy().content.clone();
+        let config = &node.options.config;
         let place = AgentPlace {
-            config: &node.options.config,
+            config,
+            site: config.site(node.genesis.initial_members().get(&node.member.key().id())),
             cluster: node.genesis.digest(),
             region,
             address: node.member.address().get().ip(),
@@ -157,9 +161,9 @@ impl NodeJobs {
 fn agent_settings(place: &AgentPlace<'_>, node: NodeId, folder: &Path) -> io::Result<AgentSettings> {
     let (config, jobs) = (place.config, place.config.jobs.clone().unwrap_or_default());
     let mut meta = jobs.meta;
-    for (name, value) in [("zone", &config.zone), ("rack", &config.rack)] {
+    for (name, value) in [("zone", place.site.zone), ("rack", place.site.rack)] {
         if let Some(value) = value {
-            meta.entry(name.to_owned()).or_insert_with(|| value.clone());
+            meta.entry(name.to_owned()).or_insert_with(|| value.to_owned());
         }
     }
     let volumes = jobs.volumes.into_iter().map(|(name, volume)| {

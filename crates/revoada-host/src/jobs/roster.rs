@@ -187,6 +187,7 @@ impl NodeJobs {
     ) -> Result<Self, BootError> {
         let place = AgentPlace {
             config,
+            site: config.site(None),
             cluster,
             region,
             address: address.get().ip(),

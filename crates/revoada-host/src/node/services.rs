@@ -280,14 +280,15 @@ impl NodeServices {
         addresses::look(&addresses, &member);
 
         let is_planned = *reason == NodeStartReason::Redeclared || super::is_planned_start();
+        let site = config.site(genesis.initial_members().get(&me));
         let facts = NodeFacts {
             name: config.name.clone(),
             version: VERSION.to_owned(),
             feature_level: FeatureLevel::NEWEST.number(),
             pid: std::process::id(),
             started_ms,
-            zone: config.zone.clone().unwrap_or_default(),
-            rack: config.rack.clone().unwrap_or_default(),
+            zone: site.zone.unwrap_or_default().to_owned(),
+            rack: site.rack.unwrap_or_default().to_owned(),
             by_operator: config.operator || is_planned,
             restarted_itself: is_planned && !config.operator,
             etcd_url: config.etcd.as_ref().map(EtcdApiConfig::url).unwrap_or_default(),

@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use crate::support::{Machine, PATIENCE, Site, TestCluster, until};
+use revoada::store::admin::{ClusterStatus, NodeStatus, RoleRequest};
+
+use crate::support::{Machine, PATIENCE, Site, TestCluster, patient, until};
 
 /// The declaration in force, with another topology.
 fn with_topology(text: &str, kind: &str) -> String {
@@ -179,4 +181,28 @@ async fn a_node_of_an_existing_cluster_warns_of_a_declared_value_without_effect(
     cluster.settled().await;
     let log = cluster.nodes[0].log_text();
     assert!(log.contains("strategy.attestation.sealInterval has no effect"), "{log}");
+}
+
+#[tokio::test]
+async fn the_zones_of_the_cluster_file_decide_who_replaces_a_voter() {
+    let mut cluster = TestCluster::prepare_as("cluster-3m-nw", 6, |draft| {
+        patient(draft);
+        draft.strategy.standbys = 3;
+    });
+    cluster.declare_zones(&["a", "b", "c", "a", "b", "c"]);
+    cluster.start_all();
+    let is_ready = |node: &NodeStatus| (node.voter || node.learner) && node.lag == 0;
+    let are_ready = |status: &ClusterStatus| status.nodes.iter().all(is_ready);
+    cluster.seen("all standbys have caught up", PATIENCE, are_ready).await;
+    // By their names alone, node-4 would replace any voter.
+    let (followers, _) = cluster.followers_and_workers().await;
+    let leaving = followers[1];
+    let client = cluster.nodes[leaving].client();
+    client
+        .request_role(cluster.nodes[leaving].name(), RoleRequest::Drain, true)
+        .await
+        .unwrap();
+    let has_left = |status: &ClusterStatus| !status.nodes[leaving].voter;
+    let (_, status) = cluster.seen("another node votes", PATIENCE, has_left).await;
+    assert!(status.nodes[leaving + 3].voter, "{status:?}");
 }

@@ -363,6 +363,15 @@ impl TestCluster {
         Self::prepare_declared(draft, hosts)
     }
 
+    /// Gives the nodes zones in the cluster file, in their order, and none in their configurations. Nothing may run yet.
+    pub fn declare_zones(&mut self, zones: &[&str]) {
+        let members = self.genesis.initial_members().iter();
+        let members = members.map(|(id, member)| (*id, member.clone().in_zone(zones[self.index_of(&member.name)])));
+        let genesis = Genesis::prove(self.genesis.declaration().clone(), members, self.genesis.token_digest());
+        self.genesis = genesis.unwrap().at_level(FeatureLevel::NEWEST);
+        fs::write(&self.nodes[0].config.genesis, self.genesis.render()).unwrap();
+    }
+
     /// Starts all nodes of a new cluster, and waits until it has its declared topology.
     pub async fn start(topology: &str, count: usize) -> Self {
         let mut cluster = Self::prepare(topology, count);
