@@ -380,10 +380,20 @@ impl Client {
 
     /// Makes the node the only voter, without a quorum.
     pub async fn recover(&self, reason: &str) -> Result<(), ClientError> {
+        self.request_recovery(None, reason).await
+    }
+
+    /// As [`Self::recover`], but a node with another name refuses, unless it is older than 0.7.0.
+    pub async fn recover_from(&self, node: &str, reason: &str) -> Result<(), ClientError> {
+        self.request_recovery(Some(node), reason).await
+    }
+
+    async fn request_recovery(&self, node: Option<&str>, reason: &str) -> Result<(), ClientError> {
         let body = RecoverRequest {
             reason: reason.to_owned(),
         };
-        let Done {} = self.json(self.post_json("/v1/recover".to_owned(), &body)?).await?;
+        let path = PathBuilder::new("/v1/recover").parameter("node", node).build();
+        let Done {} = self.json(self.post_json(path, &body)?).await?;
         Ok(())
     }
 

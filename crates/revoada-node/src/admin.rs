@@ -500,6 +500,17 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
             })
     }
 
+    async fn recover_from(&self, node: &str, reason: &str) -> Result<(), AdminError> {
+        if node != self.name {
+            return Err(AdminError::Refused {
+                node: self.name.clone(),
+                wanted: "recovered",
+                why: format!("the request is for the node {node:?}: send it to the endpoint of that node"),
+            });
+        }
+        self.recover(reason).await
+    }
+
     async fn recover(&self, reason: &str) -> Result<(), AdminError> {
         if let Some(why) = self.recovery_refusal().await {
             return Err(AdminError::Refused {

@@ -532,6 +532,11 @@ pub trait ClusterAdmin: Send + Sync {
     /// `reason` goes into the chain.
     async fn recover(&self, reason: &str) -> Result<(), AdminError>;
 
+    /// As [`Self::recover`], but `Refused` unless this node has that name.
+    async fn recover_from(&self, _node: &str, reason: &str) -> Result<(), AdminError> {
+        self.recover(reason).await
+    }
+
     /// Raises the feature level to the newest that every member has announced. Nodes without it stop from then on.
     /// `Refused` while a member, even one that is down, has not announced it. Dropping the future after the request was
     /// sent leaves the outcome unknown.

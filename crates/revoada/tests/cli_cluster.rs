@@ -325,6 +325,9 @@ fn a_recovered_node_serves_when_the_command_returns_and_takes_the_others_in_as_t
 
     let asked = cluster.run(&["recover", "--quorum-lost", "--from", "node-2"]);
     assert_eq!(asked.code, 2, "nobody was there to confirm it");
+    let endpoint = format!("--endpoint={}", cluster.path("cluster/nodes/node-2").display());
+    let other = cluster.run(&["recover", "--quorum-lost", "--from", "node-1", "--yes", &endpoint]);
+    assert!(other.stderr.contains("node-2 cannot be recovered"), "{}", other.stderr);
     let recovered = cluster.run(&["recover", "--quorum-lost", "--from", "node-2", "--yes"]);
     assert_eq!(recovered.code, 0, "{}", recovered.stderr);
     let status = cluster.json(&["status"]);

@@ -98,15 +98,26 @@ pub async fn finish_upgrade(
     Ok(Json(face.cluster.finish_upgrade().await?))
 }
 
+/// The query of a recovery. Older nodes ignore a query, and would refuse an unknown field of the body.
+#[derive(Deserialize)]
+pub struct RecoverParameters {
+    /// The name of the node that the operator means.
+    node: Option<String>,
+}
+
 pub async fn recover(
     State(face): State<NativeFace>,
     NativeCaller(caller): NativeCaller,
+    QueryParameters(RecoverParameters { node }): QueryParameters<RecoverParameters>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Done>, Failure> {
     let RecoverRequest { reason } = json_body(&headers, body, "the body is not a valid recovery request").await?;
     tracing::warn!(?caller, reason, "an operator requested recovery without a quorum");
     let reason = with_requester(reason, Some(caller.user()));
-    face.cluster.recover(&reason).await?;
+    match node {
+        Some(node) => face.cluster.recover_from(&node, &reason).await?,
+        None => face.cluster.recover(&reason).await?,
+    }
     Ok(Json(Done {}))
 }

@@ -19,7 +19,7 @@
 //! | `GET` `POST /v1/join-permits`, `DELETE /v1/join-permits/{id}` | list, create and revoke permits to join |
 //! | `DELETE /v1/join-permits/{id}/nodes` | revoke a permit, and remove the nodes that joined with it |
 //! | `POST /v1/upgrade/finish` | raise the feature level, after which no node can be downgraded |
-//! | `POST /v1/shutdown` `/v1/recover` | stop this node; recover the cluster without a majority |
+//! | `POST /v1/shutdown` `/v1/recover` | stop this node; recover the cluster from it without a majority; with `?node=NAME`, only if it has that name |
 //! | `GET` `POST /v1/snapshot` | save, restore |
 //! | `GET /v1/frames` | the framed protocol, by upgrade |
 //! | `GET /metrics` | Prometheus' text format |

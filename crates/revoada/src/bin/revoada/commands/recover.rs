@@ -51,7 +51,7 @@ pub async fn run(context: &CommandContext, arguments: &RecoverArguments) -> Comm
         arguments.from
     );
     context.confirm(&what, arguments.yes).await?;
-    client.recover(&arguments.reason).await?;
+    client.recover_from(&arguments.from, &arguments.reason).await?;
     let deadline = Instant::now() + BACK_LIMIT;
     // The node restarts from its log. Wait for it, so that the next command finds it.
     while !is_back(&client).await {
