@@ -1,5 +1,6 @@
 //! The commands that need no cluster, driven as a script would drive them: exit codes, stdout, stderr.
 
+mod flags;
 mod simulate;
 
 use std::io::Write as _;

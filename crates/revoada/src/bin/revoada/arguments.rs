@@ -52,7 +52,7 @@ pub struct GlobalFlags {
         long,
         global = true,
         env = "REVOADA_DIR",
-        default_value = crate::connect::DEFAULT_DIR,
+        default_value = "./.revoada",
         value_name = "DIR"
     )]
     pub dir: PathBuf,

@@ -45,9 +45,6 @@ const REFUSALS_MAX: usize = 3;
 /// The most nodes that an error names.
 const FAILURES_SHOWN_MAX: usize = 8;
 
-/// The folder of a cluster that `up` makes, unless the command line names another one.
-pub const DEFAULT_DIR: &str = "./.revoada";
-
 /// The hint for a cluster without a leader.
 const WITHOUT_QUORUM: &str = "\
     the cluster has no quorum: start the voters that `revoada status` shows as down. Reads with --stale still work; if \
@@ -58,6 +55,8 @@ const WITHOUT_QUORUM: &str = "\
 pub struct CommandContext {
     /// The folder of the cluster.
     pub dir: PathBuf,
+    /// `--dir` or the environment names the folder, even if it is the default one.
+    pub is_dir_given: bool,
     /// The node to talk to, if the command line or the environment names one.
     pub endpoint: Option<OsString>,
     /// The file of the token for an https endpoint.
@@ -222,7 +221,7 @@ impl CommandContext {
             return Err(CliError::invalid("this command acts on the node of this machine")
                 .hint("use --dir DIR instead of --endpoint or a context"));
         }
-        MachineFolders::of(Some(&*self.dir).filter(|dir| *dir != Path::new(DEFAULT_DIR)))
+        MachineFolders::of(Some(&*self.dir).filter(|_| self.is_dir_given))
     }
 
     /// Returns true if commands talk to the node of this machine, and that is an untrusted one.

@@ -116,6 +116,7 @@ fn command_context(global: GlobalFlags, dir_source: Option<ValueSource>) -> Resu
     let choice = ClusterChoice::new(flags, ClusterVariables::read(), current);
     Ok(CommandContext {
         dir: global.dir,
+        is_dir_given: is_dir_flag || dir_source == Some(ValueSource::EnvVariable),
         endpoint: choice.endpoint.clone(),
         token: global.token,
         ca: global.ca,
