@@ -16,3 +16,21 @@ fn a_folder_with_the_default_name_does_not_select_the_node_of_the_system() {
         ran.stderr
     );
 }
+
+#[test]
+fn a_node_whose_data_was_moved_is_neither_deleted_nor_joined_again() {
+    let folder = Folder::new();
+    for name in ["no-cluster", "disk"] {
+        std::fs::create_dir(folder.path(name)).unwrap();
+    }
+    folder.write("disk/node.key", "");
+    let config = "{name: a, folder: ../disk, cluster_file: genesis.json, listen: '127.0.0.1:1'}";
+    folder.write("no-cluster/node.yaml", config);
+    for words in [&["leave", "--force", "--yes"][..], &["join"]] {
+        let ran = folder.run(words);
+        assert!(ran.stderr.contains("a has its data in"), "{}", ran.stderr);
+    }
+    assert!(folder.path("no-cluster/node.yaml").exists());
+    let status = folder.run(&["status"]);
+    assert!(status.stderr.contains("disk/control.sock"), "{}", status.stderr);
+}

@@ -60,6 +60,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     folders.finish_deletion()?;
     folders.must_be_unused()?;
     let mut former = folders.node()?;
+    former.iter().try_for_each(|config| folders.must_hold_data(config))?;
     let (mut input, mut token) = TokenInput::open().await?;
     let remains = former.as_ref().map(|config| folders.remains(config)).transpose()?;
     let mut was_removed = false;

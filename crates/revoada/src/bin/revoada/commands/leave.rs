@@ -60,6 +60,7 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
     }
     let config = NodeConfig::load(&folders.config())
         .map_err(|error| CliError::because(ErrorKind::Invalid, "the node of this machine cannot be used", &error))?;
+    folders.must_hold_data(&config)?;
     let name = &config.name;
     confirm(
         &format!("this removes {name} from its cluster and deletes its data"),

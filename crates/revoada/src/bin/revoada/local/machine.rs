@@ -119,9 +119,24 @@ impl MachineFolders {
         self.data.join("node.log")
     }
 
-    /// The control socket.
+    /// The control socket, which the configuration may have moved.
     pub fn control(&self) -> PathBuf {
-        self.data.join("control.sock")
+        let config = NodeConfig::load(&self.config());
+        config.map_or_else(|_| self.data.join("control.sock"), |config| config.control_socket())
+    }
+
+    /// Refuses a node whose configuration has moved its data: it would seem lost to `join`, and deleted to `leave`.
+    pub fn must_hold_data(&self, config: &NodeConfig) -> Result<(), CliError> {
+        let is_elsewhere = config.folder.canonicalize().ok() != self.data.canonicalize().ok();
+        if !is_elsewhere || !config.folder.join("node.key").exists() {
+            return Ok(());
+        }
+        let (name, folder, usual) = (&config.name, config.folder.display(), self.data.display());
+        let message = format!("{name} has its data in {folder}, and this command manages only {usual}");
+        Err(CliError::new(ErrorKind::Conflict, message).hint(format!(
+            "`revoada node --config {}` starts the node; to leave, run `revoada remove {name}` and delete its files",
+            self.config().display()
+        )))
     }
 
     /// The list of the members, which a node that joined needs to start.
