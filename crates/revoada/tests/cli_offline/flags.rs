@@ -34,3 +34,16 @@ fn a_node_whose_data_was_moved_is_neither_deleted_nor_joined_again() {
     let status = folder.run(&["status"]);
     assert!(status.stderr.contains("disk/control.sock"), "{}", status.stderr);
 }
+
+#[test]
+fn a_format_that_a_change_cannot_print_is_refused_before_the_cluster_is_asked() {
+    let folder = Folder::new();
+    for words in [
+        &["remove", "a"][..],
+        &["join-token", "create"],
+        &["delete", "ConfigMap/a"],
+    ] {
+        let ran = folder.run(&[words, &["-o", "unit"]].concat());
+        assert!(ran.stderr.contains("does not support -o unit"), "{}", ran.stderr);
+    }
+}

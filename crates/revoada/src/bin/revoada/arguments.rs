@@ -250,6 +250,51 @@ Examples:
 }
 
 impl CliCommand {
+    /// Returns true if the command changes something or takes long, and then prints a table, JSON or YAML. Any other format
+    /// has to be refused before it starts.
+    pub const fn reports_afterwards(&self) -> bool {
+        match self {
+            Self::Init(init) => !init.print,
+            Self::Content(content) => !matches!(content.what, commands::content::ContentCommand::Get { .. }),
+            Self::Up(_)
+            | Self::Down(_)
+            | Self::Install(_)
+            | Self::Join(_)
+            | Self::Leave(_)
+            | Self::Kill(_)
+            | Self::Pause(_)
+            | Self::Resume(_)
+            | Self::Start(_)
+            | Self::JoinToken(_)
+            | Self::Admit(_)
+            | Self::Trust(_)
+            | Self::Remove(_)
+            | Self::Promote(_)
+            | Self::Demote(_)
+            | Self::Drain(_)
+            | Self::Quarantine(_)
+            | Self::Restore(_)
+            | Self::Recover(_)
+            | Self::Upgrade(_)
+            | Self::Snapshot(_)
+            | Self::Backup(_)
+            | Self::Login(_)
+            | Self::Context(_)
+            | Self::ClusterFile(_)
+            | Self::Migrate(_)
+            | Self::Undo(_)
+            | Self::Certs(_)
+            | Self::ApiToken(_)
+            | Self::Token(_)
+            | Self::User(_)
+            | Self::Can(_)
+            | Self::Drill(_)
+            | Self::Bench(_)
+            | Self::Simulate(_) => true,
+            _ => false,
+        }
+    }
+
     /// Returns true if the command acts on the processes or the node of this machine, whichever cluster is the current one.
     pub const fn acts_on_this_machine(&self) -> bool {
         matches!(

@@ -131,6 +131,9 @@ fn run(arguments: Arguments, dir_source: Option<ValueSource>) -> CommandOutcome 
     log(global.verbose, matches!(command, CliCommand::Node(_)));
     revoada::system::install_crypto();
     let mut context = command_context(global, dir_source)?;
+    if command.reports_afterwards() {
+        context.out.must_fit_value()?;
+    }
     if command.acts_on_this_machine() {
         context = context.on_this_machine()?;
     }

@@ -84,8 +84,8 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
         ..
     } = arguments;
     let format = context.out.format(OutputFormat::Table);
-    if format == OutputFormat::Hcl {
-        return Err(context.out.unsupported(format));
+    if format != OutputFormat::Name {
+        context.out.must_fit_value()?;
     }
     if let Some(file) = declare::declaration_among(files)? {
         if if_revision.is_some() {

@@ -10,7 +10,7 @@ use revoada_store::access::users::{PermissionAnswer, PermissionQuestion};
 use super::job::runners::WorkRunners;
 use super::kinds::{self, KindArgument};
 use super::target;
-use super::user::{check_format, describe_roles, with_list_hint};
+use super::user::{describe_roles, with_list_hint};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::note;
@@ -62,7 +62,6 @@ struct RuleResource {
 }
 
 pub async fn run(context: &CommandContext, arguments: CanArguments) -> CommandOutcome {
-    check_format(context)?;
     let (typed, name) = (&arguments.kind.typed, arguments.kind.name(arguments.name.as_ref())?);
     target::check(typed, arguments.namespace.as_deref(), name.as_deref())?;
     // The decision needs no backend. Where that does not answer, the well-known kinds have to do.

@@ -58,6 +58,7 @@ pub fn declaration_among(paths: &[PathBuf]) -> Result<Option<&Path>, CliError> {
 
 /// Changes the declaration of the cluster to that of a file.
 pub async fn run(context: &CommandContext, file: &Path, dry_run: bool, yes: bool) -> CommandOutcome {
+    context.out.must_fit_value()?;
     // A file that is wrong needs no cluster to say so.
     let read = declaration_file::accept(check::read_existing(file)?)?;
     let next = declaration_file::with_absolute_paths(read, file, Some(&in_force(context).await?))?;

@@ -94,9 +94,8 @@ struct DeletionResults {
 }
 
 pub async fn run(context: &CommandContext, arguments: &DeleteArguments) -> CommandOutcome {
-    let format = context.out.format(OutputFormat::Table);
-    if format == OutputFormat::Hcl {
-        return Err(context.out.unsupported(format));
+    if context.out.format(OutputFormat::Table) != OutputFormat::Name {
+        context.out.must_fit_value()?;
     }
     let targets = targets(context, arguments).await?;
     if arguments.if_revision.is_some() && targets.len() != 1 {

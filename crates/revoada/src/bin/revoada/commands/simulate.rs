@@ -20,7 +20,7 @@ use self::drawing::DrawingFile;
 use super::{check, declaration_file, files};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, TableCell, TextStyle, TextTable, note};
+use crate::output::{TableCell, TextStyle, TextTable, note};
 
 /// Number of nodes without `--nodes`: as many as `up` starts.
 const NODES_DEFAULT: usize = 5;
@@ -126,13 +126,6 @@ struct SimulationRun<'a> {
 }
 
 pub fn run(context: &CommandContext, arguments: &SimulateArguments) -> CommandOutcome {
-    let format = context.out.format(OutputFormat::Table);
-    if matches!(
-        format,
-        OutputFormat::Hcl | OutputFormat::Name | OutputFormat::Unit | OutputFormat::Job
-    ) {
-        return Err(context.out.unsupported(format));
-    }
     let faults = faults(&arguments.faults)?;
     if !faults.any(arguments.zones.unwrap_or(0).into()) && faults != Faults::none() {
         let message = format!("no failure can happen with the rates of {}", faults.name);

@@ -11,7 +11,7 @@ use revoada_store::limits::{TOKEN_TTL_MS_MAX, TOKEN_TTL_MS_MIN};
 use serde_json::json;
 
 use super::api_token;
-use super::user::{GrantedRoleArguments, check_format, describe_roles, with_list_hint};
+use super::user::{GrantedRoleArguments, describe_roles, with_list_hint};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::printable;
@@ -118,7 +118,6 @@ impl TokenLifetime {
 }
 
 pub async fn run(context: &CommandContext, arguments: TokenArguments) -> CommandOutcome {
-    check_format(context)?;
     match arguments.what {
         TokenCommand::Create { user, roles, ttl } => {
             let creation = TokenCreation {

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, TextTable, note, printable};
+use crate::output::{TextTable, note, printable};
 
 /// Adds, lists and removes users
 #[derive(Debug, Args)]
@@ -99,7 +99,6 @@ pub struct GrantedRoleArguments {
 }
 
 pub async fn run(context: &CommandContext, arguments: UserArguments) -> CommandOutcome {
-    check_format(context)?;
     match arguments.what {
         UserCommand::Add { name, keys, roles } => add(context, name, &keys, roles).await?,
         UserCommand::List => {
@@ -109,14 +108,6 @@ pub async fn run(context: &CommandContext, arguments: UserArguments) -> CommandO
         UserCommand::Remove { name, keys, roles, yes } => remove(context, &name, &keys, roles, yes).await?,
     }
     Ok(CommandExit::Done)
-}
-
-/// Refuses a format that the answer does not have, before anything is changed.
-pub(super) fn check_format(context: &CommandContext) -> Result<(), CliError> {
-    match context.out.format(OutputFormat::Table) {
-        OutputFormat::Table | OutputFormat::Json | OutputFormat::Yaml => Ok(()),
-        other => Err(context.out.unsupported(other)),
-    }
 }
 
 async fn add(

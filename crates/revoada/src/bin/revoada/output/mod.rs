@@ -152,6 +152,14 @@ impl FormattedOutput {
         }
     }
 
+    /// Refuses the formats that [`Self::value`] refuses.
+    pub fn must_fit_value(&self) -> Result<(), CliError> {
+        match self.format(OutputFormat::Table) {
+            OutputFormat::Table | OutputFormat::Json | OutputFormat::Yaml => Ok(()),
+            other => Err(self.unsupported(other)),
+        }
+    }
+
     /// The error for a format that a command does not have.
     pub fn unsupported(&self, format: OutputFormat) -> CliError {
         CliError::invalid(format!("this command does not support -o {}", format.name()))

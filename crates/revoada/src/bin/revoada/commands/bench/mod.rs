@@ -19,7 +19,6 @@ use revoada_store::admin::ClusterStatus;
 
 use crate::connect::{CandidateNode, CommandContext, is_candidate};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::OutputFormat;
 
 /// Number of names that writes cycle through, unless `--names` or the `--total` of a put sets it.
 const NAMES_DEFAULT: u64 = 10_000;
@@ -174,13 +173,6 @@ impl BenchPlan {
 }
 
 pub async fn run(context: &CommandContext, arguments: &BenchArguments) -> CommandOutcome {
-    let format = context.out.format(OutputFormat::Table);
-    if matches!(
-        format,
-        OutputFormat::Hcl | OutputFormat::Name | OutputFormat::Unit | OutputFormat::Job
-    ) {
-        return Err(context.out.unsupported(format));
-    }
     let plan = BenchPlan::new(arguments);
     let what = "the benchmark will load the nodes, and replace the resources in revoada-bench";
     context.confirm_target(what, arguments.yes).await?;

@@ -29,7 +29,7 @@ use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::LocalClusterRecord;
 use crate::local::start;
-use crate::output::{OutputFormat, note};
+use crate::output::note;
 use report::{DrillReport, DrillRound};
 use writers::{DrillWriters, KIND, NAMESPACE};
 
@@ -97,13 +97,6 @@ impl DrillKind {
 }
 
 pub async fn run(context: &CommandContext, arguments: &DrillArguments) -> CommandOutcome {
-    let format = context.out.format(OutputFormat::Table);
-    if matches!(
-        format,
-        OutputFormat::Hcl | OutputFormat::Name | OutputFormat::Unit | OutputFormat::Job
-    ) {
-        return Err(context.out.unsupported(format));
-    }
     let (folder, record) = context.local()?;
     let drill = RunningDrill {
         context,
