@@ -329,7 +329,7 @@ impl CommandContext {
 
     /// Returns the first node that answers, with its status; a node of a working cluster, if there is any.
     pub async fn find(&self) -> Result<RespondingNode, CliError> {
-        self.warn_of_unused_token();
+        self.warn_of_unused_login();
         if let Some(login) = self.chosen_login()? {
             return Box::pin(self.find_by_login(login)).await;
         }
@@ -350,17 +350,24 @@ impl CommandContext {
         }
     }
 
-    /// Warns once if `--token` has no effect. It is no error, because released versions accept it.
-    fn warn_of_unused_token(&self) {
+    /// Warns once if `--token` or `--context` has no effect. It is no error, because released versions accept it.
+    fn warn_of_unused_login(&self) {
         static WARNED: Once = Once::new();
         let is_https = match &self.endpoint {
             Some(endpoint) => endpoint.to_str().is_some_and(Endpoint::is_url),
             None => self.choice.context.is_some(),
         };
-        if self.token.is_some() && !is_https && !self.out.is_json() {
-            WARNED
-                .call_once(|| note("warning: --token needs an https endpoint: this command acts as an administrator"));
-        }
+        let flag = match (&self.token, self.choice.is_context_flag) {
+            _ if is_https || self.out.is_json() => return,
+            (Some(_), _) => "--token",
+            (None, true) => "--context",
+            (None, false) => return,
+        };
+        WARNED.call_once(|| {
+            note(format!(
+                "warning: {flag} needs an https endpoint: this command acts as an administrator"
+            ))
+        });
     }
 
     /// Finds a node of a context, and keeps the context up to date.

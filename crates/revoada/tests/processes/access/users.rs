@@ -124,6 +124,7 @@ async fn users_and_tokens_are_added_explained_revoked_and_outlast_a_restore() {
 
     // The operator's new token must not replace the caller's own.
     boss.run(2, "token rotate operator");
+    root.run(2, "token rotate operator --token boss");
     boss.run(0, "token rotate operator --to operator");
     assert_eq!(operator.json("user list")["operator"], "valid");
     boss.run(0, "user list");

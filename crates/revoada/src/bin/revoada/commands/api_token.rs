@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use revoada_core::access::{OPERATOR, token_digest};
 use revoada_core::error::ErrorKind;
 use revoada_net::durable_file::{self, FileReaders};
+use revoada_store::access::users::TOKEN_PREFIX;
 use serde_json::json;
 
 use crate::connect::CommandContext;
@@ -102,6 +103,14 @@ async fn refuse_other_users(context: &CommandContext) -> Result<(), CliError> {
 /// Returns the file of the token that the command replaces.
 fn file(context: &CommandContext) -> Result<PathBuf, CliError> {
     if let Some(path) = &context.token {
+        // A control socket does not ask for the token, so the caller need not be its owner.
+        if std::fs::read_to_string(path).is_ok_and(|token| token.trim_start().starts_with(TOKEN_PREFIX)) {
+            let message = format!(
+                "{} has a user's token, which the operator's would replace",
+                path.display()
+            );
+            return Err(CliError::invalid(message).hint("run `revoada token rotate operator --to FILE`"));
+        }
         return Ok(path.clone());
     }
     if context.is_remote() {
