@@ -181,7 +181,7 @@ impl EtcdServerSettings {
         Ok(settings.warned())
     }
 
-    /// Adds warnings about connections that let others become members.
+    /// Adds warnings about connections that let others become members, or that are less protected than the flags suggest.
     fn warned(mut self) -> Self {
         for url in self.listen_peers.iter().filter(|url| !url.secure) {
             self.warnings.push(format!(
@@ -196,10 +196,15 @@ impl EtcdServerSettings {
                     .to_owned(),
             );
         }
-        let unchecked = [&self.client_tls, &self.peer_tls]
-            .into_iter()
-            .filter_map(CertificateFlags::unchecked_names);
-        self.warnings.extend(unchecked);
+        let is_for_clients = |(_, serves): &&(EtcdClientUrl, EtcdServes)| *serves != EtcdServes::Metrics;
+        let clients = self
+            .listen_clients
+            .iter()
+            .filter(is_for_clients)
+            .any(|(url, _)| url.secure());
+        self.warnings.extend(self.client_tls.unchecked(clients));
+        let peers = self.listen_peers.iter().any(|url| url.secure);
+        self.warnings.extend(self.peer_tls.unchecked(peers));
         self
     }
 
@@ -552,5 +557,31 @@ mod tests {
             let error = ttl(&wrong).unwrap_err();
             assert!(matches!(error, FlagError::Invalid(_)), "{wrong}: {error:?}");
         }
+    }
+
+    #[test]
+    fn flags_for_tls_that_protect_nothing_cause_a_warning() {
+        let warns = |url: &str, flags: &[&str], text: &str| {
+            let urls = [
+                format!("--listen-client-urls={url}"),
+                format!("--advertise-client-urls={url}"),
+            ];
+            let settings = settings(&[&[&*urls[0], &*urls[1]], flags].concat()).unwrap();
+            settings.warnings.iter().any(|warning| warning.contains(text))
+        };
+        let (plain, secure) = ("http://127.0.0.1:2379", "https://127.0.0.1:2379");
+        let files = ["--cert-file=a", "--key-file=b", "--trusted-ca-file=c"];
+        assert!(warns(plain, &files, "neither encrypted"));
+        assert!(!warns(secure, &files, "check") && !warns(plain, &[], "check"));
+        assert!(warns(
+            secure,
+            &["--auto-tls", "--client-cert-auth"],
+            "certificates are not checked"
+        ));
+        assert!(warns(
+            secure,
+            &["--auto-tls", "--client-crl-file=d"],
+            "--client-crl-file is not checked"
+        ));
     }
 }

@@ -145,11 +145,26 @@ impl CertificateFlags {
         self.auto && self.shown.is_none()
     }
 
-    /// Returns a warning if names are allowed, and nobody has to show a certificate with one of them.
-    pub fn unchecked_names(&self) -> Option<String> {
-        let unchecked = self.roots.is_none() && self.rules.allowed_names != AllowedNames::Any;
-        let [_, _, roots, _] = self.flags;
-        unchecked.then(|| format!("the allowed names are not checked: set --{roots} to require client certificates"))
+    /// Returns a warning for the flags that restrict clients or members, and have no effect. `is_used` is true if a listener
+    /// speaks TLS.
+    pub fn unchecked(&self, is_used: bool) -> Option<String> {
+        let [cert, _, roots, revoked] = self.flags;
+        if !is_used && (self.shown.is_some() || self.roots.is_some() || self.asks_clients) {
+            return Some(format!(
+                "--{cert} and --{roots} have no effect on URLs with http://: those connections are neither encrypted nor \
+                 authenticated"
+            ));
+        }
+        let what = match &self.roots {
+            Some(_) => return None,
+            None if self.rules.allowed_names != AllowedNames::Any => "the allowed names are".to_owned(),
+            None if self.revoked.is_some() => format!("--{revoked} is"),
+            None if self.asks_clients && self.is_made() => "client certificates are".to_owned(),
+            None => return None,
+        };
+        Some(format!(
+            "{what} not checked: set --{roots} to require client certificates"
+        ))
     }
 
     fn shown(&self, data_dir: &Path) -> Result<Option<CertificateFiles>, BootError> {
