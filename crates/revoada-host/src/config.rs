@@ -203,6 +203,12 @@ impl NodeConfig {
         {
             *runtime = base.join(&*runtime);
         }
+        self.watchdog = self.watchdog.map(|path| base.join(path));
+        // A program without a folder is looked up in PATH.
+        let engine = self.jobs.as_mut().and_then(|jobs| jobs.engine.as_mut());
+        if let Some(engine) = engine.filter(|engine| engine.components().count() > 1) {
+            *engine = base.join(&*engine);
+        }
         for volume in self.jobs.iter_mut().flat_map(|jobs| jobs.volumes.values_mut()) {
             volume.path = base.join(&volume.path);
         }
@@ -269,6 +275,15 @@ mod tests {
         assert!(config.folder.is_absolute() && config.folder.ends_with("data"));
         assert_eq!(config.control_socket(), config.folder.join("control.sock"));
         assert_eq!(config.address(), config.listen);
+        let engine = |path| {
+            load(&format!("{LEAST}jobs: {{engine: {path}}}"))
+                .unwrap()
+                .jobs
+                .unwrap()
+                .engine
+                .unwrap()
+        };
+        assert!(engine("./podman").is_absolute() && engine("podman").is_relative());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_core::Role;
-use revoada_core::declaration::FaceKind;
+use revoada_core::declaration::{ClusterDeclaration, DeclarationFinding, FaceKind};
 use revoada_core::genesis::Genesis;
 use revoada_net::backoff::Backoff;
 use revoada_node::VERSION;
@@ -48,12 +48,48 @@ pub(super) fn starts(config: &NodeConfig, genesis: &Genesis) {
         config.listen,
         others.join(", ")
     );
-    for finding in genesis.declaration().not_served() {
-        let (path, message, remedy) = (&finding.path, &finding.message, &finding.remedy);
-        tracing::warn!(target: START_LOG_TARGET, "the declaration's {path} has no effect: {message}; {remedy}");
+    for warning in ineffective(config, genesis.declaration()) {
+        tracing::warn!(target: START_LOG_TARGET, "{warning}");
     }
-    if genesis.declaration().audit() && genesis.declaration().face().kind() == FaceKind::Etcd {
-        tracing::warn!(target: START_LOG_TARGET, "the audit log does not record requests to the etcd API");
+}
+
+/// Describes the settings on which a trusted node does not act. None is an error: existing nodes have to start.
+fn ineffective(config: &NodeConfig, declaration: &ClusterDeclaration) -> Vec<String> {
+    let describe = |finding: &DeclarationFinding| {
+        let (path, message, remedy) = (&finding.path, &finding.message, &finding.remedy);
+        format!("the declaration's {path} has no effect: {message}; {remedy}")
+    };
+    let face = declaration.face().kind();
+    let others = [
+        (
+            declaration.audit() && face == FaceKind::Etcd,
+            "the audit log does not record requests to the etcd API",
+        ),
+        (
+            config.jobs.is_some() && face != FaceKind::Nomad,
+            "the section `jobs` of the configuration has no effect: the cluster does not declare the API nomad",
+        ),
+        (
+            config.backup.as_ref().is_some_and(|backup| backup.keep == 0),
+            "`backup.keep` is 0: this node keeps its newest backup, and deletes all others",
+        ),
+    ];
+    let others = others.into_iter().filter(|(applies, _)| *applies);
+    let others = others.map(|(_, warning)| warning.to_owned());
+    declaration.not_served().map(describe).chain(others).collect()
+}
+
+/// Logs that an untrusted node starts, and the sections of its configuration on which it does not act. `http` is not among
+/// them, because `join` always writes it.
+pub(super) fn starts_untrusted(config: &NodeConfig) {
+    tracing::info!(name = config.name, "this node is untrusted: it only runs workloads");
+    let sections = [
+        ("backup", config.backup.is_some()),
+        ("etcd", config.etcd.is_some()),
+        ("kubernetes", config.kubernetes.is_some()),
+    ];
+    for (section, _) in sections.into_iter().filter(|(_, is_set)| *is_set) {
+        tracing::warn!(target: START_LOG_TARGET, "the section `{section}` has no effect on an untrusted node");
     }
 }
 

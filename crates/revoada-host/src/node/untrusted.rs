@@ -128,7 +128,7 @@ pub(super) async fn run(
         node: node.clone(),
         transport: transport.clone(),
     });
-    tracing::info!(name = config.name, "this node is untrusted: it only runs workloads");
+    super::start_log::starts_untrusted(config);
     let evicted = transport.evicted();
     let ended = tokio::select! {
         () = stop.cancelled() => UntrustedOutcome::Asked,
