@@ -47,3 +47,31 @@ fn a_format_that_a_change_cannot_print_is_refused_before_the_cluster_is_asked() 
         assert!(ran.stderr.contains("does not support -o unit"), "{}", ran.stderr);
     }
 }
+
+#[test]
+fn a_migration_names_the_flags_that_its_places_ignore() {
+    let folder = Folder::new();
+    let ran = folder.run(&[
+        "migrate",
+        "--from",
+        "missing.db",
+        "--kubeconfig",
+        "a",
+        "--skip-hash-check",
+    ]);
+    let warnings: Vec<_> = ran.stderr.lines().filter(|line| line.starts_with("warning")).collect();
+    assert_eq!(
+        warnings,
+        ["warning: --kubeconfig has no effect: it applies only to kube://"]
+    );
+}
+
+#[test]
+fn the_journal_of_this_machine_is_not_shown_as_the_log_of_another() {
+    let ran = Folder::new().run(&["logs", "node/a", "--endpoint", "https://127.0.0.1:1"]);
+    assert!(
+        ran.stderr.contains("does not serve the log of a node"),
+        "{}",
+        ran.stderr
+    );
+}

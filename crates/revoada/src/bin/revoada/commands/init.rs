@@ -172,6 +172,20 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
              apply` after it has joined",
         ));
     }
+    if context.token.is_some() {
+        let own = folders.token();
+        context.out.warn(&format!(
+            "--token has no effect: the operator's token is in {}",
+            own.display()
+        ));
+    }
+    if declaration.face().kind() == FaceKind::Etcd {
+        let config = folders.config();
+        context.out.warn(&format!(
+            "a node serves the etcd API only with a listener: add `etcd: {{listen: 127.0.0.1:2379}}` to {}, and restart the node",
+            config.display()
+        ));
+    }
     let mut config = arguments.machine.config(&folders, FIRST_NODE);
     if declaration.face().kind() == FaceKind::Nomad && !ports::is_free(JobsConfig::USUAL_ADDRESS) {
         // Another program has the usual port, such as a Nomad agent, and must not receive this cluster's token.

@@ -56,6 +56,11 @@ pub struct JoinArguments {
 
 pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> CommandOutcome {
     let folders = context.machine()?;
+    if context.token.is_some() {
+        context
+            .out
+            .warn("--token has no effect: `revoada join < FILE` reads a join token");
+    }
     let contacts = contacts(&arguments.to).await?;
     folders.finish_deletion()?;
     folders.must_be_unused()?;
@@ -122,6 +127,19 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
         && let Some(former) = folders.put_aside()?
     {
         note(format!("the rest of the old data is in {}", former.display()));
+    }
+    let places = [
+        ("zone", &arguments.machine.zone, &joined.zone),
+        ("rack", &arguments.machine.rack, &joined.rack),
+    ];
+    for (flag, given, decided) in places {
+        if let (Some(given), Some(decided)) = (given, decided)
+            && given != decided
+        {
+            context.out.warn(&format!(
+                "--{flag} has no effect: the token, or the node that this one replaces, has {decided:?}"
+            ));
+        }
     }
     let cluster = store(&folders, config, &joined, member)?;
     let boots = folders.start().await?;

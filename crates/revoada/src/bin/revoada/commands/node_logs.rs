@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use revoada::client::Endpoint;
 use revoada::node::config::NodeConfig;
 use revoada::pods::LogOptions;
 use revoada_core::error::ErrorKind;
@@ -32,6 +33,12 @@ pub async fn run(context: &CommandContext, name: &str, wanted: LogOptions) -> Co
 /// Returns the file with the log; none if the node runs as a service.
 fn file(context: &CommandContext, name: &str) -> Result<Option<PathBuf>, CliError> {
     if let Some(endpoint) = &context.endpoint {
+        if endpoint.to_str().is_some_and(Endpoint::is_url) {
+            let message = "the API does not serve the log of a node";
+            return Err(
+                CliError::invalid(message).hint(format!("run this on the machine of {name}, without --endpoint"))
+            );
+        }
         let path = Path::new(endpoint).join(LOG);
         return Ok(path.is_file().then_some(path));
     }

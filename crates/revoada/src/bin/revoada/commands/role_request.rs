@@ -87,7 +87,7 @@ const AWAY_MAX: Duration = Duration::from_secs(30);
 pub struct DrainArguments {
     #[command(flatten)]
     of: OfNode,
-    /// Leaves the Pods on the node
+    /// Leaves Kubernetes' Pods on the node; jobs move anyway
     #[arg(long)]
     keep_pods: bool,
 }

@@ -86,7 +86,7 @@ pub struct UpArguments {
     /// Leaves the nodes running, and returns once the cluster accepts writes, or after 60 s
     #[arg(long)]
     pub detach: bool,
-    /// Sets a field in every node's configuration; repeatable
+    /// Sets a field in every node's configuration; repeatable. Replaces the fields that an earlier `up` set
     #[arg(long = "node-arg", value_name = "K=V")]
     pub node_args: Vec<String>,
     /// Confirms a change to the cluster in DIR

@@ -152,6 +152,13 @@ impl FormattedOutput {
         }
     }
 
+    /// Prints a warning to stderr, unless JSON was requested: programs read an error there.
+    pub fn warn(&self, warning: &str) {
+        if !self.is_json() {
+            note(format!("warning: {warning}"));
+        }
+    }
+
     /// Refuses the formats that [`Self::value`] refuses.
     pub fn must_fit_value(&self) -> Result<(), CliError> {
         match self.format(OutputFormat::Table) {

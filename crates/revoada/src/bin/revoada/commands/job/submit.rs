@@ -308,13 +308,13 @@ pub async fn purge(
     };
     let revision = number(&job["JobModifyIndex"]);
     expect_revision(if_revision, revision)?;
-    if dry_run {
-        return Ok(Some(revision));
-    }
     if if_revision.is_some() {
         return Err(
             CliError::invalid("Nomad's API has no conditional deletion of jobs").hint("leave out --if-revision")
         );
+    }
+    if dry_run {
+        return Ok(Some(revision));
     }
     let request = NomadRequest::delete(&["job", &named.name]).with("purge", "true");
     let answer = named.call(context, request).await?;

@@ -154,6 +154,10 @@ struct KeyMigrationResult {
 pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> CommandOutcome {
     let from = arguments.from.as_str();
     let work = async {
+        let to = MigrationPlace::parse(arguments.to.as_deref().unwrap_or(HERE))?;
+        for warning in arguments.warnings(&MigrationPlace::parse(from)?, &to) {
+            context.out.warn(&warning);
+        }
         if let Some(to) = &arguments.to {
             return resources::run(context, arguments, from, to).await;
         }
@@ -173,6 +177,33 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> Comm
 }
 
 impl MigrateArguments {
+    /// Describes the arguments that have no effect between these places.
+    fn warnings(&self, from: &MigrationPlace, to: &MigrationPlace) -> Vec<String> {
+        let is_etcd = |place: &MigrationPlace| matches!(place, MigrationPlace::Etcd { .. });
+        let has_etcd = is_etcd(from) || is_etcd(to);
+        let has_kube = [from, to].iter().any(|place| matches!(place, MigrationPlace::Kube(_)));
+        let is_file = matches!(from, MigrationPlace::Snapshot(_));
+        let flags = [
+            (self.kubeconfig.is_some() && !has_kube, "--kubeconfig", "kube://"),
+            (self.uses_tls() && !has_etcd, "a flag for TLS", "etcd://"),
+            (self.user.is_some() && !has_etcd, "--user", "etcd://"),
+            (self.overwrite && !is_etcd(from), "--overwrite", "a running etcd"),
+            (self.bump_revision > 0 && !is_file, "--bump-revision", "a snapshot"),
+            (self.skip_hash_check && !is_file, "--skip-hash-check", "a snapshot"),
+        ];
+        let unused = flags.into_iter().filter(|(is_unused, ..)| *is_unused);
+        let mut warnings: Vec<_> = unused
+            .map(|(_, flag, place)| format!("{flag} has no effect: it applies only to {place}"))
+            .collect();
+        if self.to.is_none() && matches!(from, MigrationPlace::Etcd { prefix: Some(_), .. }) {
+            warnings.push(
+                "the prefix has no effect, and all keys are copied; `--to cluster` copies the resources below it"
+                    .to_owned(),
+            );
+        }
+        warnings
+    }
+
     /// Returns true if the etcd is reached over TLS, which any flag with a TLS file implies.
     fn uses_tls(&self) -> bool {
         self.tls || self.cacert.is_some() || self.cert.is_some()
