@@ -154,6 +154,10 @@ pub const RETRY_PAUSE_MS_MAX: u64 = 160;
 pub const MOVED_LOOK_MS: u64 = 20;
 /// Timeout for connecting to the leader, in milliseconds.
 pub const CONNECT_MS_MAX: u64 = 500;
+/// The longest round trip between two nodes for which timeouts allow, in milliseconds: around the earth, with detours.
+pub const ROUND_TRIP_MS_MAX: u64 = 400;
+/// Number of round trips of a call that has to open its link: TCP, TLS, the hello, and the call itself.
+pub const CALL_ROUND_TRIPS: u32 = 4;
 /// A restarted node that calls from another address is accepted if its old connections stay silent for this long, in
 /// milliseconds: several heartbeats, and less than [`CONNECT_MS_MAX`].
 pub const MOVED_SILENCE_MS: u64 = 300;

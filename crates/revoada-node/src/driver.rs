@@ -255,6 +255,18 @@ impl<R: Runtime> Driver<R> {
         }
     }
 
+    /// Returns the time that a voter has to answer a probe.
+    pub fn probe_limit(&self) -> Duration {
+        self.consensus
+            .allow_for_distance(Duration::from_millis(limits::VOTER_ANSWER_MS_MAX), 1)
+    }
+
+    /// Returns the time that another node has to report a status, for which it may probe the voters.
+    pub fn status_limit(&self) -> Duration {
+        self.consensus
+            .allow_for_distance(Duration::from_millis(limits::STATUS_MS_MAX), 2)
+    }
+
     /// Gathers the leader's current observations.
     pub fn observe(&self) -> PolicyObservations {
         let raft = self.consensus.view();

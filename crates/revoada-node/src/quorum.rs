@@ -14,7 +14,7 @@ use crate::driver::Driver;
 /// Returns the voters that do not answer now although gossip does not report them as dead yet: the failure detector takes
 /// a moment to notice that a node was killed.
 pub(crate) async fn silent_voters<R: Runtime>(driver: &Driver<R>) -> BTreeSet<NodeId> {
-    let limit = Duration::from_millis(limits::VOTER_ANSWER_MS_MAX);
+    let limit = driver.probe_limit();
     let voters = driver.consensus.view().voters;
     let expected: Vec<NodeId> = {
         let view = driver.view.borrow();

@@ -16,6 +16,7 @@ use revoada_sim::disk::DiskFaults;
 use revoada_sim::executor::{SimInstant, SimRuntime};
 use revoada_sim::pace::ClusterPace;
 use revoada_sim::runtime::SimNodeRuntime;
+use revoada_sim::wire::LinkQuality;
 use revoada_store::Keyspace;
 use revoada_store::admin::QuorumState;
 use revoada_store::admin::declaring::DeclarationRequest;
@@ -101,6 +102,40 @@ fn an_idle_cluster_with_rare_heartbeats_keeps_its_quorum_and_its_voters_reachabl
         }
         cluster.end_all();
     });
+}
+
+#[test]
+fn distant_nodes_work_with_an_election_timeout_of_ten_round_trips() {
+    for round_trip in [90, 350].map(Duration::from_millis) {
+        let mut draft = prescribed_for("quorum-3m", 3).unwrap();
+        draft.strategy.consensus.election_timeout = 10 * round_trip;
+        draft.strategy.consensus.heartbeat = round_trip;
+        let cluster = declared_cluster(draft, 3, 1);
+        SimRuntime::with_seed(1).block_on(async move {
+            let delay_us = round_trip.as_micros() as u64 / 2;
+            let distant = LinkQuality {
+                delay_us,
+                ..LinkQuality::default()
+            };
+            cluster.net.spoil(3, distant);
+            (0..3).for_each(|place| cluster.start(place));
+            SimNodeRuntime::sleep(100 * round_trip).await;
+            for node in cluster.all_running().into_values() {
+                let status = node.admin.status().await.unwrap().cluster;
+                let seen = (
+                    status.state,
+                    status.redundancy.voters_caught_up,
+                    status.redundancy.survives,
+                );
+                assert_eq!(seen, (QuorumState::Formed, 3, 1), "{round_trip:?}");
+                let put = KeyspaceOperation::Txn(Txn::always(vec![TxnOp::put("key", "value")]));
+                node.keyspace.execute(put).await.unwrap();
+                node.consensus().newest().await.unwrap();
+            }
+            assert_eq!(cluster.all_running().len(), 3);
+            cluster.end_all();
+        });
+    }
 }
 
 #[test]

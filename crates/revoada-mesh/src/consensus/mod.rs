@@ -102,6 +102,14 @@ pub const fn election_ms_max(timeout_ms: u64) -> u64 {
     timeout_ms + timeout_ms / 10 + 1
 }
 
+/// Returns what openraft takes for the interval of heartbeats. It also limits the time of a heartbeat, which may have to
+/// open its link, so the declared interval would exclude distant nodes whatever the election timeout is. [`timers`]
+/// triggers the heartbeats at the declared interval.
+fn heartbeat_limit_ms(config: &ConsensusConfig) -> u64 {
+    let farthest = u64::from(limits::CALL_ROUND_TRIPS) * limits::ROUND_TRIP_MS_MAX;
+    milliseconds(config.heartbeat).max(farthest.min(milliseconds(config.election_timeout) / 3))
+}
+
 /// Returns the time after an answered append during which a node is sent no heartbeat, because that would carry nothing
 /// new. It is at most one heartbeat interval, and short enough that a heartbeat still arrives before the election
 /// timeout.
@@ -298,7 +306,7 @@ impl<R: Runtime> OpenedConsensus<R> {
         let timeout = milliseconds(config.election_timeout);
         let raft_config = Config {
             cluster_name: config.genesis.digest().short(),
-            heartbeat_interval: milliseconds(config.heartbeat),
+            heartbeat_interval: heartbeat_limit_ms(&config),
             heartbeat_min_interval: Some(heartbeat_spared_ms(&config)),
             election_timeout_min: timeout,
             // After a leader fails, an election starts after the lease (this maximum) and the random timeout. A narrow
@@ -662,6 +670,11 @@ impl<R: Runtime> Consensus<R> {
     /// it. A heartbeat that follows an append is skipped, so a healthy node may be silent for two intervals.
     pub fn allow_for_heartbeats(&self, limit: Duration) -> Duration {
         limit.max(self.heartbeat * limits::SILENT_HEARTBEATS_MIN)
+    }
+
+    /// Extends a timeout that suits one data center by the time that `calls` calls to the farthest node may take.
+    pub fn allow_for_distance(&self, limit: Duration, calls: u32) -> Duration {
+        limit + self.peers.transport().longest_round_trip() * limits::CALL_ROUND_TRIPS * calls
     }
 
     /// Returns the time without a message from a leader, or from a quorum, after which this node reports that there is none.

@@ -5,7 +5,7 @@
 //! never has. So the tick is off on these nodes, which sleep between two heartbeats. It is on while a voter has no
 //! contact with a leader, and decides about elections as usual. A leader's heartbeats are triggered here.
 //!
-//! Rejected: a longer tick. openraft derives it from the heartbeat interval, and it would delay elections by as much.
+//! Rejected: a longer tick everywhere. openraft derives it from the heartbeat interval, and it would delay elections by as much.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,6 +4,7 @@
 //! little-endian length of four bytes, and that many bytes. A join has no hellos. Rejected: QUIC, which is slower for
 //! sequential calls (ADR 0003).
 
+mod distance;
 mod hello;
 pub mod link;
 mod newcomer;
@@ -37,8 +38,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::addresses::{AddressVersion, SignedAddress};
 use crate::disk_id::DiskId;
-use crate::runtime::{Runtime, Tokio};
+use crate::runtime::{Instant as _, InstantOf, Runtime, Tokio, elapsed};
 
+use distance::RoundTrips;
 use refusals::NewestRefusals;
 
 pub use traffic::CountedFrames;
@@ -231,6 +233,7 @@ pub struct NodeTransport<R: Runtime = Tokio> {
     open: OpenConnections,
     next: AtomicU64,
     traffic: Mutex<BTreeMap<NodeId, Arc<TrafficCounters>>>,
+    round_trips: RoundTrips,
     join_handler: Mutex<Option<JoinHandler>>,
     evicted: CancellationToken,
     refusals: NewestRefusals<R>,
@@ -333,6 +336,7 @@ impl<R: Runtime> NodeTransport<R> {
             open: Arc::default(),
             next: AtomicU64::default(),
             traffic: Mutex::default(),
+            round_trips: RoundTrips::default(),
             join_handler: Mutex::default(),
             evicted: CancellationToken::new(),
             refusals: NewestRefusals::default(),
@@ -406,20 +410,29 @@ impl<R: Runtime> NodeTransport<R> {
     ) -> Result<NodeConnection<R>, NodeConnectError> {
         let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}"));
         let unreachable = |source| NodeConnectError::Unreachable { address, source };
+        let began = InstantOf::<R>::now();
         let socket = R::timeout(limit, self.wire.call(address))
             .await
             .map_err(|_| unreachable(late()))?
             .map_err(unreachable)?;
         // The kernel accepts connections even for a stopped process, so the handshake needs a limit; a busy machine
-        // needs some time for it.
-        let least = Duration::from_millis(limits::CONNECT_MS_MAX);
-        let limit = limit.clamp(least, Duration::from_millis(limits::HANDSHAKE_MS_MAX));
-        R::timeout(limit, self.greet(socket, address, expected, protocol))
+        // needs some time for it, and TLS and the hello a round trip each.
+        let round_trip = elapsed::<R>(began);
+        let least = Duration::from_millis(limits::CONNECT_MS_MAX) + 2 * round_trip;
+        let limit = limit.max(least).min(Duration::from_millis(limits::HANDSHAKE_MS_MAX));
+        let connection = R::timeout(limit, self.greet(socket, address, expected, protocol))
             .await
             .map_err(|_| NodeConnectError::Handshake {
                 address,
                 source: late(),
-            })?
+            })??;
+        self.round_trips.note(connection.peer, address, round_trip);
+        Ok(connection)
+    }
+
+    /// Returns the round trip to the farthest node that this one has connected to.
+    pub fn longest_round_trip(&self) -> Duration {
+        self.round_trips.longest()
     }
 
     async fn greet(

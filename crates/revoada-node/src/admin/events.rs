@@ -2,7 +2,6 @@
 //! observed.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use revoada_attest::{NodeId, TransitionKind};
 use revoada_core::fencing::FenceRecords;
@@ -92,7 +91,7 @@ impl<R: Runtime> NodeAdmin<R> {
         self.catch_up().await;
         let mut leaders = Vec::new();
         if !self.driver.consensus.view().leads {
-            let limit = Duration::from_millis(limits::STATUS_MS_MAX);
+            let limit = self.driver.status_limit();
             let answer = self.driver.consensus.ask_leader(EVENTS, bytes::Bytes::new(), limit);
             // A leader of an older version answers with something else.
             if let Ok(Ok(answer)) = R::timeout(limit, answer).await {

@@ -123,7 +123,7 @@ impl<R: Runtime> NodeAdmin<R> {
         if self.driver.consensus.view().leads {
             return self.shape_here_as_leader().await;
         }
-        let limit = Duration::from_millis(limits::STATUS_MS_MAX);
+        let limit = self.driver.status_limit();
         let answer = self.driver.consensus.ask_leader(SHAPE, bytes::Bytes::new(), limit);
         match R::timeout(limit, answer).await {
             Ok(Ok(answer)) => serde_json::from_slice(&answer).unwrap_or_default(),

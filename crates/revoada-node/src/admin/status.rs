@@ -1,9 +1,6 @@
 //! The status of the cluster, as this node, its leader or another replica sees it.
 
-use std::time::Duration;
-
 use revoada_attest::NodeId;
-use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::consensus::LinearizableReadError;
 use revoada_mesh::runtime::Runtime;
@@ -45,7 +42,7 @@ impl<R: Runtime> NodeAdmin<R> {
     /// Asks the leader for the status, because only the leader sees the logs of the other nodes. Returns none if it
     /// does not answer in time.
     pub(super) async fn status_of_leader(&self) -> Option<ClusterStatus> {
-        let limit = Duration::from_millis(limits::STATUS_MS_MAX);
+        let limit = self.driver.status_limit();
         let answer = self.driver.consensus.ask_leader(STATUS, bytes::Bytes::new(), limit);
         let answer = R::timeout(limit, answer).await.ok()?.ok()?;
         serde_json::from_slice::<Option<ClusterStatus>>(&answer).ok()?
@@ -75,7 +72,7 @@ impl<R: Runtime> NodeAdmin<R> {
 
     /// Asks any node for the status. Returns none if it does not answer in time, or is of an older version.
     pub(super) async fn status_of(&self, node: NodeId) -> Option<ClusterStatus> {
-        let limit = Duration::from_millis(limits::STATUS_MS_MAX);
+        let limit = self.driver.status_limit();
         let answer = self
             .driver
             .consensus
@@ -95,7 +92,7 @@ impl<R: Runtime> NodeAdmin<R> {
     /// Waits briefly until this node has applied what is committed, so that a restarted node does not answer with old
     /// data. Returns false if it has not.
     pub(super) async fn catch_up(&self) -> bool {
-        let limit = Duration::from_millis(limits::STATUS_MS_MAX);
+        let limit = self.driver.status_limit();
         matches!(R::timeout(limit, self.driver.consensus.newest()).await, Ok(Ok(())))
     }
 

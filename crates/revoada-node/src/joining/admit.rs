@@ -464,7 +464,7 @@ async fn runs_elsewhere<R: Runtime>(driver: &Driver<R>, newcomer: &CheckedNewcom
     if address == newcomer.address {
         return None;
     }
-    let limit = Duration::from_millis(limits::VOTER_ANSWER_MS_MAX);
+    let limit = driver.probe_limit();
     let answer = R::timeout(limit, driver.consensus.round_trip(node, limit)).await;
     matches!(answer, Ok(Ok(_))).then_some(address)
 }
