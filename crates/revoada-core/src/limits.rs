@@ -376,7 +376,7 @@ pub const FORMATION_UNVOUCHED_PAUSE_MS_MAX: u64 = 150;
 pub const FORMATION_PATIENCE_MS: u64 = 5_000;
 /// The longest pause between two such attempts while another node refuses this one, in milliseconds.
 pub const FORMATION_REFUSED_PAUSE_MS_MAX: u64 = 2_000;
-/// Time after its own start at which a node considers another one dead that never sent it anything, in milliseconds.
+/// Least time after its own start at which a node considers another one dead that never sent it anything, in milliseconds.
 pub const UNHEARD_MS_MAX: u64 = 3_000;
 /// Maximum number of log entries that a node may lack to count as caught up.
 pub const CAUGHT_UP_LAG_MAX: u64 = 99;

@@ -373,7 +373,7 @@ impl<R: Runtime> Driver<R> {
 
     /// Returns the time since which a node is down that gossip has never reported; none if it is not down. A node that
     /// has answered this one during the bootstrap or as its leader counts as down after the usual silence. One that has
-    /// never answered takes longer, up to [`limits::UNHEARD_MS_MAX`] after this node's start and after it has joined.
+    /// never answered takes at least [`limits::UNHEARD_MS_MAX`] after this node's start and after it has joined.
     ///
     /// The usual silence counts on a leader only, and from the start of its leadership, because only a leader contacts
     /// all nodes.
@@ -393,7 +393,8 @@ impl<R: Runtime> Driver<R> {
         // Another leader's clock may have been ahead.
         let member_for = joined_ms.map(|joined_ms| Duration::from_millis((self.clock_ms)().abs_diff(joined_ms)));
         let awaited_since = member_for.map_or(self.started, |member_for| self.started.max(now - member_for));
-        let was_never_reached = elapsed::<R>(awaited_since) > Duration::from_millis(limits::UNHEARD_MS_MAX);
+        let was_never_reached =
+            elapsed::<R>(awaited_since) > self.silence_min.max(Duration::from_millis(limits::UNHEARD_MS_MAX));
         fell_silent.or(was_never_reached.then_some(awaited_since))
     }
 

@@ -11,6 +11,7 @@ use revoada_core::FeatureLevel;
 use revoada_core::declaration::{ClusterDeclaration, DraftDeclaration, prescribed_for};
 use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_core::keyspace::{KeyspaceOperation, Txn, TxnOp};
+use revoada_core::roles::MemberLiveness;
 use revoada_sim::cluster::{SimCluster, name_of};
 use revoada_sim::disk::DiskFaults;
 use revoada_sim::executor::{SimInstant, SimRuntime};
@@ -99,6 +100,26 @@ fn an_idle_cluster_with_rare_heartbeats_keeps_its_quorum_and_its_voters_reachabl
             let unchanged = DeclarationRequest::dry_run(cluster.genesis.declaration());
             assert_eq!(leader.admin.change_declaration(unchanged).await.unwrap().survives, 1);
             assert_eq!(node.admin.status().await.unwrap().cluster.state, QuorumState::Formed);
+        }
+        cluster.end_all();
+    });
+}
+
+#[test]
+fn slow_gossip_makes_no_running_node_dead_after_the_start() {
+    let mut draft = prescribed_for("cluster-3m-nw", 5).unwrap();
+    draft.strategy.membership.gossip_cadence = Duration::from_secs(5);
+    let cluster = declared_cluster(draft, 5, 1);
+    SimRuntime::with_seed(1).block_on(async move {
+        (0..5).for_each(|place| cluster.start(place));
+        for _ in 0..20 {
+            SimNodeRuntime::sleep(Duration::from_secs(1)).await;
+            let leader = cluster.running(cluster.leader().unwrap()).unwrap();
+            let nodes = leader.admin.status().await.unwrap().nodes;
+            assert!(
+                nodes.iter().all(|node| node.membership != MemberLiveness::Dead),
+                "{nodes:?}"
+            );
         }
         cluster.end_all();
     });

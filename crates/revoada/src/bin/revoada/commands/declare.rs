@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_core::FeatureLevel;
 use revoada_core::declaration::{self, API_VERSION, ClusterDeclaration, DeclarationFormat, KIND};
 use revoada_core::declaration::{DeclarationSyntaxError, DeclarationValidation, FindingSeverity};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::KindSelector;
 use revoada_core::roles::MemberLiveness;
 use revoada_core::topology::{AsAsked, TopologyStrategy as _};
+use revoada_core::{FeatureLevel, limits};
 use revoada_store::ApplyAction;
 use revoada_store::admin::ClusterStatus;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
@@ -29,7 +29,7 @@ pub const NEXT_AFTER_REFUSAL: &str = "correct that and run `revoada apply` with 
 /// Time limit for one node to restart with a changed declaration. It is longer than a node waits for its components before it
 /// goes back.
 const RESTART_LIMIT: Duration = Duration::from_secs(200);
-/// A refusal counts after this time: the one before another attempt is reported for a moment.
+/// A refusal counts after this time at least: the one before another attempt is reported until gossip has withdrawn it.
 const REFUSAL_LASTS: Duration = Duration::from_secs(1);
 /// Time for which a node that was due to restart may seem dead: it closes its port meanwhile.
 const RETURN_LIMIT: Duration = Duration::from_secs(30);
@@ -77,14 +77,14 @@ pub async fn run(context: &CommandContext, file: &Path, dry_run: bool, yes: bool
             .call(async |client| client.change_declaration(&request).await)
             .await?;
         if !planned.restarts.is_empty() {
-            until_restarted(context, planned.restarts.len()).await?;
+            until_restarted(context, &next, planned.restarts.len()).await?;
         }
     } else if !dry_run && refusal(&context.find().await?.status).is_some() {
         let request = request.replacing(planned.replaces);
         context
             .call(async |client| client.change_declaration(&request).await)
             .await?;
-        until_restarted(context, 1).await?;
+        until_restarted(context, &next, 1).await?;
     }
     let action = match is_changed {
         true => ApplyAction::Updated,
@@ -244,7 +244,12 @@ impl NodeOutageWatch {
 ///
 /// # Errors
 /// One of them cannot start with it.
-pub async fn until_restarted(context: &CommandContext, restarts: usize) -> Result<(), CliError> {
+pub async fn until_restarted(
+    context: &CommandContext,
+    next: &ClusterDeclaration,
+    restarts: usize,
+) -> Result<(), CliError> {
+    let refusal_lasts = REFUSAL_LASTS.max(next.strategy().membership.gossip_cadence * limits::SILENT_ROUNDS_MIN);
     let limit = RESTART_LIMIT * u32::try_from(restarts).unwrap_or(u32::MAX);
     let deadline = Instant::now() + limit;
     let mut refused_since = None;
@@ -272,7 +277,7 @@ pub async fn until_restarted(context: &CommandContext, restarts: usize) -> Resul
             }
             let since = *refused_since.get_or_insert_with(Instant::now);
             match refusal {
-                Some(why) if since.elapsed() >= REFUSAL_LASTS => {
+                Some(why) if since.elapsed() >= refusal_lasts => {
                     return Err(CliError::new(ErrorKind::Conflict, why).exit(1).hint(NEXT_AFTER_REFUSAL));
                 }
                 Some(_) => {}

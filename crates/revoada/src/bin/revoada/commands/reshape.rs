@@ -248,7 +248,7 @@ impl ReshapedCluster<'_> {
         next.topology().name().clone_into(&mut self.record.topology);
         self.record.declaration = next.digest();
         self.record.write(&self.folder.record())?;
-        declare::until_restarted(self.context, self.record.nodes.len()).await
+        declare::until_restarted(self.context, &next, self.record.nodes.len()).await
     }
 
     async fn remove(&mut self, names: &[String]) -> Result<(), CliError> {
