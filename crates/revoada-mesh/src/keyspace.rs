@@ -384,6 +384,11 @@ impl<R: Runtime> Keyspace for RaftKeyspace<R> {
         extras
     }
 
+    fn allow_for_distance(&self, limit: Duration) -> Duration {
+        // One call to the leader, and its own to a quorum.
+        self.consensus.allow_for_distance(limit, 2)
+    }
+
     fn freshness_ms(&self) -> u64 {
         let view = self.consensus.view();
         let since_leader = if view.leads {

@@ -130,7 +130,6 @@ fn distant_nodes_work_with_an_election_timeout_of_ten_round_trips() {
     for round_trip in [90, 350].map(Duration::from_millis) {
         let mut draft = prescribed_for("quorum-3m", 3).unwrap();
         draft.strategy.consensus.election_timeout = 10 * round_trip;
-        draft.strategy.consensus.heartbeat = round_trip;
         let cluster = declared_cluster(draft, 3, 1);
         SimRuntime::with_seed(1).block_on(async move {
             let delay_us = round_trip.as_micros() as u64 / 2;
@@ -152,6 +151,9 @@ fn distant_nodes_work_with_an_election_timeout_of_ten_round_trips() {
                 let put = KeyspaceOperation::Txn(Txn::always(vec![TxnOp::put("key", "value")]));
                 node.keyspace.execute(put).await.unwrap();
                 node.consensus().newest().await.unwrap();
+                SimNodeRuntime::sleep(10 * round_trip).await;
+                let unchanged = DeclarationRequest::dry_run(cluster.genesis.declaration());
+                assert_eq!(node.admin.change_declaration(unchanged).await.unwrap().survives, 1);
             }
             assert_eq!(cluster.all_running().len(), 3);
             cluster.end_all();

@@ -8,6 +8,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -229,6 +230,11 @@ pub trait Keyspace: Send + Sync {
     /// Returns the keyspace's own health checks, beside the one of reads.
     async fn checks(&self) -> Vec<HealthCheck> {
         Vec::new()
+    }
+
+    /// Extends the timeout of a read or a write that suits one data center, by the round trips to distant nodes.
+    fn allow_for_distance(&self, limit: Duration) -> Duration {
+        limit
     }
 
     /// Returns the maximum age of the state at hand, in milliseconds; 0 if the keyspace has only one state.

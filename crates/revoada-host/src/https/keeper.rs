@@ -325,6 +325,11 @@ impl HttpsKeeper {
         }
     }
 
+    /// Returns the time that the leader has for its record, which it confirms with a quorum.
+    fn ask_limit(&self) -> Duration {
+        self.consensus.allow_for_distance(ASK_MAX, 2)
+    }
+
     /// Asks the leader for a newer record, and adopts it. Returns false if no leader has answered.
     async fn refresh(&self) -> bool {
         let mut adopted = self.adopted.lock().await;
@@ -332,7 +337,7 @@ impl HttpsKeeper {
             node: self.key.id(),
             known: *adopted,
         };
-        let (index, record) = match self.ask(self.consensus.leader(), request, ASK_MAX).await {
+        let (index, record) = match self.ask(self.consensus.leader(), request, self.ask_limit()).await {
             Ok(HttpsPeerAnswer::Authority { index, record }) => (index, record),
             Ok(_) => return true,
             Err(failure) => return failure.kind == ErrorKind::Unsupported,
@@ -352,7 +357,7 @@ impl HttpsKeeper {
 
     /// Returns the cluster's CA; without a leader, the one that this node knew last.
     pub(super) async fn newest(&self) -> Option<HttpsAuthority> {
-        drop(timeout(ASK_MAX, Box::pin(self.refresh())).await);
+        drop(timeout(self.ask_limit(), Box::pin(self.refresh())).await);
         self.authority.lock().clone()
     }
 
@@ -367,12 +372,9 @@ impl HttpsKeeper {
 
     /// Asks a node for its certificate, given the digest of the cluster's CA; none if it does not answer.
     pub(super) async fn report_of(&self, node: NodeId, sha256: Option<String>) -> Option<HttpsNodeReport> {
-        let asked = self.ask(
-            Some(node),
-            HttpsPeerRequest::Report { sha256 },
-            limits::HTTPS_REPORT_MAX,
-        );
-        match timeout(limits::HTTPS_REPORT_MAX, asked).await {
+        let limit = self.consensus.allow_for_distance(limits::HTTPS_REPORT_MAX, 3);
+        let asked = self.ask(Some(node), HttpsPeerRequest::Report { sha256 }, limit);
+        match timeout(limit, asked).await {
             Ok(Ok(HttpsPeerAnswer::Report(report))) => Some(report),
             _ => None,
         }
@@ -432,7 +434,7 @@ impl HttpsKeeper {
                 let signed_by = || certificates.issued().authority.as_ref().map(|ca| ca.sha256.clone());
                 // An adoption in progress has switched the CA before it replaces the node's own certificate.
                 if signed_by() != sha256 || self.adopted.try_lock().is_err() {
-                    drop(timeout(2 * ASK_MAX, Box::pin(self.refresh())).await);
+                    drop(timeout(2 * self.ask_limit(), Box::pin(self.refresh())).await);
                 }
                 Ok(HttpsPeerAnswer::Report(HttpsNodeReport {
                     is_own: certificates.own().is_some(),

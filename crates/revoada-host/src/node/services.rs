@@ -670,7 +670,7 @@ async fn hand_over(consensus: &Consensus) {
             changes.await;
         }
     };
-    let limit = Duration::from_millis(limits::HAND_OVER_MS_MAX);
+    let limit = consensus.allow_for_distance(Duration::from_millis(limits::HAND_OVER_MS_MAX), 2);
     if tokio::time::timeout(limit, follows).await.is_err() {
         tracing::debug!("no other node took over leadership in time");
     }

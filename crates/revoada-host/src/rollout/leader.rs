@@ -248,7 +248,7 @@ impl RolloutLeader {
         let is_any = !idle.is_empty();
         let wakes = futures::stream::iter(idle).for_each_concurrent(WAKES_AT_ONCE, |node| self.wake(node));
         // The next look wakes the rest.
-        drop(timeout(WAKE_WAIT_MAX, wakes).await);
+        drop(timeout(self.consensus.allow_for_distance(WAKE_WAIT_MAX, 1), wakes).await);
         is_any
     }
 

@@ -667,9 +667,10 @@ impl<R: Runtime> Consensus<R> {
     }
 
     /// Extends a limit of silence between the leader and a node, so that an idle cluster with rare heartbeats stays within
-    /// it. A heartbeat that follows an append is skipped, so a healthy node may be silent for two intervals.
+    /// it. A heartbeat that follows an append is skipped, so a healthy node may be silent for two intervals, and an answer
+    /// counts from the time of its request.
     pub fn allow_for_heartbeats(&self, limit: Duration) -> Duration {
-        limit.max(self.heartbeat * limits::SILENT_HEARTBEATS_MIN)
+        self.allow_for_distance(limit.max(self.heartbeat * limits::SILENT_HEARTBEATS_MIN), 1)
     }
 
     /// Extends a timeout that suits one data center by the time that `calls` calls to the farthest node may take.

@@ -230,6 +230,7 @@ impl AccessControl {
             true => ACCESS_FIRST_CONFIRMATION_MAX,
             false => ACCESS_CONFIRMATION_MAX,
         };
+        let limit = self.0.keyspace.allow_for_distance(limit);
         if !matches!(tokio::time::timeout(limit, self.newest()).await, Ok(Ok(_))) {
             self.0.confirmations.lock().failed = Some(Instant::now());
         }
