@@ -428,9 +428,8 @@ impl<R: Runtime> Driver<R> {
     }
 
     /// Returns the address under which other nodes reach this one.
-    pub fn own_address(&self) -> Option<SocketAddr> {
-        let location = self.seen.location.as_ref()?;
-        location.address.parse().ok()
+    pub fn own_address(&self) -> SocketAddr {
+        self.address.get()
     }
 
     /// Returns the declaration in force.

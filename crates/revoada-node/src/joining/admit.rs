@@ -320,8 +320,7 @@ fn contacts<R: Runtime>(driver: &Driver<R>, max: usize) -> Vec<JoinContact> {
     let alive = view.iter().filter(|(_, peer)| peer.membership == MemberLiveness::Alive);
     let mut others: Vec<(&NodeId, SocketAddr)> = alive.map(|(id, peer)| (id, peer.address)).collect();
     others.sort_by_key(|(id, _)| (!voters.contains(*id), **id));
-    let here = driver.own_address().map(|address| (&driver.me, address));
-    here.into_iter()
+    std::iter::once((&driver.me, driver.own_address()))
         .chain(others)
         .take(max)
         .map(|(id, address)| JoinContact { id: *id, address })

@@ -171,7 +171,7 @@ impl MemberContacts {
     pub(crate) fn of<R: Runtime>(driver: &Driver<R>, book: &AddressBook) -> Self {
         let raft = driver.consensus.view();
         let mut addresses = book.addresses_of(|_| true);
-        addresses.extend(driver.own_address().map(|address| (driver.me, address)));
+        addresses.insert(driver.me, driver.own_address());
         driver
             .consensus
             .read(|state| addresses.retain(|id, _| state.is_member(id)));
