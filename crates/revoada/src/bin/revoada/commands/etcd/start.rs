@@ -220,7 +220,11 @@ async fn options(
     introductions: Arc<IntroductionServer>,
     clients: Vec<EtcdListen>,
 ) -> (NodeOptions, CancellationToken) {
-    let address = address(&settings.advertise_peers[0]).await;
+    // A member that is alone may be a copy on another machine, where its stored name does not resolve.
+    let is_stored = settings.advertises_default && !settings.alone && pins.members.len() > 1;
+    let own = pins.members.iter().find(|member| is_stored && member.id == pins.id);
+    let stored = own.and_then(|member| EtcdUrl::parse(member.peer_urls.first()?).ok());
+    let address = address(stored.as_ref().unwrap_or(&settings.advertise_peers[0])).await;
     let others = pins.members.iter().filter(|member| member.id != pins.id);
     let mut seeds = SeedNodes::default();
     for url in others.flat_map(|member| &member.peer_urls) {

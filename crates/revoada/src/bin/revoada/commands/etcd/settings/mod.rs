@@ -32,6 +32,8 @@ pub struct EtcdServerSettings {
     pub listen_peers: Vec<EtcdUrl>,
     /// URLs at which other members reach it.
     pub advertise_peers: Vec<EtcdUrl>,
+    /// Those are the default. As in etcd, a member needs no `--initial-…` flags after its first start.
+    pub advertises_default: bool,
     /// URLs on which it listens for clients, each with the APIs that it serves there.
     pub listen_clients: Vec<(EtcdClientUrl, EtcdServes)>,
     /// URLs at which clients reach it.
@@ -171,6 +173,7 @@ impl EtcdServerSettings {
             wal_dir: given.some("wal-dir").map(PathBuf::from),
             listen_peers,
             advertise_peers,
+            advertises_default: !given.has("initial-advertise-peer-urls"),
             listen_clients,
             group,
             existing,
