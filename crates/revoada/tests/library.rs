@@ -1,6 +1,7 @@
 //! A cluster that a program embeds: starting, using, stopping, and every way to get it wrong.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use revoada::core::declaration::{BackendConfig, BackendSpec, ClusterDeclaration, FabricFace, prescribed_for};
 use revoada::core::error::ErrorKind;
@@ -312,4 +313,25 @@ async fn a_read_finds_a_node_that_holds_the_state_after_another_was_drained() {
         assert_eq!(got.revision, applied[0].revision);
     }
     cluster.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_cluster_answers_and_starts_again_after_a_node_was_removed() {
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = three().nodes(4).folder(folder.path()).start().await.unwrap();
+    let applied = cluster.apply(hello()).await.unwrap();
+    // Calls go to the node with the lowest key first.
+    let nodes = cluster.status().await.unwrap().nodes;
+    let name = &nodes.iter().min_by_key(|node| node.id).unwrap().name;
+    cluster.request_role(name, RoleRequest::Remove, false).await.unwrap();
+    let removed = folder.path().join("nodes").join(name).join(revoada::node::REMOVED_FILE);
+    let goes_on = async {
+        while !removed.exists() || cluster.get(&applied[0].reference).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), goes_on).await.unwrap();
+    cluster.shutdown().await.unwrap();
+    cluster.start().await.unwrap();
+    cluster.get(&applied[0].reference).await.unwrap();
 }

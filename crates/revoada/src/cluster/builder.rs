@@ -149,7 +149,7 @@ impl ClusterBuilder {
         self
     }
 
-    /// Sets all of the above by a validated declaration.
+    /// Sets all of the above by a validated declaration, which takes precedence over them.
     #[must_use]
     pub fn declaration(mut self, declaration: ClusterDeclaration) -> Self {
         self.declaration = Some(declaration);
@@ -170,7 +170,7 @@ impl ClusterBuilder {
         self
     }
 
-    /// Sets the number of nodes; as many as the declaration needs by default.
+    /// Sets the number of nodes; as many as the declaration needs by default. A cluster that exists keeps its nodes.
     #[must_use]
     pub fn nodes(mut self, nodes: usize) -> Self {
         self.nodes = Some(nodes);

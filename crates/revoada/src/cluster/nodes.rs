@@ -45,6 +45,13 @@ struct EmbeddedNodeThread {
     join: Option<JoinHandle<NodeOutcome>>,
 }
 
+impl EmbeddedNodeThread {
+    /// Returns false once it has ended, as that of a removed node does.
+    fn is_alive(&self) -> bool {
+        self.running.has_changed().is_ok()
+    }
+}
+
 /// The running nodes. Dropping them stops them and waits.
 pub(super) struct EmbeddedNodes {
     threads: parking_lot::Mutex<Vec<EmbeddedNodeThread>>,
@@ -167,10 +174,12 @@ impl EmbeddedNodes {
                 ended.then(|| (thread.name.clone(), thread.join.take()))
             });
             if let Some((node, Some(join))) = failed {
-                return Err(match join.join() {
-                    Ok(NodeOutcome::NeverBooted(source)) => ClusterRuntimeError::Boot { node, source },
-                    _ => ClusterRuntimeError::NotRunning,
-                });
+                match join.join() {
+                    // The cluster file still names a node that was removed.
+                    Ok(NodeOutcome::Removed) => {}
+                    Ok(NodeOutcome::NeverBooted(source)) => return Err(ClusterRuntimeError::Boot { node, source }),
+                    _ => return Err(ClusterRuntimeError::NotRunning),
+                }
             }
             if Instant::now() >= deadline {
                 return Err(ClusterRuntimeError::NotFormed {
@@ -204,7 +213,10 @@ impl EmbeddedNodes {
         let threads = self.threads.lock();
         let of = |thread: &EmbeddedNodeThread| Some((thread.runtime.clone(), thread.running.borrow().clone()?));
         let named = threads.iter().filter(|thread| name == Some(thread.name.as_str()));
-        named.chain(threads.iter()).find_map(of)
+        named
+            .chain(threads.iter())
+            .filter(|thread| thread.is_alive())
+            .find_map(of)
     }
 
     /// Makes the next call read the status again to find a node that stores the state.
@@ -231,7 +243,8 @@ impl EmbeddedNodes {
     }
 
     async fn pause(&self) {
-        let runtime = self.threads.lock().first().map(|thread| thread.runtime.clone());
+        let of = |thread: &EmbeddedNodeThread| thread.is_alive().then(|| thread.runtime.clone());
+        let runtime = self.threads.lock().iter().find_map(of);
         if let Some(runtime) = runtime {
             // The node's thread may have ended, which the next check reports.
             drop(runtime.spawn(tokio::time::sleep(Duration::from_millis(20))).await);
