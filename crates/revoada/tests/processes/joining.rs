@@ -379,3 +379,23 @@ async fn leader(machines: &[Machine]) -> usize {
     })
     .await
 }
+
+#[tokio::test]
+async fn a_removed_machine_keeps_its_settings_when_it_joins_its_cluster_again() {
+    let site = Site::new();
+    let (first, second) = (site.first("lab"), site.machine("b"));
+    second.does(&["join"], &first.token(&[]));
+    let file = second.folder.join("node.yaml");
+    let edited = fs::read_to_string(&file).unwrap() + "\nbackup: {every: 6h, to: backups}\n";
+    fs::write(&file, edited).unwrap();
+    first.does(&["remove", "node-2", "--yes"], "");
+    until("the node has stopped", PATIENCE, async || {
+        let is_removed = second.folder.join(revoada::node::REMOVED_FILE).exists();
+        is_removed.then_some(()).ok_or("it runs".to_owned())
+    })
+    .await;
+    second.refuses(&["join"], &first.token(&["--ttl", "1ms"]));
+    second.does(&["join"], &first.token(&[]));
+    let config = fs::read_to_string(&file).unwrap();
+    assert!(config.contains("6h"), "{config}");
+}

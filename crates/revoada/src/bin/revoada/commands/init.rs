@@ -73,7 +73,7 @@ impl MachineArguments {
 
     /// Sets what the command names in a configuration that exists.
     pub fn adjust(&self, config: &mut NodeConfig) {
-        config.listen = self.listen.unwrap_or(config.listen);
+        move_listener(config, self.listen.unwrap_or(config.listen));
         config.advertise = self.advertise.or(config.advertise);
         if let Some(listen) = self.http {
             config.http.get_or_insert(HttpConfig::at(listen)).listen = listen;
@@ -85,12 +85,6 @@ impl MachineArguments {
     /// The configuration of this machine's node.
     pub fn config(&self, folders: &MachineFolders, name: &str) -> NodeConfig {
         let listen = self.listen();
-        let beside = || {
-            SocketAddr::new(
-                listen.ip(),
-                HTTP_PORT.wrapping_add(listen.port().wrapping_sub(NODE_PORT)),
-            )
-        };
         NodeConfig {
             name: name.to_owned(),
             folder: folders.data().to_owned(),
@@ -101,7 +95,7 @@ impl MachineArguments {
             zone: self.zone.clone(),
             rack: self.rack.clone(),
             control: None,
-            http: Some(HttpConfig::at(self.http.unwrap_or_else(beside))),
+            http: Some(HttpConfig::at(self.http.unwrap_or(http_beside(listen)))),
             etcd: None,
             kubernetes: None,
             jobs: None,
@@ -112,6 +106,24 @@ impl MachineArguments {
             operator: false,
         }
     }
+}
+
+/// Returns the default address of the HTTPS API, for a node that listens on `listen`.
+const fn http_beside(listen: SocketAddr) -> SocketAddr {
+    SocketAddr::new(
+        listen.ip(),
+        HTTP_PORT.wrapping_add(listen.port().wrapping_sub(NODE_PORT)),
+    )
+}
+
+/// Sets the address for other nodes. The default address of the HTTPS API follows to its IP, since the machine may have lost
+/// the former; it keeps its port, which clients know.
+pub fn move_listener(config: &mut NodeConfig, listen: SocketAddr) {
+    let usual = http_beside(config.listen);
+    if let Some(http) = config.http.as_mut().filter(|http| http.listen == usual) {
+        http.listen.set_ip(listen.ip());
+    }
+    config.listen = listen;
 }
 
 /// Creates a single-node cluster that other machines can join

@@ -17,12 +17,13 @@ use revoada_net::durable_file::FileReaders;
 use revoada_net::task;
 use serde_json::json;
 
-use super::init::{MachineArguments, NODE_PORT, note_reboots};
+use super::init::{MachineArguments, NODE_PORT, move_listener, note_reboots};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::{MachineFolders, NodeRemains, remove};
 use crate::local::make::random_bytes;
 use crate::local::ports;
+use crate::local::removed::RemovedNodeConfig;
 use crate::local::token_input::TokenInput;
 use crate::output::note;
 
@@ -102,6 +103,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
                 "this machine was removed from its previous cluster: it gets a new key, and listens on {}",
                 next.listen
             ));
+            keep_settings(&folders, config)?;
             folders.delete()?;
             former = Some(next);
         } else if remains == Some(NodeRemains::NoData) {
@@ -128,20 +130,17 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     {
         note(format!("the rest of the old data is in {}", former.display()));
     }
-    let places = [
-        ("zone", &arguments.machine.zone, &joined.zone),
-        ("rack", &arguments.machine.rack, &joined.rack),
-    ];
-    for (flag, given, decided) in places {
-        if let (Some(given), Some(decided)) = (given, decided)
-            && given != decided
-        {
-            context.out.warn(&format!(
-                "--{flag} has no effect: the token, or the node that this one replaces, has {decided:?}"
-            ));
-        }
+    warn_of_other_site(context, &arguments.machine, &joined);
+    let removed = RemovedNodeConfig::of(&folders, &cluster_of(joined.genesis.as_bytes())?);
+    if let Some(kept) = removed.load()? {
+        config = continued(kept, config, &arguments.machine);
+    }
+    for name in &arguments.to {
+        // A name may lead to the cluster after all addresses have changed. `contacts` has accepted each.
+        drop(config.seeds.add(&with_port(name)));
     }
     let cluster = store(&folders, config, &joined, member)?;
+    removed.delete()?;
     let boots = folders.start().await?;
     note_reboots(&folders, boots);
     if !folders.is_seen(&joined.name).await? {
@@ -158,6 +157,47 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
         ));
     }
     print_result(context, &folders, &cluster, &joined.name)
+}
+
+/// Copies the configuration of a removed node before its files are deleted.
+fn keep_settings(folders: &MachineFolders, config: &NodeConfig) -> Result<(), CliError> {
+    // Without its cluster file, nothing tells which cluster the settings are for.
+    let Ok(cluster) = read_cluster(config) else {
+        return Ok(());
+    };
+    let copy = RemovedNodeConfig::of(folders, &cluster);
+    copy.save(folders)?;
+    note(format!(
+        "its settings are in {}, and apply again in the same cluster",
+        copy.0.display()
+    ));
+    Ok(())
+}
+
+/// Returns the configuration of a removed node, with the addresses by which its machine has joined again.
+fn continued(mut kept: NodeConfig, joined: NodeConfig, machine: &MachineArguments) -> NodeConfig {
+    move_listener(&mut kept, joined.listen);
+    machine.adjust(&mut kept);
+    kept.advertise = joined.advertise;
+    // Only the host names stay: the cluster has just reported its addresses.
+    kept.seeds.clear();
+    kept
+}
+
+/// Warns if the cluster has given the node another zone or rack than the flags do.
+fn warn_of_other_site(context: &CommandContext, machine: &MachineArguments, joined: &JoinedNode) {
+    for (flag, given, decided) in [
+        ("zone", &machine.zone, &joined.zone),
+        ("rack", &machine.rack, &joined.rack),
+    ] {
+        if let (Some(given), Some(decided)) = (given, decided)
+            && given != decided
+        {
+            context.out.warn(&format!(
+                "--{flag} has no effect: the token, or the node that this one replaces, has {decided:?}"
+            ));
+        }
+    }
 }
 
 /// Asks the cluster to let this machine in. Returns the address of the member that answered, too.
@@ -326,8 +366,8 @@ fn store(
     folders.write(&folders.data().join(JOINED_AT), &joined_at, FileReaders::Owner)?;
     // The addresses that the members announce may be in another network.
     config.seeds.extend(joined.seeds.iter().chain(&member));
-    config.zone.clone_from(&joined.zone);
-    config.rack.clone_from(&joined.rack);
+    config.zone = joined.zone.clone().or(config.zone);
+    config.rack = joined.rack.clone().or(config.rack);
     folders.write_config(&config)?;
     Ok(cluster.declaration().name().to_owned())
 }
@@ -358,15 +398,20 @@ fn store_members(folders: &MachineFolders, joined: &JoinedNode) -> Result<(), Cl
     }
 }
 
+/// Adds the default port to an address or a host name that has none.
+fn with_port(address: &str) -> String {
+    match address.parse::<std::net::IpAddr>() {
+        Ok(ip) => SocketAddr::new(ip, NODE_PORT).to_string(),
+        Err(_) if address.contains(':') => address.to_owned(),
+        Err(_) => format!("{address}:{NODE_PORT}"),
+    }
+}
+
 /// Resolves the addresses of nodes; without a port they have the default one.
 pub async fn contacts(given: &[String]) -> Result<Vec<SocketAddr>, CliError> {
     let mut contacts = Vec::new();
     for address in given {
-        let with_port = match address.parse::<std::net::IpAddr>() {
-            Ok(ip) => SocketAddr::new(ip, NODE_PORT).to_string(),
-            Err(_) if address.contains(':') => address.clone(),
-            Err(_) => format!("{address}:{NODE_PORT}"),
-        };
+        let with_port = with_port(address);
         let resolved = task::spawn_blocking(move || with_port.to_socket_addrs().map(Iterator::collect::<Vec<_>>));
         let failed = |error: &io::Error| {
             CliError::because(

@@ -28,6 +28,7 @@ pub mod ports;
 pub mod process;
 pub mod record;
 pub mod registry;
+pub mod removed;
 pub mod service;
 #[expect(
     unsafe_code,
