@@ -464,6 +464,7 @@ impl MachineFolders {
         sync_deletions(&self.config)?;
         let mut paths = CONFIG_FILES.map(|name| self.config.join(name)).to_vec();
         if self.has_unit {
+            service::keep_edits(&service::own_unit())?;
             paths.push(service::own_unit());
         }
         for path in paths {

@@ -15,6 +15,7 @@ use tokio::process::Command;
 
 use super::machine::remove;
 use crate::failure::CliError;
+use crate::output::note;
 
 /// The name of the unit.
 pub const UNIT: &str = "revoada.service";
@@ -54,6 +55,26 @@ fn is_installed() -> bool {
         .any(|folder| Path::new(folder).join(UNIT).exists())
 }
 
+/// Copies a unit that is about to be replaced or deleted, unless this version has written it.
+pub(super) fn keep_edits(unit: &Path) -> Result<(), CliError> {
+    let (before, after) = TEMPLATE.split_once(PROGRAM).expect("the template names its program");
+    let Ok(text) = fs::read_to_string(unit) else {
+        return Ok(());
+    };
+    let program = text.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
+    if text.is_empty() || program.is_some_and(|program| !program.contains('\n')) {
+        return Ok(());
+    }
+    let copy = unit.with_extension("service.former");
+    durable_file::write(&copy, text.as_bytes(), FileReaders::Owner)
+        .map_err(|error| CliError::file(format!("cannot write {}", copy.display()), &error))?;
+    note(format!(
+        "warning: the former unit is in {}; if you have changed it, repeat that with `systemctl edit revoada`",
+        copy.display()
+    ));
+    Ok(())
+}
+
 /// Starts the node, now and after each reboot.
 pub async fn enable() -> Result<(), CliError> {
     if is_installed() {
@@ -61,6 +82,7 @@ pub async fn enable() -> Result<(), CliError> {
     } else {
         let program = std::env::current_exe().map_err(|error| CliError::file("cannot find this program", &error))?;
         let path = own_unit();
+        keep_edits(&path)?;
         durable_file::write(&path, unit_text(&program).as_bytes(), FileReaders::Everyone)
             .map_err(|error| CliError::file(format!("cannot write {}", path.display()), &error))?;
     }
@@ -85,6 +107,7 @@ pub async fn prefer_installed() -> Result<(), CliError> {
     if !fs::symlink_metadata(&own).is_ok_and(|found| found.is_file()) {
         return Ok(());
     }
+    keep_edits(&own)?;
     let is_enabled = systemctl(&["is-enabled", "--quiet", UNIT]).await.is_ok();
     // Its links name the file, so they go first.
     systemctl(&["disable", UNIT]).await?;
@@ -139,5 +162,19 @@ mod tests {
             line("/srv/a b/50%/$x/revoada"),
             "ExecStart=\"/srv/a b/50%%/$x/revoada\" node --config /etc/revoada/node.yaml"
         );
+    }
+
+    #[test]
+    fn only_a_unit_that_somebody_has_changed_is_copied() {
+        let folder = tempfile::tempdir().unwrap();
+        let (unit, copy) = (folder.path().join(UNIT), folder.path().join("revoada.service.former"));
+        let written = unit_text(Path::new("/opt/revoada"));
+        fs::write(&unit, &written).unwrap();
+        keep_edits(&unit).unwrap();
+        assert!(!copy.exists());
+        let changed = written.replace("[Service]\n", "[Service]\nDelegate=yes\n");
+        fs::write(&unit, &changed).unwrap();
+        keep_edits(&unit).unwrap();
+        assert_eq!(fs::read_to_string(&copy).unwrap(), changed);
     }
 }
