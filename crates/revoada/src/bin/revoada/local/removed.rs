@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use revoada::node::config::NodeConfig;
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
+use revoada_net::durable_file::FileReaders;
 
 use super::machine::{MachineFolders, remove};
 use crate::failure::CliError;
@@ -22,10 +23,11 @@ impl RemovedNodeConfig {
         Self(folders.config().with_file_name(name))
     }
 
-    /// Copies the configuration of this machine's node.
+    /// Copies the configuration of this machine's node durably: the original is deleted next.
     pub fn save(&self, folders: &MachineFolders) -> Result<(), CliError> {
-        let failed = |error| CliError::file(format!("cannot write {}", self.0.display()), &error);
-        fs::copy(folders.config(), &self.0).map(drop).map_err(failed)
+        let original = folders.config();
+        let text = fs::read_to_string(&original).map_err(|error| CliError::unreadable(&original, &error))?;
+        folders.write(&self.0, &text, FileReaders::Owner)
     }
 
     /// Reads the copy, if there is one.

@@ -58,15 +58,17 @@ fn is_installed() -> bool {
 /// Copies a unit that is about to be replaced or deleted, unless this version has written it.
 pub(super) fn keep_edits(unit: &Path) -> Result<(), CliError> {
     let (before, after) = TEMPLATE.split_once(PROGRAM).expect("the template names its program");
-    let Ok(text) = fs::read_to_string(unit) else {
-        return Ok(());
+    let bytes = match fs::read(unit) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        read => read.map_err(|error| CliError::unreadable(unit, &error))?,
     };
+    let text = String::from_utf8_lossy(&bytes);
     let program = text.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
     if text.is_empty() || program.is_some_and(|program| !program.contains('\n')) {
         return Ok(());
     }
     let copy = unit.with_extension("service.former");
-    durable_file::write(&copy, text.as_bytes(), FileReaders::Owner)
+    durable_file::write(&copy, &bytes, FileReaders::Owner)
         .map_err(|error| CliError::file(format!("cannot write {}", copy.display()), &error))?;
     note(format!(
         "warning: the former unit is in {}; if you have changed it, repeat that with `systemctl edit revoada`",
@@ -172,9 +174,9 @@ mod tests {
         fs::write(&unit, &written).unwrap();
         keep_edits(&unit).unwrap();
         assert!(!copy.exists());
-        let changed = written.replace("[Service]\n", "[Service]\nDelegate=yes\n");
+        let changed = [b"# in Latin-1: \xe9\n", written.as_bytes()].concat();
         fs::write(&unit, &changed).unwrap();
         keep_edits(&unit).unwrap();
-        assert_eq!(fs::read_to_string(&copy).unwrap(), changed);
+        assert_eq!(fs::read(&copy).unwrap(), changed);
     }
 }
