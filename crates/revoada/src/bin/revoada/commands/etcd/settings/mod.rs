@@ -575,7 +575,7 @@ mod tests {
         let (plain, secure) = ("http://127.0.0.1:2379", "https://127.0.0.1:2379");
         let files = ["--cert-file=a", "--key-file=b", "--trusted-ca-file=c"];
         assert!(warns(plain, &files, "neither encrypted"));
-        assert!(!warns(secure, &files, "check") && !warns(plain, &[], "check"));
+        assert!(!warns(secure, &files, "--trusted-ca-file") && !warns(plain, &[], "--trusted-ca-file"));
         assert!(warns(
             secure,
             &["--auto-tls", "--client-cert-auth"],
