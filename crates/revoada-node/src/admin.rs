@@ -282,9 +282,10 @@ impl<R: Runtime> NodeAdmin<R> {
             }
             let peer = view.get(&id);
             let facts = if me { Some(&mine) } else { peer.map(|peer| &*peer.facts) };
-            let silent_since = driver
-                .unreported_down_since(&id, &raft)
-                .filter(|_| !me && peer.is_none());
+            let silent_since = match peer {
+                None if !me => driver.unreported_down_since(&id, &raft),
+                _ => None,
+            };
             let membership = match (me, peer) {
                 (true, _) => MemberLiveness::Alive,
                 (false, Some(peer)) if peer.membership == MemberLiveness::Alive && silent.contains(&id) => {
