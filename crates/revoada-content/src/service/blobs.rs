@@ -164,6 +164,24 @@ impl ContentService {
         }
         Ok(())
     }
+
+    /// Copies a blob from its holders to the first of `nodes` that takes it, and returns that node.
+    pub(super) async fn copy_to_one_of(&self, record: &BlobRecord, nodes: Vec<NodeId>) -> Result<NodeId, ContentError> {
+        let mut failures = Vec::new();
+        for node in nodes.into_iter().take(COPY_ATTEMPTS_MAX) {
+            match self
+                .0
+                .exchange
+                .copy_to(node, source_of(record.blob, record.holders.clone()))
+                .await
+            {
+                Ok(()) => return Ok(node),
+                Err(error) => failures.push(format!("{}: {error}", self.peers().name(&node))),
+            }
+        }
+        let message = format!("no node can keep a copy ({})", failures.join("; "));
+        Err(ContentError::new(ErrorKind::Unavailable, message))
+    }
 }
 
 fn source_of(blob: BlobInfo, holders: Vec<NodeId>) -> BlobSource {

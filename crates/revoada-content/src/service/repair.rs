@@ -1,4 +1,4 @@
-//! The leader's repair of blobs that have too few copies.
+//! The leader's repair of blobs that have too few copies, or all of them in one of several zones.
 //!
 //! At each interval it takes the next page of blobs and asks their holders whether they still have them, which also finds
 //! emptied disks and damaged copies. Only after the loss of a node does it go through all pages at once. A holder that is down
@@ -21,6 +21,7 @@ use super::limits::{
     CHANGE_ATTEMPTS_MAX, FAILED_REPAIRS_MAX, INDEX_PARTS_MAX, LOST_AFTER_CADENCES, MANIFESTS_PAGE, REPAIR_PAGE,
     REPAIR_PAUSE_MAX, REPAIRS_MAX,
 };
+use super::placement::LivingZones;
 use super::reader::{page_of, read_view};
 use super::record::{BlobRecord, ContentChange, RecordBody, RecordSlot};
 use super::{ContentService, contended, keys};
@@ -48,8 +49,10 @@ pub(super) struct CopyRepair {
     down_since: BTreeMap<NodeId, Instant>,
     /// The times since which members that seem alive have not answered.
     silent_since: BTreeMap<NodeId, Instant>,
-    /// The next attempts of the repairs that have failed.
-    failed: BTreeMap<ContentAddress, (Instant, Backoff)>,
+    /// The repairs that have failed.
+    failed: FailedAttempts,
+    /// The moves to another zone that have failed. They postpone no repair of the same blob.
+    failed_moves: FailedAttempts,
 }
 
 /// A blob with too few copies.
@@ -65,11 +68,18 @@ impl CopyRepair {
         let has_changed = self.observe_members(service);
         if has_changed {
             self.after = None;
-            self.failed.clear();
+            self.failed.0.clear();
+            self.failed_moves.0.clear();
         }
         loop {
-            let repaired = self.check_page(service).await?;
+            let (repaired, crowded) = self.check_page(service).await?;
             if self.after.is_none() || !has_changed && repaired == 0 {
+                // Repairs come first, so only this page's blobs move, and only until a node fails.
+                tokio::select! {
+                    biased;
+                    () = self.spread(service, crowded) => {}
+                    () = next_failure(service) => {}
+                }
                 return Ok(());
             }
             tokio::task::yield_now().await;
@@ -90,21 +100,31 @@ impl CopyRepair {
         has_changed
     }
 
-    /// Returns the number of blobs that it has repaired.
-    async fn check_page(&mut self, service: &ContentService) -> Result<usize, ContentError> {
+    /// Returns the number of blobs that it has repaired, and those whose confirmed copies could be in more zones.
+    async fn check_page(&mut self, service: &ContentService) -> Result<(usize, Vec<BlobRecord>), ContentError> {
         let records = self.next_page(service)?;
         let answers = self.ask_living_holders(service, &records).await;
         let mut counted = self.present.clone();
         counted.retain(|node| !answers.silent.contains(node) || !is_lost(service, self.silent_since.get(node)));
         let (wanted, now) = (service.copies_wanted(), Instant::now());
-        let mut missing = Vec::new();
+        let (mut missing, mut crowded) = (Vec::new(), Vec::new());
+        let zones = LivingZones::of(service.peers());
         for record in records {
             let (address, mut holders) = (record.blob.address, record.holders.clone());
             holders.retain(|node| counted.contains(node) && !answers.denies(node, &address));
-            if holders.len() >= wanted {
-                self.failed.remove(&address);
-            } else if self.failed.get(&address).is_none_or(|(next, _)| *next <= now) {
-                missing.push(MissingCopy { record, holders });
+            if holders.len() < wanted {
+                missing.extend(
+                    self.failed
+                        .is_due(&address, now)
+                        .then_some(MissingCopy { record, holders }),
+                );
+                continue;
+            }
+            self.failed.0.remove(&address);
+            if answers.copies(&record) == record.holders.len() && zones.could_spread(&holders) {
+                crowded.extend(self.failed_moves.is_due(&address, now).then_some(record));
+            } else {
+                self.failed_moves.0.remove(&address);
             }
         }
         let mut repairs = stream::iter(missing)
@@ -114,7 +134,7 @@ impl CopyRepair {
         while let Some((address, outcome)) = repairs.next().await {
             match outcome {
                 Ok(()) => repaired += 1,
-                Err(error) => failures.extend(self.fail(service, address).then_some((address, error))),
+                Err(error) => failures.extend(self.failed.add(service, address).then_some((address, error))),
             }
         }
         if repaired > 0 {
@@ -123,7 +143,32 @@ impl CopyRepair {
         if let Some((address, error)) = failures.first() {
             tracing::warn!(blobs = failures.len(), first = %address, %error, "content has too few copies");
         }
-        Ok(repaired)
+        Ok((repaired, crowded))
+    }
+
+    /// Moves one copy of each of these blobs to another zone, and starts no move after one interval.
+    async fn spread(&mut self, service: &ContentService, crowded: Vec<BlobRecord>) {
+        let (began, mut failures) = (Instant::now(), Vec::new());
+        for record in crowded {
+            let address = record.blob.address;
+            let targets = LivingZones::of(service.peers()).targets(address, &record.holders);
+            if targets.is_empty() {
+                continue;
+            }
+            let moved = async {
+                let node = service.copy_to_one_of(&record, targets).await?;
+                replace_holders(service, &record, vec![record.holders[0], node]).await
+            };
+            if let Err(error) = moved.await {
+                failures.extend(self.failed_moves.add(service, address).then_some((address, error)));
+            }
+            if began.elapsed() >= service.strategy().sync_cadence {
+                break;
+            }
+        }
+        if let Some((address, error)) = failures.first() {
+            tracing::warn!(blobs = failures.len(), first = %address, %error, "content has all its copies in one zone");
+        }
     }
 
     /// Reads the state at hand: at worst it is old, and a repair compares the record before it changes it.
@@ -148,19 +193,38 @@ impl CopyRepair {
         }
         answers
     }
+}
+
+/// The next attempts for the blobs whose last one has failed.
+#[derive(Default)]
+struct FailedAttempts(BTreeMap<ContentAddress, (Instant, Backoff)>);
+
+impl FailedAttempts {
+    fn is_due(&self, address: &ContentAddress, now: Instant) -> bool {
+        self.0.get(address).is_none_or(|(next, _)| *next <= now)
+    }
 
     /// Postpones the next attempt. Returns true after the first failure.
-    fn fail(&mut self, service: &ContentService, address: ContentAddress) -> bool {
-        if self.failed.len() >= FAILED_REPAIRS_MAX {
-            self.failed.pop_first();
+    fn add(&mut self, service: &ContentService, address: ContentAddress) -> bool {
+        if self.0.len() >= FAILED_REPAIRS_MAX {
+            self.0.pop_first();
         }
-        let former = self.failed.remove(&address);
+        let former = self.0.remove(&address);
         let is_first = former.is_none();
         let first = || Backoff::new(service.strategy().sync_cadence, REPAIR_PAUSE_MAX);
         let mut pauses = former.map_or_else(first, |(_, pauses)| pauses);
-        self.failed
-            .insert(address, (Instant::now() + pauses.next_pause(), pauses));
+        self.0.insert(address, (Instant::now() + pauses.next_pause(), pauses));
         is_first
+    }
+}
+
+/// Returns when a member that is alive now is down.
+async fn next_failure(service: &ContentService) {
+    let peers = service.peers();
+    let mut living = peers.members();
+    living.retain(|node| peers.is_alive(node));
+    while living.iter().all(|node| peers.is_alive(node)) {
+        tokio::time::sleep(service.strategy().sync_cadence).await;
     }
 }
 

@@ -24,15 +24,18 @@ pub(super) struct MemberPeers {
     transport: Arc<NodeTransport>,
     book: Arc<AddressBook>,
     view: watch::Receiver<GossipView>,
+    /// The zone of this node, which its view of the others lacks.
+    own_zone: String,
 }
 
 impl MemberPeers {
-    pub fn new(member: &ClusterMember, view: watch::Receiver<GossipView>) -> Self {
+    pub fn new(member: &ClusterMember, view: watch::Receiver<GossipView>, own_zone: &str) -> Self {
         Self {
             consensus: member.consensus().clone(),
             transport: member.transport().clone(),
             book: member.book().clone(),
             view,
+            own_zone: own_zone.to_owned(),
         }
     }
 }
@@ -76,6 +79,9 @@ impl ContentPeers for MemberPeers {
     }
 
     fn zone(&self, node: &NodeId) -> String {
+        if *node == self.me() {
+            return self.own_zone.clone();
+        }
         self.view
             .borrow()
             .get(node)

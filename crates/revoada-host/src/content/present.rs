@@ -39,11 +39,16 @@ impl NodeContent {
         }
         let (config, consensus) = (&node.options.config, node.member.consensus().clone());
         let folder = config.folder.join(CONTENT_FOLDER);
+        let site = config.site(node.genesis.initial_members().get(&node.member.transport().id()));
         let settings = ContentSettings {
             folder: folder.clone(),
             strategy: node.genesis.declaration().strategy().content.clone(),
             keyspace: node.keyspace.clone(),
-            peers: Arc::new(MemberPeers::new(node.member, node.view.clone())),
+            peers: Arc::new(MemberPeers::new(
+                node.member,
+                node.view.clone(),
+                site.zone.unwrap_or_default(),
+            )),
             needs: Arc::new(DeclaredImages::new(&node)),
             feature_level: Arc::new(move || consensus.read(|state| state.feature_level())),
             clock_ms: node.options.clock_ms.clone(),

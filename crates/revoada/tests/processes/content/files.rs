@@ -158,6 +158,34 @@ async fn a_file_reaches_every_node_outlasts_its_holders_and_leaves_all_disks_aft
     until_stored(&cluster, &address, 0).await;
 }
 
+#[tokio::test]
+async fn the_second_copy_is_in_another_zone_and_returns_there_after_an_outage() {
+    let mut cluster = prepare("cluster-3m-nw", 4);
+    cluster.declare_zones(&["a", "a", "a", "b"]);
+    let mut cluster = start(cluster).await;
+    // Chance alone would put one of three copies into the zone b.
+    let add = |number: usize| {
+        let address = write(&cluster, &format!("file-{number}"), 100);
+        run(&cluster, 0, 0, &format!("content add file-{number}"));
+        assert!(stored_on(&cluster, &address).contains(&3), "file-{number}");
+        address
+    };
+    let addresses: Vec<String> = (0..6).map(add).collect();
+
+    cluster.nodes[3].kill();
+    for address in &addresses {
+        until_stored(&cluster, address, 2).await;
+    }
+    fs::remove_dir_all(cluster.nodes[3].config.folder.join("content")).unwrap();
+    cluster.nodes[3].start();
+    until("each file is in both zones again", PATIENCE, async || {
+        let places: Vec<_> = addresses.iter().map(|address| stored_on(&cluster, address)).collect();
+        let is_spread = places.iter().all(|nodes| nodes.len() == 2 && nodes.contains(&3));
+        is_spread.then_some(()).ok_or(format!("{places:?}"))
+    })
+    .await;
+}
+
 /// Sends a request to the control socket and closes the sending half only if `is_cut`; returns the answer.
 fn exchange(cluster: &TestCluster, request: &str, is_cut: bool) -> String {
     let mut stream = UnixStream::connect(&cluster.sockets()[0]).unwrap();
