@@ -30,6 +30,11 @@ impl HolderAnswers {
         self.confirmed.get(node).is_some_and(|held| !held.contains(address))
     }
 
+    /// Returns true if any node has confirmed a blob.
+    pub fn confirms(&self, address: &ContentAddress) -> bool {
+        self.confirmed.values().any(|held| held.contains(address))
+    }
+
     /// Counts the holders that have confirmed the blob of a record.
     pub fn copies(&self, record: &BlobRecord) -> usize {
         let answers = record.holders.iter().filter_map(|node| self.confirmed.get(node));
@@ -50,6 +55,17 @@ impl ContentService {
                 asked.entry(*node).or_default().push(record.blob.address);
             }
         }
+        self.ask(asked).await
+    }
+
+    /// Asks `nodes` for the blobs of all these records, of which they may have copies that no record names.
+    pub(super) async fn ask_nodes(&self, records: &[BlobRecord], nodes: &BTreeSet<NodeId>) -> HolderAnswers {
+        let addresses: Vec<_> = records.iter().map(|record| record.blob.address).collect();
+        let nodes = nodes.iter().filter(|_| !addresses.is_empty());
+        self.ask(nodes.map(|node| (*node, addresses.clone())).collect()).await
+    }
+
+    async fn ask(&self, asked: BTreeMap<NodeId, Vec<ContentAddress>>) -> HolderAnswers {
         let mut questions = Vec::new();
         for (node, addresses) in &asked {
             questions.push(self.held_by(*node, addresses));

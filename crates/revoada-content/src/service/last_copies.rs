@@ -26,8 +26,8 @@ pub(super) struct LastCopiesCount {
 }
 
 impl ContentService {
-    /// Counts the blobs that one of `nodes` confirms to have, and no node that stays. `nodes` are names or ids. It leaves out
-    /// unfinished uploads, and everything if the cluster has no other node.
+    /// Counts the blobs that one of `nodes` confirms to have, if only in its cache, and no holder that stays. `nodes` are names
+    /// or ids. It leaves out unfinished uploads, and everything if the cluster has no other node.
     ///
     /// # Errors
     /// [`ErrorKind::Unavailable`] if there are such blobs and no other node is alive.
@@ -47,12 +47,11 @@ impl ContentService {
             let entries = reader.range(page_of(keys::blobs(), after, RECORDS_PAGE)).await?;
             let slots = entries.iter().filter_map(|entry| RecordSlot::of(entry).ok());
             let mut records: Vec<BlobRecord> = slots.filter_map(|slot| repairable(&slot).cloned()).collect();
-            records.retain(|record| record.holders.iter().any(|node| named.contains(node)));
             let safe = self.ask_holders(&records, &|node| staying.contains(node)).await;
             records.retain(|record| safe.copies(record) == 0);
             // A busy node may be suspect to gossip, so only its own silence counts.
-            let held = self.ask_holders(&records, &|node| named.contains(node)).await;
-            for record in records.iter().filter(|record| held.copies(record) > 0) {
+            let held = self.ask_nodes(&records, &named).await;
+            for record in records.iter().filter(|record| held.confirms(&record.blob.address)) {
                 count.blobs += 1;
                 count.size_bytes += record.blob.size_bytes;
             }

@@ -4,6 +4,7 @@ use super::*;
 use crate::service::files::{SharedName, validate_file_name};
 use crate::service::placement::next_holder;
 use crate::service::reader::{LeaderRecords, page_of};
+use crate::service::record::{BlobRecord, ContentChange, RecordBody};
 use crate::service::scrubber::scrub;
 
 const ADDRESS: &str = "17762fddd969a453925d65717ac3eea21320b66b54342fde15128d6caf21215f";
@@ -182,6 +183,21 @@ async fn a_last_copy_counts_only_if_its_node_has_it_and_another_node_could_take_
         .await
         .unwrap();
     assert_eq!(counted(&me).await, 0, "no wait brings it back");
+}
+
+#[tokio::test]
+async fn a_cached_copy_is_the_last_one_if_no_holder_answers() {
+    let node = NodeUnderTest::start(HOUR).await;
+    let (blob, holder) = (node.commit("a").await, NodeId::from_bytes([2; 32]));
+    node.service.add_file(blob, None, true).await.unwrap();
+    let reader = node.service.reader().await.unwrap();
+    let [slot] = reader.get([keys::blob(blob.address)]).await.unwrap();
+    let (mut change, holders) = (ContentChange::default(), vec![holder]);
+    change.put(&slot, slot.life, RecordBody::Blob(BlobRecord { blob, holders }));
+    assert!(node.service.apply(change).await.unwrap());
+    node.cluster.others.lock().push((holder, "here"));
+    let me = node.cluster.me().to_string();
+    assert_eq!(node.service.last_copies(&[&me]).await.unwrap().blobs, 1);
 }
 
 #[tokio::test]
