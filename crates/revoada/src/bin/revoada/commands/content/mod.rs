@@ -55,7 +55,7 @@ pub enum ContentCommand {
     Add {
         /// The file, or - for stdin
         file: PathBuf,
-        /// Name by which to find it [default: the file's name]
+        /// Name by which to find it; equal files share their 16 newest names [default: the file's name]
         #[arg(long)]
         name: Option<String>,
         /// Lets the cluster delete it after the retention period
