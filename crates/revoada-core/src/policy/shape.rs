@@ -154,6 +154,27 @@ fn is_witness(draft: &PlanDraft<'_>, record: &NodeRecord) -> bool {
     draft.intent.topology.witness() == Some(record.name.as_str())
 }
 
+/// The claim of a node to a vote by the declared witness, the weakest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum WitnessClaim {
+    /// It is the witness, and one node votes: there is no tie to break, and its machine is the smallest.
+    Needless,
+    /// It is not the witness.
+    Neutral,
+    /// It is the witness among several voters.
+    Needed,
+}
+
+impl WitnessClaim {
+    fn of(draft: &PlanDraft<'_>, record: &NodeRecord, voters: usize) -> Self {
+        match (is_witness(draft, record), voters) {
+            (false, _) => Self::Neutral,
+            (true, ..=1) => Self::Needless,
+            (true, _) => Self::Needed,
+        }
+    }
+}
+
 /// Chosen, spared, leading, fit, the witness, crowding of its site, and its name in reverse order: the lowest key leaves
 /// first.
 type DropKey<'a> = (
@@ -161,7 +182,7 @@ type DropKey<'a> = (
     bool,
     bool,
     bool,
-    bool,
+    WitnessClaim,
     Reverse<Crowding>,
     Reverse<NaturalName<'a>>,
 );
@@ -279,7 +300,7 @@ impl<'a> VoterChoice<'a> {
                     wish,
                     draft.lacks_programs(&record.id),
                     sites.crowding(site(record)),
-                    !is_witness(draft, record),
+                    Reverse(WitnessClaim::of(draft, record, self.declared)),
                     damped,
                     draft.lag(&record.id),
                     name_order(record),
@@ -340,12 +361,14 @@ impl<'a> VoterChoice<'a> {
         let crowded = Reverse(sites.crowding(site(record)));
         let chosen = record.moving == Some(PendingRoleChange::Promoting) || wants_in(record);
         let fit = record.is_fit() && !wants_out(record);
+        let claim = WitnessClaim::of(self.draft, record, self.declared);
+        let hands_over = claim == WitnessClaim::Needless && self.stay.iter().all(|one| self.draft.is_ready(&one.id));
         (
             chosen,
             spares && record.asked,
-            record.id == self.draft.observed.leader,
+            record.id == self.draft.observed.leader && !hands_over,
             fit,
-            is_witness(self.draft, record),
+            claim,
             crowded,
             Reverse(name_order(record)),
         )

@@ -68,8 +68,8 @@ fn compare(
         ));
     }
     match next.witness().filter(|_| next.witness() != in_force.witness()) {
-        Some(_) if nodes != PAIR_AND_WITNESS => refused.push(format!(
-            "topology.witness: a pair and its witness are {PAIR_AND_WITNESS} nodes, and the cluster has {nodes}"
+        Some(_) if nodes < PAIR_AND_WITNESS => refused.push(format!(
+            "topology.witness: a pair and its witness are at least {PAIR_AND_WITNESS} nodes, and the cluster has {nodes}"
         )),
         Some(witness) if !has_node(witness) => refused.push(format!(
             "topology.witness: no node is named {witness}; `revoada status` lists the nodes"

@@ -41,6 +41,7 @@ impl<R: Runtime> NodeAdmin<R> {
         clocks
             .into_iter()
             .chain(split.map(|detail| wrong("backend", detail)))
+            .chain(missing_witness(self.driver.declaration().witness(), nodes))
             .chain(refused)
             .chain(disks.map(|detail| wrong("disks", detail)))
             .chain(of_features)
@@ -108,6 +109,14 @@ impl<R: Runtime> NodeAdmin<R> {
             checks,
         }
     }
+}
+
+/// Returns a failed check if the declared witness is no member.
+fn missing_witness(witness: Option<&str>, nodes: &[NodeStatus]) -> Option<HealthCheck> {
+    let witness = witness.filter(|witness| nodes.iter().all(|node| node.name != *witness))?;
+    let detail =
+        format!("the declared witness {witness} is not a member: change topology.witness with `revoada apply`");
+    Some(wrong("witness", detail))
 }
 
 /// Describes the nodes whose disks are almost full; none if there are none.

@@ -24,6 +24,24 @@ async fn three(site: &Site) -> [Machine; 3] {
 }
 
 #[tokio::test]
+async fn a_witness_is_declared_among_four_nodes_and_missed_after_its_removal() {
+    let site = Site::new();
+    let [first, _second, _third] = three(&site).await;
+    let fourth = site.machine("d");
+    fourth.does(&["join"], &first.token(&[]));
+    first.is_whole(&["node-1", "node-2", "node-3", "node-4"]).await;
+    let pair = with_topology(&first.does(&["get", "Cluster"], ""), "pair\n  witness: node-4");
+    first.does(&["apply", "-f", "-", "--yes"], &pair);
+    first.does(&["remove", "node-4", "--yes"], "");
+    until("the status misses the witness", PATIENCE, async || {
+        let warnings = first.status().await?.warnings;
+        let is_missed = warnings.iter().any(|warning| warning.name == "witness");
+        is_missed.then_some(()).ok_or(format!("{warnings:?}"))
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_running_cluster_gets_another_topology() {
     let site = Site::new();
     let [first, second, third] = three(&site).await;
