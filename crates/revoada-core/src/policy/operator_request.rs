@@ -9,7 +9,7 @@ use super::draft::PlanDraft;
 use super::shape::{others, voters_declared};
 use super::{PlanStep, PolicyObservations, RoleIntent, plan, survives};
 use crate::error::ErrorKind;
-use crate::roles::{NodeRecord, RoleNote};
+use crate::roles::{NodeRecord, QuarantinedBy, RoleNote};
 
 /// An operator's request for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -318,10 +318,15 @@ fn remove(draft: &PlanDraft<'_>, record: &NodeRecord) -> Result<PlanStep, Operat
 }
 
 fn quarantine(draft: &PlanDraft<'_>, record: &NodeRecord) -> Result<PlanStep, OperatorRequestRefused> {
-    if record.quarantined.is_some() {
+    if let Some(quarantine) = &record.quarantined {
         return Err(OperatorRequestRefused::AlreadySo {
             name: record.name.clone(),
-            what: "quarantined",
+            what: match quarantine.by {
+                QuarantinedBy::Operator => "quarantined",
+                QuarantinedBy::Flapping => {
+                    "quarantined, but only until it has run for ten minutes: `revoada drain` lasts until you restore it"
+                }
+            },
         });
     }
     refuse_irreplaceable(draft, record, draft.roles.staying())?;
