@@ -3,7 +3,7 @@
 //! There are four layers: Nomad's variables, the metadata, the task's `env`, and its templates. The values of a layer
 //! see only those below it. Rejected: entries of `env` that see each other, whose result would depend on their order.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -30,7 +30,11 @@ fn mapped_port(spec: &TaskSpec, label: &str) -> Option<u64> {
 
 fn port_variables(of: &AllocationContext, spec: &TaskSpec, variables: &mut StringMap) {
     for port in &of.allocation.ports {
-        let ip: IpAddr = port.host_ip.parse().unwrap_or(of.settings.address);
+        let ip = match port.host_ip.parse().unwrap_or(of.settings.address) {
+            // Services and checks use the node's address, so the task has to listen on that family.
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) if of.settings.address.is_ipv6() => Ipv6Addr::UNSPECIFIED.into(),
+            ip => ip,
+        };
         let address = SocketAddr::new(ip, port.value).to_string();
         let inside = if port.to == 0 { port.value } else { port.to };
         let inside = mapped_port(spec, &port.label).unwrap_or(inside.into()).to_string();

@@ -65,7 +65,12 @@ impl ConfiguredAddresses {
             return fixed;
         }
         let mut reached = BTreeMap::<IpAddr, usize>::new();
-        for address in addresses.iter().filter(|address| !self.is_own(**address)) {
+        // A node that listens on all addresses of IPv4 may call others by IPv6, but they cannot call back that way.
+        let is_served = |address: &SocketAddr| self.listen.is_ipv6() || address.is_ipv4();
+        for address in addresses
+            .iter()
+            .filter(|address| is_served(address) && !self.is_own(**address))
+        {
             if let Ok(local) = local_address(address.ip()) {
                 *reached.entry(local).or_default() += 1;
             }
@@ -89,18 +94,9 @@ impl ConfiguredAddresses {
     /// Returns the address at which machines that join will probably reach a node that knows no other one: the one that
     /// its routes have.
     fn address_without_peers(&self) -> Option<IpAddr> {
-        if self.listen.is_ipv6()
-            && let Some(ip) = fs::read_to_string(IPV6_ADDRESSES)
-                .ok()
-                .and_then(|text| permanent(&text, is_bridge))
-        {
-            return Some(ip.into());
-        }
         // A node that listens on all IPv6 addresses listens on those of IPv4 as well.
-        let routes = fs::read_to_string(ROUTES).ok()?;
-        let neighbours = neighbours(&routes, is_bridge);
-        let mut local = neighbours.into_iter().filter_map(|ip| local_address(ip.into()).ok());
-        local.find(|ip| !ip.is_loopback())
+        let ipv6 = self.listen.is_ipv6().then(ipv6_of_machine).flatten();
+        ipv6.or_else(ipv4_of_machine)
     }
 
     /// Returns the addresses of the seeds as they were resolved last, without this node's own.
@@ -201,6 +197,21 @@ const IPV6_ADDRESSES: &str = "/proc/net/if_inet6";
 /// A folder for each network interface; that of a bridge contains a folder `bridge`.
 const INTERFACES: &str = "/sys/class/net";
 
+/// Returns true if other machines can reach this one by IPv6, and not by IPv4.
+pub fn has_only_ipv6() -> bool {
+    ipv4_of_machine().is_none() && ipv6_of_machine().is_some()
+}
+
+fn ipv4_of_machine() -> Option<IpAddr> {
+    let neighbours = neighbours(&fs::read_to_string(ROUTES).ok()?, is_bridge);
+    let mut local = neighbours.into_iter().filter_map(|ip| local_address(ip.into()).ok());
+    local.find(|ip| !ip.is_loopback())
+}
+
+fn ipv6_of_machine() -> Option<IpAddr> {
+    permanent(&fs::read_to_string(IPV6_ADDRESSES).ok()?, is_bridge).map(IpAddr::V6)
+}
+
 /// Returns true for a bridge, on which containers are.
 fn is_bridge(interface: &str) -> bool {
     Path::new(INTERFACES).join(interface).join("bridge").exists()
@@ -284,6 +295,15 @@ mod tests {
         let local = "127.0.0.1:7100".parse().unwrap();
         assert_eq!(addresses.own(&addresses.found(), None), local);
         assert_eq!(addresses.found(), BTreeSet::from(["127.0.0.1:7101".parse().unwrap()]));
+    }
+
+    #[test]
+    fn a_node_that_listens_on_ipv4_announces_no_address_of_ipv6() {
+        let addresses = addresses("0.0.0.0:7100", &["127.0.0.1:7101", "[::1]:7102", "[::1]:7103"]);
+        assert_eq!(
+            addresses.own(&addresses.found(), None),
+            "127.0.0.1:7100".parse().unwrap()
+        );
     }
 
     #[test]

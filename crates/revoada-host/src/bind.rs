@@ -8,10 +8,10 @@ use revoada_core::limits;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::Instant;
 
-/// Binds an address. Waits a while if the port is in use: the kernel frees the ports of a killed process only when it
+/// Binds an address; `[::]` includes IPv4. Waits a while if the port is in use: the kernel frees the ports of a killed process only when it
 /// is done with that process, which a sync in progress delays.
 pub(crate) async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    bind_when_free(address, false).await
+    bind_when_free(address, address.ip() == Ipv6Addr::UNSPECIFIED).await
 }
 
 /// As [`bind`], for the ports of etcd: an unspecified address, IPv4 or IPv6, stands for all addresses of the machine.

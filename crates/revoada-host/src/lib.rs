@@ -34,7 +34,7 @@ mod served;
 mod versions;
 mod web_origin;
 
-pub use addresses::JOINED_AT;
+pub use addresses::{JOINED_AT, has_only_ipv6};
 pub use backends::{BackendFailure, BackendPlace, Backends, OpenedBackend};
 pub use boot::BootError;
 pub use faces::{ApiContext, EtcdApiContext, NodeApis, NodeRouters, UpgradeFinishCheck};

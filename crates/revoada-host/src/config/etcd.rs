@@ -1,6 +1,6 @@
 //! The section `etcd`: address, certificates, quota and compaction of the etcd API.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -74,10 +74,19 @@ impl EtcdApiConfig {
 
     /// URL under which clients reach it.
     pub fn url(&self) -> String {
+        self.url_on(self.listen.ip())
+    }
+
+    /// As [`Self::url`], on a node with this address, which replaces an unspecified one.
+    pub(crate) fn url_on(&self, node: IpAddr) -> String {
+        let mut address = self.listen;
+        if address.ip().is_unspecified() {
+            address.set_ip(node);
+        }
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         self.advertise
             .clone()
-            .unwrap_or_else(|| format!("{scheme}://{}", self.listen))
+            .unwrap_or_else(|| format!("{scheme}://{address}"))
     }
 }
 
@@ -171,5 +180,13 @@ mod tests {
             let error = read(&format!("auto_compaction: {{ {compaction} }}\n")).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn a_listener_on_all_addresses_is_published_at_that_of_its_node() {
+        let (mut config, node) = (read("").unwrap(), "fd00::1".parse().unwrap());
+        assert_eq!(config.url_on(node), "http://127.0.0.1:2379");
+        config.listen = "0.0.0.0:2379".parse().unwrap();
+        assert_eq!(config.url_on(node), "http://[fd00::1]:2379");
     }
 }

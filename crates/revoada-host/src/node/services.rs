@@ -281,6 +281,10 @@ impl NodeServices {
 
         let is_planned = *reason == NodeStartReason::Redeclared || super::is_planned_start();
         let site = config.site(genesis.initial_members().get(&me));
+        let etcd_url = config
+            .etcd
+            .as_ref()
+            .map(|etcd| etcd.url_on(member.address().get().ip()));
         let facts = NodeFacts {
             name: config.name.clone(),
             version: VERSION.to_owned(),
@@ -291,7 +295,7 @@ impl NodeServices {
             rack: site.rack.unwrap_or_default().to_owned(),
             by_operator: config.operator || is_planned,
             restarted_itself: is_planned && !config.operator,
-            etcd_url: config.etcd.as_ref().map(EtcdApiConfig::url).unwrap_or_default(),
+            etcd_url: etcd_url.unwrap_or_default(),
             https: config.https_address(),
             address: Some(member.address().announced()),
             ..NodeFacts::default()

@@ -1,6 +1,6 @@
 //! `init`: makes this machine a cluster of one that other machines can join.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -34,7 +34,7 @@ const HTTP_PORT: u16 = 7_200;
 /// Addresses and place of this machine's node.
 #[derive(Debug, Args)]
 pub struct MachineArguments {
-    /// Address and port for other nodes [default: 0.0.0.0:7100]
+    /// Address and port for other nodes [default: 0.0.0.0:7100; without IPv4, [::]:7100]
     #[arg(long, value_name = "IP:PORT")]
     pub listen: Option<SocketAddr>,
     /// Address at which other nodes reach this machine, if it is behind NAT
@@ -54,7 +54,13 @@ pub struct MachineArguments {
 impl MachineArguments {
     /// The address for other nodes.
     pub fn listen(&self) -> SocketAddr {
-        let all = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+        let is_ipv6 = self
+            .advertise
+            .map_or_else(revoada::node::has_only_ipv6, |address| address.is_ipv6());
+        let all: IpAddr = match is_ipv6 {
+            true => Ipv6Addr::UNSPECIFIED.into(),
+            false => Ipv4Addr::UNSPECIFIED.into(),
+        };
         self.listen.unwrap_or_else(|| SocketAddr::new(all, NODE_PORT))
     }
 

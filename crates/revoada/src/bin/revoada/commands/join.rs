@@ -12,6 +12,7 @@ use revoada::node::joining::{
 use revoada_core::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
+use revoada_core::host_port::without_brackets;
 use revoada_mesh::identity::{self, load_or_create};
 use revoada_net::durable_file::FileReaders;
 use revoada_net::task;
@@ -209,6 +210,10 @@ async fn ask(
 ) -> Result<(JoinedNode, Option<SocketAddr>), CliError> {
     // A machine whose data is lost knows its cluster.
     contacts.extend(config.seeds.iter());
+    for name in config.seeds.names() {
+        // A name that is gone is no reason not to try the others.
+        contacts.extend(self::contacts(&[name.to_string()]).await.unwrap_or_default());
+    }
     folders.create()?;
     let key = load_or_create(&folders.key(), random_bytes)
         .map_err(|error| CliError::because(ErrorKind::Invalid, "the key of this machine cannot be used", &error))?;
@@ -400,7 +405,7 @@ fn store_members(folders: &MachineFolders, joined: &JoinedNode) -> Result<(), Cl
 
 /// Adds the default port to an address or a host name that has none.
 fn with_port(address: &str) -> String {
-    match address.parse::<std::net::IpAddr>() {
+    match without_brackets(address).parse::<std::net::IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, NODE_PORT).to_string(),
         Err(_) if address.contains(':') => address.to_owned(),
         Err(_) => format!("{address}:{NODE_PORT}"),
@@ -449,5 +454,17 @@ fn refused(error: &JoinClusterError) -> CliError {
             error.failure.causes.push(why.clone());
             error
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_without_a_port_gets_the_default_one() {
+        let given = ["fd00::1", "[fd00::1]", "[fd00::1]:7100"];
+        assert_eq!(given.map(with_port), ["[fd00::1]:7100"; 3]);
+        assert_eq!(["a", "a:7100"].map(with_port), ["a:7100"; 2]);
     }
 }

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::flags::FlagError;
 use super::notify;
 use super::settings::{EtcdServerSettings, MemberTlsSettings};
-use super::urls::EtcdUrl;
+use super::urls::{EtcdUrl, own_address};
 use super::wal::{self, WalFolderError};
 
 /// The variable with the socket on which systemd waits for the readiness of a service.
@@ -224,18 +224,17 @@ async fn options(
     let is_stored = settings.advertises_default && !settings.alone && pins.members.len() > 1;
     let own = pins.members.iter().find(|member| is_stored && member.id == pins.id);
     let stored = own.and_then(|member| EtcdUrl::parse(member.peer_urls.first()?).ok());
-    let address = address(stored.as_ref().unwrap_or(&settings.advertise_peers[0])).await;
+    let address = address(
+        stored.as_ref().unwrap_or(&settings.advertise_peers[0]),
+        &settings.listen_peers,
+    )
+    .await;
     let others = pins.members.iter().filter(|member| member.id != pins.id);
     let mut seeds = SeedNodes::default();
     for url in others.flat_map(|member| &member.peer_urls) {
-        match EtcdUrl::parse(url) {
-            Ok(url) => match url.resolve().await {
-                Ok(seed) => drop(seeds.insert(seed)),
-                Err(why) => tracing::warn!(
-                    why,
-                    "cannot resolve the URL of a member, which is not contacted at first"
-                ),
-            },
+        match async { EtcdUrl::parse(url)?.resolve().await }.await {
+            // The member may listen on only one of its addresses.
+            Ok(found) => found.into_iter().for_each(|seed| _ = seeds.insert(seed)),
             Err(why) => tracing::warn!(
                 why,
                 "cannot resolve the URL of a member, which is not contacted at first"
@@ -296,10 +295,11 @@ async fn options(
 }
 
 /// Returns the address at which others reach this member; waits until its own name resolves.
-async fn address(url: &EtcdUrl) -> SocketAddr {
+async fn address(url: &EtcdUrl, listeners: &[EtcdUrl]) -> SocketAddr {
     let mut is_logged = false;
     loop {
-        match url.resolve().await {
+        let chosen = |found| own_address(found, listeners).ok_or_else(|| format!("{url} has no address"));
+        match url.resolve().await.and_then(chosen) {
             Ok(address) => return address,
             Err(why) if !is_logged => tracing::warn!(why, "waiting until this member's own name resolves"),
             Err(_) => {}

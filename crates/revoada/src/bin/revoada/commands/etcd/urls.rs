@@ -96,18 +96,27 @@ impl EtcdUrl {
         }
     }
 
-    /// Resolves the host, and prefers an IPv4 address to an IPv6 one.
+    /// Returns all addresses of the host.
     ///
     /// # Errors
     /// A sentence, where the name is not known.
-    pub async fn resolve(&self) -> Result<SocketAddr, String> {
-        let found = tokio::net::lookup_host((self.host.as_str(), self.port))
-            .await
-            .map_err(|error| format!("cannot resolve {self}: {error}"))?;
-        found
-            .min_by_key(|address| !address.is_ipv4())
-            .ok_or_else(|| format!("cannot resolve {self}: the name has no address"))
+    pub async fn resolve(&self) -> Result<Vec<SocketAddr>, String> {
+        let found = tokio::net::lookup_host((self.host.as_str(), self.port)).await;
+        Ok(found
+            .map_err(|error| format!("cannot resolve {self}: {error}"))?
+            .collect())
     }
+}
+
+/// Chooses among the addresses of a member's own name: one on which it listens, then one that other machines reach, then one
+/// of IPv4.
+pub fn own_address(found: Vec<SocketAddr>, listeners: &[EtcdUrl]) -> Option<SocketAddr> {
+    let is_served = |address: &SocketAddr| {
+        let mut ips = listeners.iter().filter_map(|url| url.host.parse::<IpAddr>().ok());
+        ips.any(|ip| ip.is_unspecified() || ip == address.ip())
+    };
+    let rank = |address: &SocketAddr| (!is_served(address), address.ip().is_loopback(), address.is_ipv6());
+    found.into_iter().min_by_key(rank)
 }
 
 impl std::fmt::Display for EtcdUrl {
@@ -293,5 +302,14 @@ mod tests {
         assert_eq!(bind("http://0.0.0.0:1"), Ok("0.0.0.0:1".parse().unwrap()));
         assert_eq!(bind("http://[::]:1"), Ok("[::]:1".parse().unwrap()));
         assert!(bind("http://example.org:1").unwrap_err().contains("expected IP"));
+    }
+
+    #[test]
+    fn a_member_announces_an_address_on_which_it_listens() {
+        let found = ["127.0.1.1:2380", "[fd00::1]:2380", "10.0.0.1:2380"].map(|text| text.parse().unwrap());
+        for (listener, at) in [("0.0.0.0", 2), ("[fd00::1]", 1), ("127.0.1.1", 0)] {
+            let listeners = [EtcdUrl::parse(&format!("http://{listener}:2380")).unwrap()];
+            assert_eq!(own_address(found.to_vec(), &listeners), Some(found[at]), "{listener}");
+        }
     }
 }
