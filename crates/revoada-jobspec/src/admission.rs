@@ -7,6 +7,7 @@ mod decode;
 mod defaults;
 mod drivers;
 mod host;
+mod ineffective;
 mod services;
 mod tasks;
 #[cfg(test)]
@@ -139,9 +140,14 @@ fn printable(text: &str) -> String {
 /// # Errors
 /// A field has another type than Nomad's, or the job is too large.
 pub fn canonical_job(job: Value, target: JobTarget<'_>) -> Result<Value, InvalidJob> {
-    let mut job = decode::decode_job(job)?;
+    Ok(completed(job, target)?.0)
+}
+
+/// As [`canonical_job`], with the warnings about unknown fields.
+fn completed(job: Value, target: JobTarget<'_>) -> Result<(Value, Vec<String>), InvalidJob> {
+    let (mut job, warnings) = decode::decode_job(job)?;
     defaults::complete_job(&mut job, target)?;
-    Ok(job)
+    Ok((job, warnings))
 }
 
 /// As [`canonical_job`], and validates.
@@ -149,7 +155,7 @@ pub fn canonical_job(job: Value, target: JobTarget<'_>) -> Result<Value, Invalid
 /// # Errors
 /// The job is not valid, or asks for something that revoada does not have.
 pub fn admit_job(job: Value, target: JobTarget<'_>) -> Result<AdmittedJob, InvalidJob> {
-    let whole = canonical_job(job, target)?;
+    let (whole, warnings) = completed(job, target)?;
     let kind = whole["Type"].as_str().unwrap_or_default();
     if !["service", "batch", "system", "sysbatch"].contains(&kind) {
         return Err(InvalidJob::of(&format!("Invalid job type: {kind:?}")));
@@ -158,7 +164,10 @@ pub fn admit_job(job: Value, target: JobTarget<'_>) -> Result<AdmittedJob, Inval
     if job.text().len() > JOB_BYTES_MAX {
         return Err(too_large());
     }
-    let mut findings = JobFindings::default();
+    let mut findings = JobFindings {
+        warnings,
+        ..JobFindings::default()
+    };
     validate::check_job(&job, &whole, target, &mut findings);
     let warnings = findings.finish()?;
     Ok(AdmittedJob { job, warnings })

@@ -168,8 +168,17 @@ impl PodReader<'_> {
         };
         let tasks = self.tasks(restart);
         let mut meta = json!({META_RESTART: restart, META_ORDERED_INIT: "true", environment::DOLLAR_KEY: "$"});
-        if self.metadata["annotations"][FENCE_ANNOTATION] == "true" {
+        let [own, of_resource] =
+            [self.metadata, &self.resource["metadata"]].map(|metadata| &metadata["annotations"][FENCE_ANNOTATION]);
+        if own == "true" {
             meta["exclusive"] = "true".into();
+        } else if [own, of_resource]
+            .iter()
+            .any(|value| !is_zero(value) && *value != "false")
+        {
+            self.found.warn(format_args!(
+                "{FENCE_ANNOTATION} has no effect: it must be the string \"true\", in the Pod's or the template's annotations"
+            ));
         }
         json!({
             "Name": self.name,

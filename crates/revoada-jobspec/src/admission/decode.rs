@@ -1,4 +1,4 @@
-//! Reads a job's JSON as Go does: keys match in any case, unknown ones are ignored, and `null` is the same as no key.
+//! Reads a job's JSON as Go does: keys match in any case, unknown ones are dropped, and `null` is the same as no key.
 
 use revoada_core::go_syntax::SECOND_NS;
 use revoada_core::jobs::limits::JOB_BYTES_MAX;
@@ -12,14 +12,18 @@ const OPTIONS_DEPTH_MAX: usize = 16;
 /// The longest duration: ten years, so that no sum of times overflows.
 const SPAN_NS_MAX: i64 = 10 * 366 * 86_400 * SECOND_NS as i64;
 
-/// Returns the fields that a job sets, under their exact names and with checked types.
-pub(super) fn decode_job(job: Value) -> Result<Value, InvalidJob> {
+/// The fields that a server adds to a job, and with which clients send it back.
+const SERVER_FIELDS: &str =
+    "Stop Status StatusDescription Stable Version SubmitTime CreateIndex ModifyIndex JobModifyIndex";
+
+/// Returns the fields that a job sets, under their exact names and with checked types, and a warning for each unknown one.
+pub(super) fn decode_job(job: Value) -> Result<(Value, Vec<String>), InvalidJob> {
     let mut decoder = JobDecoder::default();
     let job = decoder.block(job, JOB, "Job");
     if decoder.least_bytes > JOB_BYTES_MAX {
         return Err(super::too_large());
     }
-    decoder.findings.finish().map(|_| job)
+    decoder.findings.finish().map(|warnings| (job, warnings))
 }
 
 #[derive(Default)]
@@ -41,6 +45,11 @@ impl JobDecoder {
         let mut fields = Map::new();
         for (key, value) in given {
             let field = schema.iter().find(|field| field.json.eq_ignore_ascii_case(&key));
+            let is_servers = || SERVER_FIELDS.split(' ').any(|name| name.eq_ignore_ascii_case(&key));
+            if field.is_none() && !is_zero(&value) && !is_servers() {
+                self.findings
+                    .warn(format_args!("{path}.{key:.64} is unknown, and has no effect"));
+            }
             if let Some(field) = field.filter(|_| !value.is_null()) {
                 let value = self.value(value, field.kind, &format!("{path}.{}", field.json));
                 if !is_unset(&value, field.kind) {

@@ -156,6 +156,38 @@ fn blocks_without_effect_get_a_warning() {
 }
 
 #[test]
+fn a_setting_that_would_not_do_what_it_says_gets_one_warning() {
+    let cases = r#"job {"Constraint": [{"RTarget": "a"}]} => Job.Constraint is unknown
+        job {"Meta": {"exclusive": "yes"}} => exclusive = "yes" has no effect
+        group {"Disconnect": {"Replace": false}} => Job.TaskGroups[0].Disconnect is unknown
+        group {"Networks": [{"DynamicPorts": [{"Label": "a", "HostNetwork": "private"}]}]} => not "private"
+        group {"Networks": [{"Mode": "none"}], "Tasks": [{"Name": "t", "Driver": "exec", "Config": {"command": "x"}}]} => node's network
+        group {"Services": [{"AddressMode": "alloc"}]} => address_mode
+        task {"Services": [{"Meta": {"a": "b"}}]} => meta has no effect
+        task {"Services": [{"CheckRestart": {"IgnoreWarnings": true}, "Checks": [{"Type": "script", "Command": "x", "Interval": 1000000000, "Timeout": 1000000000}]}]} => ignore_warnings
+        task {"Resources": {"Cores": 1}} => does not pin
+        config {"logging": {"type": "syslog"}} => logging has no effect
+        config {"os": "linux"} => os has no effect without arch"#;
+    for (line, warning) in cases.lines().map(|case| case.trim().split_once(" => ").unwrap()) {
+        let warnings = admit_job(job_of(line), TARGET).unwrap().warnings;
+        assert!(
+            warnings.len() == 1 && warnings[0].contains(warning),
+            "{line}: {warnings:?}"
+        );
+    }
+    let quiet = r#"job {"Version": 3, "Status": "running", "Later": false, "Meta": {"exclusive": "false"}}
+        group {"Networks": [{"Mode": "none"}]}
+        config {"os": "linux", "arch": "arm64"}"#;
+    for line in quiet.lines() {
+        assert_eq!(
+            admit_job(job_of(line.trim()), TARGET).unwrap().warnings,
+            [""; 0],
+            "{line}"
+        );
+    }
+}
+
+#[test]
 fn a_template_that_no_node_writes_gets_a_warning() {
     let warnings = |perms: &str| {
         let templates = json!([{"EmbeddedTmpl": "x", "DestPath": "local/x", "Perms": perms}]);

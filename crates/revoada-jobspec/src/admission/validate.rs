@@ -12,7 +12,7 @@ use revoada_core::jobs::{
 };
 use serde_json::Value;
 
-use super::{JobFindings, JobTarget, is_zero, items, services, tasks, text};
+use super::{JobFindings, JobTarget, ineffective, is_zero, items, services, tasks, text};
 use crate::periodic::{cron_expressions, parse_cron, time_zone};
 
 /// The most cron expressions of a job.
@@ -309,6 +309,7 @@ fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, found: &mut Job
     check_networks(group, found);
     check_volumes(group, found);
     check_ignored(group, fields, found);
+    ineffective::check_group(group, fields, job, found);
     let ports = services::port_labels(group);
     services::check_services(&group.services, &fields["Services"], group, &ports, found);
     let mut names = BTreeMap::new();

@@ -108,6 +108,17 @@ fn a_stateful_set_becomes_a_job_that_needs_no_host_access() {
 }
 
 #[test]
+fn a_fence_annotation_that_fences_nothing_gets_a_warning() {
+    let warns = |text: &str| PodJob::warnings(&yaml(text)).concat().contains("revoada.dev/fence");
+    assert!(warns(&DATABASE.replace(r#"fence: "true""#, "fence: true")));
+    let annotations = r#"annotations: {revoada.dev/fence: "true"}"#;
+    let moved = DATABASE
+        .replace(annotations, "")
+        .replace("namespace: team", annotations);
+    assert!(warns(&moved));
+}
+
+#[test]
 fn secrets_stay_out_of_the_job_and_text_stays_literal() {
     let resource = yaml(DATABASE);
     let job = admitted(&resource);

@@ -1,0 +1,95 @@
+//! Warns of valid settings that would not do what they say.
+//!
+//! Rejected: refusing them. Earlier versions accepted them, and such jobs must stay updatable.
+
+use revoada_core::jobs::{JobSpec, TaskGroup, TaskSpec};
+use serde_json::Value;
+
+use super::{JobFindings, is_zero, items, services, text};
+
+/// The options of containers that no node reads.
+const UNREAD_OPTIONS: [&str; 3] = ["logging", "advertise_ipv6_address", "container_exists_attempts"];
+
+/// The fields of a service that are not registered, with their names in a job file.
+const UNREGISTERED_FIELDS: [(&str, &str); 4] = [
+    ("Meta", "meta"),
+    ("CanaryMeta", "canary_meta"),
+    ("TaggedAddresses", "tagged_addresses"),
+    ("EnableTagOverride", "enable_tag_override"),
+];
+
+pub(super) fn check_group(group: &TaskGroup, fields: &Value, job: &JobSpec, found: &mut JobFindings) {
+    let name = &group.name;
+    let metas = [&job.meta, &group.meta].into_iter();
+    for meta in metas.chain(group.tasks.iter().map(|task| &task.meta)) {
+        if let Some(value) = meta
+            .get("exclusive")
+            .filter(|value| *value != "true" && *value != "false")
+        {
+            found.warn(format_args!(
+                "Group {name:?}: exclusive = {value:?} has no effect; only \"true\" keeps it from running twice"
+            ));
+        }
+    }
+    let ports =
+        services::networks(group).flat_map(|network| network.reserved_ports.iter().chain(&network.dynamic_ports));
+    for port in ports.filter(|port| !matches!(&*port.host_network, "" | "default" | "loopback" | "all")) {
+        found.warn(format_args!(
+            "Port {:?} is on the node's main address: host_network is \"default\", \"loopback\" or \"all\", not {:?}",
+            port.label, port.host_network
+        ));
+    }
+    check_services(&fields["Services"], found);
+    for (task, of_task) in group.tasks.iter().zip(items(&fields["Tasks"])) {
+        for setting in settings_of_task(task, of_task, &fields["Networks"][0]) {
+            found.warn(format_args!("Task {:?}: {setting}", task.name));
+        }
+        check_services(&of_task["Services"], found);
+    }
+}
+
+/// Describes the settings that a task's driver ignores, among its own and those of its group's `network`.
+fn settings_of_task(task: &TaskSpec, fields: &Value, network: &Value) -> Vec<String> {
+    let mut settings = Vec::new();
+    let is_set = |option: &&str| task.config.get(*option).is_some_and(|value| !is_zero(value));
+    let asks_for_network = matches!(text(&network["Mode"]), "bridge" | "none")
+        || !is_zero(&network["Hostname"])
+        || !is_zero(&network["DNS"]);
+    if asks_for_network && matches!(&*task.driver, "exec" | "raw_exec") {
+        let driver = &task.driver;
+        settings.push(format!(
+            "{driver} has the node's network; the group's mode, hostname and dns have no effect"
+        ));
+    }
+    if !is_zero(&fields["Resources"]["Cores"]) {
+        settings.push("cores reserves their MHz, but does not pin the task to them".to_owned());
+    }
+    let unread = UNREAD_OPTIONS.into_iter().filter(is_set);
+    settings.extend(unread.map(|option| format!("{option} has no effect")));
+    let of_platform = ["os", "variant"]
+        .into_iter()
+        .filter(is_set)
+        .filter(|_| !is_set(&"arch"));
+    settings.extend(of_platform.map(|option| format!("{option} has no effect without arch")));
+    settings
+}
+
+fn check_services(services: &Value, found: &mut JobFindings) {
+    for service in items(services) {
+        let (name, checks) = (text(&service["Name"]), items(&service["Checks"]));
+        let mut warn = |setting: &str| found.warn(format_args!("Service {name:?}: {setting} has no effect"));
+        for (_, setting) in UNREGISTERED_FIELDS.iter().filter(|(key, _)| !is_zero(&service[key])) {
+            warn(setting);
+        }
+        let mut modes = checks.iter().chain([service]).map(|owner| text(&owner["AddressMode"]));
+        if modes.any(|mode| !matches!(mode, "" | "auto" | "host")) {
+            warn("an address_mode other than \"host\"");
+        }
+        if checks
+            .iter()
+            .any(|check| check["CheckRestart"]["IgnoreWarnings"] == true)
+        {
+            warn("ignore_warnings of check_restart");
+        }
+    }
+}
