@@ -387,6 +387,7 @@ fn settings_flags(task: &TaskContext, flags: &mut EngineFlags) -> Result<(), Str
         "hostname",
         &name.map_or_else(|| task.of.allocation.id.short(), |name| task.interpolate(&name)),
     );
-    flags.set_each("mac-address", options.text("mac_address")?.as_slice());
+    let mac_address = options.text("mac_address")?.or(options.text("static_mac")?);
+    flags.set_each("mac-address", mac_address.as_slice());
     flags.resolver(task, options)
 }

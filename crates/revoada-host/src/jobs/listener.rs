@@ -100,6 +100,8 @@ impl NomadListeners {
                 if !has_own {
                     tracing::warn!(%error, "this node will serve Nomad's API on {address} once the address is free; \
                                             `jobs.listen` sets another address");
+                } else if error.kind() != std::io::ErrorKind::AddrInUse {
+                    tracing::warn!(%error, "cannot listen on {address}, which `jobs.shared_listen` names");
                 }
             };
             if let Some(listener) = stop.run_until_cancelled(take_over(address, waits)).await {

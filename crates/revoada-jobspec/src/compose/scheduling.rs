@@ -59,7 +59,10 @@ pub fn add(service: &ComposeSection<'_>, is_awaited: bool, group: &mut Value, ta
     };
     group["Update"] = match is_awaited {
         // A service that exits has no deployment, which would wait for it to run.
-        true => json!({"MaxParallel": 0}),
+        true => {
+            deploy.ignore("update_config", ": another service waits for its exit");
+            json!({"MaxParallel": 0})
+        }
         false => update(service, &deploy.get("update_config").section()),
     };
     group["Migrate"] = json!({"MinHealthyTime": HEALTHY_AFTER_NS});

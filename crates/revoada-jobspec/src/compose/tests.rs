@@ -265,6 +265,15 @@ fn every_key_that_reaches_the_host_needs_host_access() {
 }
 
 #[test]
+fn an_awaited_service_may_have_an_update_config() {
+    let admitted = empty().admit(
+        "services: {a: {image: a, deploy: {update_config: {parallelism: 2}}}, \
+         b: {image: b, depends_on: {a: {condition: service_completed_successfully}}}}",
+    );
+    assert!(admitted.warns("services.a.deploy.update_config"));
+}
+
+#[test]
 fn deploy_becomes_count_constraints_and_type() {
     let deploy =
         "deploy: {replicas: 3, placement: {constraints: ['node.labels.disk != hdd'], max_replicas_per_node: 1}}";
