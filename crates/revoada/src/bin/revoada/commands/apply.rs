@@ -96,6 +96,9 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
         return declare::run(context, file, *dry_run, *yes).await;
     }
     let mut documents = files::manifests(files, namespace.as_deref())?;
+    if let Some(warning) = arguments.compose.unused().filter(|_| documents.compose.is_empty()) {
+        context.out.warn(&warning);
+    }
     files::keep_drop_in_names(context, &mut documents.resources).await;
     let total = documents.resources.len() + documents.compose.len();
     if if_revision.is_some() && total != 1 {

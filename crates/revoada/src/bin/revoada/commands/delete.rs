@@ -172,6 +172,9 @@ async fn targets_in_files(
 ) -> Result<Vec<DeletionTarget>, CliError> {
     let namespace = arguments.namespace.as_deref();
     let files::InputDocuments { mut resources, compose } = files::manifests(&arguments.files, namespace)?;
+    if let Some(warning) = arguments.compose.unused().filter(|_| compose.is_empty()) {
+        context.out.warn(&warning);
+    }
     files::keep_drop_in_names(context, &mut resources).await;
     let has_jobs =
         (!compose.is_empty() || resources.iter().any(is_job_file)) && WorkRunners::of(context).await?.has_jobs();

@@ -76,7 +76,8 @@ pub async fn run(context: &CommandContext, arguments: GetArguments) -> CommandOu
     let name = kind.needs_name(name.as_ref())?;
     let named = NamedJob::new(&name, namespace.namespace.as_deref());
     // Jobs have no older revisions and no stale reads. A resource of that kind may be stored besides.
-    let is_job = revision.is_none() && !stale && documents::is_meant(context, &kind.typed).await?;
+    let means_job = documents::is_meant(context, &kind.typed).await?;
+    let is_job = means_job && revision.is_none() && !stale;
     if is_job && let Some(job) = named.find(context).await? {
         documents::print(context, &named, &job).await?;
         return Ok(CommandExit::Done);
@@ -92,6 +93,7 @@ pub async fn run(context: &CommandContext, arguments: GetArguments) -> CommandOu
     let got = context.call(async |client| client.get(&request).await).await;
     let got = got.map_err(|error| match (error.kind(), kind.others()) {
         (ErrorKind::NotFound, _) if is_job => named.missing(),
+        (ErrorKind::NotFound, _) if means_job => error.hint("--revision and --stale do not find the jobs that run"),
         (ErrorKind::NotFound, Some(others)) => error.hint(others),
         (ErrorKind::NotFound, None) if namespace.namespace.is_none() => error.hint("-n NS selects a namespace"),
         _ => error,

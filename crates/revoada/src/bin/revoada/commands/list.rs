@@ -74,9 +74,14 @@ pub async fn run(context: &CommandContext, arguments: ListArguments) -> CommandO
     if stale {
         context.warn_if_without_data().await?;
     }
+    let means_jobs = documents::is_meant(context, &kind.typed).await?;
     // Jobs have no labels, no older revisions and no stale reads.
-    let has_jobs =
-        selector.is_none() && revision.is_none() && !stale && documents::is_meant(context, &kind.typed).await?;
+    let has_jobs = means_jobs && selector.is_none() && revision.is_none() && !stale;
+    if means_jobs && !has_jobs {
+        context.out.warn(
+            "with --selector, --revision or --stale, the list lacks the jobs that run: `revoada job list` has them",
+        );
+    }
     let kind = kind.resolve(context, revision, stale).await?;
     let is_all = !kind.is_there && kind.kind.to_string().eq_ignore_ascii_case(ALL);
     let request = ListResources {

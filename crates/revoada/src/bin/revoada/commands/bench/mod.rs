@@ -70,7 +70,7 @@ pub struct BenchArguments {
     /// Requests per second, across all clients [default: unlimited]
     #[arg(long, value_name = "R", value_parser = rate)]
     pub rate: Option<f64>,
-    /// Number of names that writes cycle through [default: 10000; for a put, --total]
+    /// Number of names that writes cycle through [default: 10000; for a put, --total]; at most 1000 with reads
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub names: Option<u64>,
     /// Skips the confirmation prompt, which appears when only the current context selects the cluster

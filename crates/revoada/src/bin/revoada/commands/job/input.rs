@@ -29,6 +29,19 @@ pub struct ComposeArguments {
     pub env_file: Option<PathBuf>,
 }
 
+impl ComposeArguments {
+    /// Describes the flags that are given, for a command without a Compose file.
+    pub fn unused(&self) -> Option<String> {
+        let flags = [
+            (self.project_name.is_some(), "--project-name"),
+            (!self.profiles.is_empty(), "--profile"),
+            (self.env_file.is_some(), "--env-file"),
+        ];
+        let (_, flag) = flags.into_iter().find(|(is_given, _)| *is_given)?;
+        Some(format!("{flag} has no effect: it applies only to a Compose file"))
+    }
+}
+
 /// A Compose file that was read.
 #[derive(Debug)]
 pub struct ComposeDocument {
