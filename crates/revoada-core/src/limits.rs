@@ -454,6 +454,8 @@ pub const CLOCKS_APART_MS_MAX: u64 = 30_000;
 pub const MEASURE_MS: u64 = 1_000;
 /// Interval at which it announces them, and its clock, in milliseconds: every node hears each change of each other one.
 pub const ANNOUNCE_MEASURED_MS: u64 = 10_000;
+/// Maximum length of the problem with its backups that a node announces, in characters.
+pub const BACKUP_PROBLEM_CHARS_MAX: usize = 300;
 /// Maximum number of events that a node remembers, and that it returns at once; the oldest ones are dropped.
 pub const EVENTS_MAX: usize = 1_000;
 /// Time in which another fall below [`DISK_FREE_BYTES_MIN`] on the same node counts as the same event, in milliseconds.

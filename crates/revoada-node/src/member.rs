@@ -463,6 +463,8 @@ async fn announce_facts<R: Runtime>(
         let summary = consensus.summary();
         let kept = consensus.kept();
         let (chain, head) = consensus.read_versioned(|chain, state| (chain, state.chain().head()));
+        let backups = admin.backups.as_ref().map(|backups| backups.check(now_ms));
+        let failed = backups.filter(|check| !check.ok);
         facts.send_modify(|facts| {
             facts.term = summary.term;
             facts.applied = summary.applied;
@@ -474,6 +476,8 @@ async fn announce_facts<R: Runtime>(
             facts.head = head;
             facts.rss_bytes = measured.0.resident_bytes;
             facts.disk_free_bytes = measured.0.disk_free_bytes;
+            let problem = failed.iter().flat_map(|check| check.detail.chars());
+            facts.backup_problem = problem.take(limits::BACKUP_PROBLEM_CHARS_MAX).collect();
             facts.clock_ms = now_ms;
             facts.programs.clone_from(&programs.lock());
             facts.address = Some(address.announced());
@@ -495,6 +499,10 @@ async fn announce_facts<R: Runtime>(
             next.rss_bytes = last.rss_bytes;
             next.disk_free_bytes = last.disk_free_bytes;
             next.clock_ms = last.clock_ms;
+            // The text has an age, which changes every second.
+            if next.backup_problem.is_empty() == last.backup_problem.is_empty() {
+                next.backup_problem.clone_from(&last.backup_problem);
+            }
         }
         if last.is_none_or(|(last, _)| last != next) {
             announcer.announce(&next).await;

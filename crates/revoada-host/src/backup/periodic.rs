@@ -84,7 +84,9 @@ impl BackupStatus {
     }
 
     fn found(&self, newest_ms: Option<u64>) {
-        self.outcomes.lock().newest_ms = newest_ms;
+        let mut outcomes = self.outcomes.lock();
+        outcomes.newest_ms = newest_ms;
+        outcomes.failure = None;
     }
 
     fn made(&self, backup: &Backup) {
@@ -142,15 +144,27 @@ pub(crate) fn of(config: &NodeConfig, genesis: &Genesis, since_ms: u64) -> Optio
     Some(Arc::new(BackupStatus::new(folder, backup.every, backup.keep, since_ms)))
 }
 
+/// Creates the folder, and returns once it exists: its disk may be mounted after the node has started.
+async fn wait_for_folder(standing: &BackupStatus) {
+    let mut backoff = BackupBackoff::default();
+    loop {
+        let folder = standing.folder.clone();
+        match blocking(move || make_folder(folder.path())).await {
+            Ok(true) => {
+                return tracing::info!(folder = %standing.folder.path().display(), "created the folder for backups");
+            }
+            Ok(false) => return,
+            Err(error) => report_failure(standing, &error),
+        }
+        tokio::time::sleep(backoff.next_pause(standing.every)).await;
+    }
+}
+
 /// Makes backups of `store` for as long as it is polled. Creates their folder first.
 pub async fn keep(standing: Arc<BackupStatus>, store: Arc<dyn StoreBackend>, clock_ms: WallClock) {
+    wait_for_folder(&standing).await;
     let folder = standing.folder.clone();
-    let backups = blocking(move || {
-        if make_folder(folder.path())? {
-            tracing::info!(folder = %folder.path().display(), "created the folder for backups");
-        }
-        folder.backups()
-    });
+    let backups = blocking(move || folder.backups());
     match backups.await {
         Ok(backups) => standing.found(backups.last().map(super::BackupName::taken_ms)),
         Err(error) => report_failure(&standing, &error),

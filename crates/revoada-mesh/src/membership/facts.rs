@@ -49,6 +49,8 @@ pub struct NodeFacts {
     pub rss_bytes: u64,
     /// Free space on the disk that holds its folder, in bytes, where known.
     pub disk_free_bytes: Option<u64>,
+    /// The problem with the backups that its configuration asks for, or empty.
+    pub backup_problem: String,
     /// Its zone, or empty.
     pub zone: String,
     /// Its rack, or empty.
@@ -121,6 +123,9 @@ impl NodeFacts {
         if self.epoch > 0 {
             pairs.push(("epoch".to_owned(), self.epoch.to_string()));
         }
+        if !self.backup_problem.is_empty() {
+            pairs.push(("backup".to_owned(), self.backup_problem.clone()));
+        }
         if self.restarted_itself {
             pairs.push(("restarted".to_owned(), true.to_string()));
         }
@@ -152,6 +157,7 @@ impl NodeFacts {
                 "clock" => facts.clock_ms = value.parse().unwrap_or_default(),
                 "rss" => facts.rss_bytes = value.parse().unwrap_or_default(),
                 "free" => facts.disk_free_bytes = value.parse().ok(),
+                "backup" => facts.backup_problem = value.to_owned(),
                 "zone" => facts.zone = value.to_owned(),
                 "rack" => facts.rack = value.to_owned(),
                 "operator" => facts.by_operator = value.parse().unwrap_or_default(),
@@ -211,6 +217,7 @@ mod tests {
             clock_ms: 98,
             rss_bytes: 1,
             disk_free_bytes: Some(2),
+            backup_problem: "the disk is full".to_owned(),
             zone: "a".to_owned(),
             rack: String::new(),
             by_operator: true,

@@ -72,6 +72,17 @@ impl<R: Runtime> NodeAdmin<R> {
         }
     }
 
+    /// Returns a failed check for each other living node that announces a problem with its backups.
+    fn backups_of_others(&self, nodes: &[NodeStatus]) -> Vec<HealthCheck> {
+        let view = self.driver.view.borrow();
+        let check = |node: &NodeStatus| {
+            let problem = &view.get(&node.id)?.facts.backup_problem;
+            (!problem.is_empty()).then(|| wrong("backup", format!("{}: {problem}", node.name)))
+        };
+        let living = nodes.iter().filter(|node| node.membership != MemberLiveness::Dead);
+        living.filter_map(check).collect()
+    }
+
     /// Builds the health report of a cluster with this status.
     pub(super) async fn report(&self, status: ClusterStatus) -> HealthReport {
         let backend = self.backend_health(&status).await;
@@ -98,6 +109,7 @@ impl<R: Runtime> NodeAdmin<R> {
         checks.extend(warnings);
         let now_ms = (self.driver.clock_ms)();
         checks.extend(self.backups.iter().map(|backups| backups.check(now_ms)));
+        checks.extend(self.backups_of_others(&nodes));
         checks.extend(backend.checks.iter().cloned());
         HealthReport {
             healthy: checks.iter().all(|check| check.ok),

@@ -540,6 +540,33 @@ async fn a_migration_trusts_the_certificate_of_an_etcd_with_auto_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn other_nodes_report_a_missing_disk_until_it_is_mounted() {
+    let mut cluster = TestCluster::prepare("quorum-3m", 3);
+    let disk = cluster.path().join("disk");
+    cluster.nodes[2].config.backup = Some(BackupConfig {
+        every: Duration::from_secs(1),
+        keep: 2,
+        to: disk.join("backups"),
+    });
+    cluster.start_all();
+    cluster.settled().await;
+    let is_reported = async |wanted: bool| {
+        until(&format!("a failure is reported: {wanted}"), PATIENCE, async || {
+            let report = cluster.nodes[0].client().health().await;
+            let checks = report.map_err(|error| error.to_string())?.checks;
+            let mut failed = checks.iter().filter(|check| check.name == "backup" && !check.ok);
+            let is_named = failed.any(|check| check.detail.starts_with("node-3: "));
+            (is_named == wanted).then_some(()).ok_or(format!("{checks:?}"))
+        })
+        .await;
+    };
+    is_reported(true).await;
+    std::fs::create_dir(&disk).unwrap();
+    is_reported(false).await;
+    assert!(disk.join("backups").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_makes_backups_and_its_health_tells_of_one_that_fails() {
     let mut cluster = TestCluster::prepare("quorum-3m", 3);
     let backups = tempfile::tempdir().unwrap();
