@@ -25,7 +25,20 @@ pub struct BackupName {
 pub(super) fn prefix(cluster: &str, identity: &Digest, writer: &str) -> String {
     let identity = identity.to_string();
     let identity = identity.get(..IDENTITY_DIGITS).unwrap_or_default();
-    format!("{}-{identity}.{}.", label(cluster), label(writer))
+    // The labels of such names are often equal, and their writers would delete each other's backups.
+    let is_mangled = !writer.is_ascii() || writer.len() > BACKUP_LABEL_BYTES_MAX;
+    let mark = is_mangled.then(|| {
+        format!(
+            "-{:.IDENTITY_DIGITS$}",
+            blake3::hash(writer.as_bytes()).to_hex().as_str()
+        )
+    });
+    format!(
+        "{}-{identity}.{}{}.",
+        label(cluster),
+        label(writer),
+        mark.unwrap_or_default()
+    )
 }
 
 /// Replaces all characters that have a meaning to a file system, a shell or [`BackupName::parse`].

@@ -73,6 +73,15 @@ fn a_name_is_read_as_it_was_written_and_in_no_other_way() {
 }
 
 #[test]
+fn writers_in_another_script_or_with_long_names_stay_apart() {
+    let prefix = |writer: &str| name::prefix("home", &identity(), writer);
+    assert_ne!(prefix("東京"), prefix("大阪"));
+    let long = "a".repeat(100);
+    assert_ne!(prefix(&format!("{long}1")), prefix(&format!("{long}2")));
+    assert_eq!(prefix("db.example"), "home-abababab.db-example.");
+}
+
+#[test]
 fn only_a_writers_own_oldest_go_and_never_the_newest() {
     let dir = tempfile::tempdir().unwrap();
     let (mine, theirs) = (folder(dir.path(), "a"), folder(dir.path(), "b"));

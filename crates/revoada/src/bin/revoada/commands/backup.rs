@@ -45,7 +45,7 @@ pub struct BackupArguments {
     /// Number of this writer's backups to keep [default: all; with --every: 20]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub keep: Option<u32>,
-    /// Name of the writer in the file names [default: the host name]
+    /// Name of the writer in the file names, where punctuation becomes - [default: the host name]
     #[arg(long, value_name = "NAME")]
     pub writer: Option<String>,
 }
