@@ -10,11 +10,13 @@ use revoada::node::config::{KubernetesConfig, NodeConfig};
 use revoada_core::error::ErrorKind;
 use revoada_core::{Digest, NodeId};
 use revoada_net::durable_file::{self, FileReaders};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::folder::LocalClusterFolder;
 use super::record::{LocalClusterRecord, NodeEntry};
 use crate::failure::CliError;
+use crate::output::note;
 
 /// A value of a config file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -173,13 +175,28 @@ pub fn check(folder: &LocalClusterFolder, record: &LocalClusterRecord) -> Result
     Ok(())
 }
 
+/// Returns the fields of the configuration `before` that `after` lacks.
+fn lost_fields(before: &str, after: &str) -> Vec<String> {
+    let fields = |yaml| serde_saphyr::from_str::<BTreeMap<String, IgnoredAny>>(yaml).unwrap_or_default();
+    let kept = fields(after);
+    let lost = fields(before).into_keys().filter(|field| !kept.contains_key(field));
+    lost.collect()
+}
+
 /// Writes the config of one node, unless the file has that content already.
 pub fn write(folder: &LocalClusterFolder, record: &LocalClusterRecord, node: &NodeEntry) -> Result<(), CliError> {
     let path = folder.config(&node.name);
     let yaml = yaml(folder, record, node)?;
     let content = format!("# Written by `revoada up` and `revoada start`; `--node-arg K=V` sets fields.\n{yaml}");
-    if fs::read(&path).is_ok_and(|there| there == content.as_bytes()) {
+    let there = fs::read_to_string(&path).unwrap_or_default();
+    if there == content {
         return Ok(());
+    }
+    for field in lost_fields(&there, &yaml) {
+        note(format!(
+            "warning: {} is written again, without `{field}`: `revoada up --node-arg {field}=VALUE` sets it for good",
+            path.display()
+        ));
     }
     durable_file::write(&path, content.as_bytes(), FileReaders::Owner)
         .map_err(|error| CliError::file(format!("cannot write {}", path.display()), &error))
@@ -253,5 +270,12 @@ mod tests {
             assert_eq!(parse_argument(argument).unwrap_err().code(), 2, "{argument}");
         }
         assert_eq!(parse_argument("a=").unwrap().1, text(""));
+    }
+
+    #[test]
+    fn a_field_that_was_added_by_hand_is_missed() {
+        let edited = "name: a\nbackup: { every: 6h, to: /srv }\n";
+        assert_eq!(lost_fields(edited, "name: b\nzone: c\n"), ["backup"]);
+        assert_eq!(lost_fields("", "name: b\n"), [""; 0]);
     }
 }
