@@ -75,3 +75,19 @@ fn the_journal_of_this_machine_is_not_shown_as_the_log_of_another() {
         ran.stderr
     );
 }
+
+#[test]
+fn a_flag_for_compose_files_warns_beside_other_files() {
+    let folder = Folder::new();
+    let file = folder.write("a.yaml", "{kind: ConfigMap, metadata: {name: a}}");
+    for verb in ["apply", "delete"] {
+        let ran = folder.run(&[verb, "-f", &file, "-p", "shop"]);
+        assert!(ran.stderr.contains("--project-name has no effect"), "{}", ran.stderr);
+    }
+}
+
+#[test]
+fn a_snapshot_that_is_no_regular_file_is_not_called_damaged() {
+    let ran = Folder::new().run(&["snapshot", "inspect", "/dev/null"]);
+    assert!(ran.stderr.contains("is not a regular file"), "{}", ran.stderr);
+}

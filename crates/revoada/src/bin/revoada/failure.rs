@@ -110,6 +110,12 @@ impl CliError {
         Self::because(ErrorKind::Invalid, format!("cannot read {}", path.display()), source)
     }
 
+    /// A temporary file that cannot be written.
+    pub fn temporary_file(source: &io::Error) -> Self {
+        let what = format!("cannot write a temporary file in {}", std::env::temp_dir().display());
+        Self::file(what, source).hint("TMPDIR selects another folder")
+    }
+
     /// The same error with what to do about it.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {

@@ -171,6 +171,14 @@ async fn tasks_outlive_the_processes_of_all_nodes_return_with_a_snapshot_and_lea
     lines(&starts, 1).await;
 
     rig.revoada(0, &["snapshot", "save", "saved"]);
+    for (line, wanted) in [
+        ("migrate --from cluster --to saved --yes", "would delete"),
+        ("list Job --stale", "lacks the jobs that run"),
+    ] {
+        let words: Vec<&str> = line.split(' ').collect();
+        let text = printed(&rig.command(0, &words).output().unwrap());
+        assert!(text.contains(wanted), "{line}: {text}");
+    }
     rig.call_patiently(0, "DELETE", "/v1/job/web?purge=true", &Value::Null)
         .await;
     rig.is_refused(0, "GET", "/v1/job/web", &Value::Null, "job not found")

@@ -41,21 +41,24 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> Comm
     let cluster = context.find().await?.status.cluster;
     let plan = plan(arguments, &summary);
     let new = cluster.revision == FIRST_REVISION;
+    let used = format!(
+        "the target cluster {} is at revision {}: revisions are kept only in a cluster to which nothing was ever written",
+        cluster.name, cluster.revision
+    );
     if arguments.plan {
         plan.show(context)?;
+        if !new {
+            context.out.warn(&used);
+        }
         return Ok(CommandExit::of_answer(
             new && (plan.left_behind.is_empty() || arguments.without_users),
         ));
     }
     must_know(arguments, &plan.left_behind)?;
     if !new {
-        let message = format!(
-            "the target cluster {} is at revision {}: revisions are kept only in a cluster to which nothing was ever written",
-            cluster.name, cluster.revision
-        );
-        return Err(CliError::new(ErrorKind::Conflict, message).hint(
-            "create a new cluster (`revoada up --api etcd --dir DIR`), or start an etcd from the snapshot and copy \
-             its keys with --from etcd://HOST:PORT",
+        return Err(CliError::new(ErrorKind::Conflict, used).hint(
+            "create a new cluster (`revoada up --api etcd --dir DIR`), replace this one's keys with `revoada snapshot \
+             restore FILE`, or start an etcd from the snapshot and copy its keys with --from etcd://HOST:PORT",
         ));
     }
     let declared = Box::pin(declare::in_force(context)).await;
@@ -74,18 +77,17 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments) -> Comm
         .await?;
 
     let (bump, keys) = (arguments.bump_revision, summary.keys);
+    let mut spool = tempfile::tempfile().map_err(|error| CliError::temporary_file(&error))?;
     let spooled = blocking(move || {
-        let failed = |source| FileError::Read { at: 0, source };
-        let mut spool = tempfile::tempfile().map_err(failed)?;
         let bar = MigrationProgress::new("converting", keys);
         let mut sink = BufWriter::new(&mut spool);
         snapshot.write(bump, &mut sink, &mut |done| bar.at(done))?;
-        sink.flush().map_err(failed)?;
+        let flushed = sink.flush();
         drop(sink);
-        spool.rewind().map_err(failed)?;
-        Ok(spool)
+        Ok(flushed.and_then(|()| spool.rewind()).map(|()| spool))
     });
     let spooled = spooled.await.map_err(|error| unusable(path, &error))?;
+    let spooled = spooled.map_err(|error| CliError::temporary_file(&error))?;
     let client = context.find().await?.client;
     let restored = client.restore_file(spooled).await?;
     let migrated = KeyMigrationResult {

@@ -182,14 +182,23 @@ impl MigrateArguments {
         let is_etcd = |place: &MigrationPlace| matches!(place, MigrationPlace::Etcd { .. });
         let has_etcd = is_etcd(from) || is_etcd(to);
         let has_kube = [from, to].iter().any(|place| matches!(place, MigrationPlace::Kube(_)));
-        let is_file = matches!(from, MigrationPlace::Snapshot(_));
+        let is_foreign = |path| !place::is_ours(path).unwrap_or_default();
+        let is_file = self.to.is_none() && matches!(from, MigrationPlace::Snapshot(path) if is_foreign(path));
         let flags = [
             (self.kubeconfig.is_some() && !has_kube, "--kubeconfig", "kube://"),
             (self.uses_tls() && !has_etcd, "a flag for TLS", "etcd://"),
             (self.user.is_some() && !has_etcd, "--user", "etcd://"),
             (self.overwrite && !is_etcd(from), "--overwrite", "a running etcd"),
-            (self.bump_revision > 0 && !is_file, "--bump-revision", "a snapshot"),
-            (self.skip_hash_check && !is_file, "--skip-hash-check", "a snapshot"),
+            (
+                self.bump_revision > 0 && !is_file,
+                "--bump-revision",
+                "a snapshot of etcd",
+            ),
+            (
+                self.skip_hash_check && !is_file,
+                "--skip-hash-check",
+                "a snapshot of etcd",
+            ),
         ];
         let unused = flags.into_iter().filter(|(is_unused, ..)| *is_unused);
         let mut warnings: Vec<_> = unused

@@ -16,11 +16,14 @@ use revoada::node::BackendPlace;
 use revoada_core::declaration::{BackendConfig, BackendSpec, DeclarationFormat, FaceSpec};
 use revoada_core::error::ErrorKind;
 use revoada_core::host_port::HostAndPort;
+use revoada_core::keyspace::space;
 use revoada_core::resource::{Resource, ResourceRef, parse_key, stored};
-use revoada_core::snapshot::{SnapshotError, SnapshotReader, inspect, section};
+use revoada_core::snapshot::{SnapshotContent, SnapshotError, SnapshotReader, inspect, section};
 use revoada_net::durable_file::{DurableFile, FileReaders, folder_of};
 use revoada_store::access::users::SnapshotUsers;
-use revoada_store::{ApplyAction, ApplyRequest, MemoryBackend, StoreBackend, StoreError, read_snapshot};
+use revoada_store::{
+    ApplyAction, ApplyRequest, MemoryBackend, StoreBackend, StoreError, read_snapshot, verify_snapshot,
+};
 
 use super::MigrateArguments;
 use crate::commands::backend_gaps;
@@ -43,6 +46,8 @@ pub struct SideContent {
     pub resources: ResourcesByAddress,
     /// The number of keys of etcd clients beside them.
     pub etcd_keys: u64,
+    /// It has the records of Nomad's API.
+    pub has_jobs: bool,
 }
 
 /// The address of a resource at one side, and the effect of the write there.
@@ -125,6 +130,15 @@ impl MigrationPlace {
             }
             _ => self == other,
         }
+    }
+
+    /// Returns true for a snapshot with the records of Nomad's API, which are dropped when it is read into memory.
+    pub fn is_snapshot_with_jobs(&self) -> bool {
+        let Self::Snapshot(path) = self else { return false };
+        // A pipe can be read only once.
+        let file = path.is_file().then(|| File::open(path).ok()).flatten();
+        let verified = file.and_then(|file| verify_snapshot(&mut io::BufReader::new(file)).ok());
+        verified.is_some_and(|verified| verified.contents.contains(&SnapshotContent::Jobs))
     }
 
     /// Returns true for a snapshot with the chain of a cluster, which a migration into it does not keep.
@@ -264,7 +278,7 @@ impl<'a> MigrationSide<'a> {
 
     /// Reads all resources that were applied through revoada, and counts the keys of etcd clients beside them.
     pub async fn content(&self) -> Result<SideContent, CliError> {
-        let unreadable = |error: &io::Error| CliError::file("cannot write a temporary copy", error);
+        let unreadable = |error: &io::Error| CliError::temporary_file(error);
         let mut spool = tempfile::tempfile().map_err(|error| unreadable(&error))?;
         match &self.held {
             MigrationStore::Cluster { context, .. } => {
@@ -478,6 +492,12 @@ async fn snapshot(path: &Path, written: bool) -> Result<MemoryBackend, CliError>
 
 /// Returns false if a file is no snapshot of revoada, but perhaps one of etcd.
 pub fn is_ours(path: &Path) -> Result<bool, CliError> {
+    if path.exists() && !path.is_file() {
+        let message = format!("{} is not a regular file", path.display());
+        return Err(
+            CliError::invalid(message).hint("a snapshot is read several times: save the output of a pipe first")
+        );
+    }
     let file = File::open(path).map_err(|error| CliError::unreadable(path, &error))?;
     Ok(!matches!(SnapshotReader::open(file), Err(SnapshotError::NotASnapshot)))
 }
@@ -488,7 +508,7 @@ async fn decode(source: &mut (dyn Read + Send)) -> Result<SideContent, StoreErro
     for (key, value) in &whole.restore.entries {
         // Keys beside resources are those of etcd's clients.
         let Some(reference) = parse_key(key) else {
-            etcd_keys += 1;
+            etcd_keys += u64::from(!key.starts_with(space::JOBS));
             continue;
         };
         let resource = stored::decode(value, &reference);
@@ -496,7 +516,12 @@ async fn decode(source: &mut (dyn Read + Send)) -> Result<SideContent, StoreErro
             .map_err(|damage| StoreError::invalid_because(format_args!("{reference} cannot be read"), damage))?;
         resources.insert(reference, resource);
     }
-    Ok(SideContent { resources, etcd_keys })
+    let has_jobs = whole.contents.contains(&SnapshotContent::Jobs);
+    Ok(SideContent {
+        resources,
+        etcd_keys,
+        has_jobs,
+    })
 }
 
 /// Returns the user for the login to an etcd, and a temporary file with the password that only this user can read.

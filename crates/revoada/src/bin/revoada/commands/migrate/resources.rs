@@ -51,6 +51,8 @@ struct ResourceMigrationPlan {
     not_taken: u64,
     /// Number of keys of etcd clients at the source, which are not copied.
     keys_not_taken: u64,
+    /// The source has the records of Nomad's API, which are not copied.
+    jobs_not_taken: bool,
     refused: Vec<RefusedResource>,
 }
 
@@ -109,11 +111,17 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, from: &
             "{from} is both the source and the destination"
         )));
     }
+    if target.is_snapshot_with_jobs() {
+        let message = format!("{to} holds the state of Nomad's API, whose jobs a migration into it would delete");
+        return Err(CliError::new(ErrorKind::Conflict, message).hint("name a new file"));
+    }
     let is_etcd = matches!(source, MigrationPlace::Etcd { .. });
+    let file_has_jobs = source.is_snapshot_with_jobs();
     let source = MigrationSide::open(context, arguments, &source, from, false).await?;
     let SideContent {
         resources: wanted,
         etcd_keys: keys_not_taken,
+        has_jobs,
     } = source.content().await?;
     source.warn_of_gaps().await;
     if wanted.is_empty() {
@@ -149,6 +157,7 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, from: &
         only_there,
         not_taken: source.count().await?.saturating_sub(wanted.len() as u64),
         keys_not_taken,
+        jobs_not_taken: has_jobs || file_has_jobs,
         refused,
     };
     if arguments.plan {
@@ -463,8 +472,14 @@ impl ResourceMigrationPlan {
             0 => String::new(),
             keys => format!("  not copied: {keys} keys of etcd clients\n"),
         };
+        let jobs = match self.jobs_not_taken {
+            true => {
+                "  not copied: any jobs and variables of Nomad's API, which only `revoada snapshot restore` brings\n"
+            }
+            false => "",
+        };
         format!(
-            "{} from {} to {}\n{}{}{}{there}{}{not_taken}{keys}{}",
+            "{} from {} to {}\n{}{}{}{there}{}{not_taken}{keys}{jobs}{}",
             count(self.resources),
             self.from,
             self.to,

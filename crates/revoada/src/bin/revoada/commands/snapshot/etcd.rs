@@ -103,13 +103,14 @@ pub fn convert(file: &File, path: &Path) -> Result<Option<File>, CliError> {
         .then(|| users_record(held.users, held.roles, held.enabled, held.revision))
         .transpose()
         .map_err(|error| unusable(&error.into()))?;
-    let mut spool = tempfile::tempfile().map_err(unreadable)?;
+    let unwritable = |error| CliError::temporary_file(&error);
+    let mut spool = tempfile::tempfile().map_err(unwritable)?;
     let mut sink = BufWriter::new(&mut spool);
     snapshot
         .write_restorable(users, &mut sink)
         .map_err(|error| unusable(&error))?;
-    sink.flush().map_err(unreadable)?;
+    sink.flush().map_err(unwritable)?;
     drop(sink);
-    spool.rewind().map_err(unreadable)?;
+    spool.rewind().map_err(unwritable)?;
     Ok(Some(spool))
 }
