@@ -476,6 +476,7 @@ async fn announce_facts<R: Runtime>(
             facts.head = head;
             facts.rss_bytes = measured.0.resident_bytes;
             facts.disk_free_bytes = measured.0.disk_free_bytes;
+            facts.has_backups = Some(admin.backups.is_some());
             let problem = failed.iter().flat_map(|check| check.detail.chars());
             facts.backup_problem = problem.take(limits::BACKUP_PROBLEM_CHARS_MAX).collect();
             facts.clock_ms = now_ms;

@@ -24,6 +24,7 @@ use revoada_net::durable_file::{DurableFile, sync_folder};
 use revoada_store::{StoreError, verify_snapshot};
 
 pub use name::BackupName;
+pub(crate) use periodic::keep_while_replicated;
 pub(crate) use periodic::of;
 pub use periodic::{BackupBackoff, BackupStatus, keep, next_due_ms};
 

@@ -13,11 +13,17 @@ use revoada_mesh::keyspace::WallClock;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_node::hooks::{BackupMetrics, BackupReports};
-use revoada_store::{HealthCheck, StoreBackend};
+use revoada_store::{HealthCheck, Keyspace, StoreBackend};
 use tokio::runtime::Handle;
 
 use super::{BUFFER_BYTES, Backup, BackupError, BackupFolder, make_folder};
 use crate::config::NodeConfig;
+
+/// The reason why a node that neither votes nor is a standby makes no backups.
+const WITHOUT_DATA: &str = "it holds no data, and so makes no backups: configure `backup` on every node";
+
+/// The longest pause after the cluster gave no snapshot, as without a quorum: `health` fails until the next attempt.
+const NO_SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Pauses between failed attempts.
 #[derive(Debug)]
@@ -69,6 +75,10 @@ struct BackupOutcomes {
     failures: u64,
     /// Error of the last attempt, if that failed.
     failure: Option<String>,
+    /// The node holds no data at present.
+    is_waiting: bool,
+    /// The last time at which it held none: no backup was due before.
+    waited_ms: u64,
 }
 
 impl BackupStatus {
@@ -84,15 +94,21 @@ impl BackupStatus {
     }
 
     fn found(&self, newest_ms: Option<u64>) {
-        let mut outcomes = self.outcomes.lock();
-        outcomes.newest_ms = newest_ms;
-        outcomes.failure = None;
+        self.outcomes.lock().newest_ms = newest_ms;
     }
 
     fn made(&self, backup: &Backup) {
         let mut outcomes = self.outcomes.lock();
         outcomes.newest_ms = Some(backup.taken_ms);
         outcomes.failure = None;
+    }
+
+    fn waits(&self, is_waiting: bool, now_ms: u64) {
+        let mut outcomes = self.outcomes.lock();
+        outcomes.is_waiting = is_waiting;
+        if is_waiting {
+            (outcomes.waited_ms, outcomes.failure) = (now_ms, None);
+        }
     }
 
     fn failed(&self, failure: String) {
@@ -114,13 +130,14 @@ impl BackupReports for BackupStatus {
             Some(newest) => format!("the newest backup in {folder} is {} old", age(newest)),
             None => format!("there is no backup in {folder} yet"),
         };
-        let since = outcomes.newest_ms.unwrap_or(self.since_ms);
+        let since = outcomes.newest_ms.unwrap_or(self.since_ms).max(outcomes.waited_ms);
         let late = u128::from(now_ms.saturating_sub(since)) > self.every.as_millis().saturating_mul(2);
         HealthCheck {
             name: "backup".to_owned(),
-            ok: outcomes.failure.is_none() && !late,
+            ok: outcomes.failure.is_none() && !late && !outcomes.is_waiting,
             detail: match &outcomes.failure {
                 Some(failure) => format!("{failure}; {newest}"),
+                None if outcomes.is_waiting => format!("{WITHOUT_DATA}; {newest}"),
                 None => newest,
             },
         }
@@ -128,8 +145,10 @@ impl BackupReports for BackupStatus {
 
     fn metrics(&self, now_ms: u64) -> BackupMetrics {
         let outcomes = self.outcomes.lock();
+        // The backups of a node without data only grow older, which must raise no alert.
+        let newest_ms = outcomes.newest_ms.filter(|_| !outcomes.is_waiting);
         BackupMetrics {
-            age_s: outcomes.newest_ms.map(|newest| now_ms.saturating_sub(newest) / 1_000),
+            age_s: newest_ms.map(|newest| now_ms.saturating_sub(newest) / 1_000),
             failures: outcomes.failures,
         }
     }
@@ -162,6 +181,16 @@ async fn wait_for_folder(standing: &BackupStatus) {
 
 /// Makes backups of `store` for as long as it is polled. Creates their folder first.
 pub async fn keep(standing: Arc<BackupStatus>, store: Arc<dyn StoreBackend>, clock_ms: WallClock) {
+    keep_while_replicated(standing, store, None, clock_ms).await;
+}
+
+/// As [`keep`], but waits while this node has no replica of the `keyspace` that holds the store.
+pub(crate) async fn keep_while_replicated(
+    standing: Arc<BackupStatus>,
+    store: Arc<dyn StoreBackend>,
+    keyspace: Option<Arc<dyn Keyspace>>,
+    clock_ms: WallClock,
+) {
     wait_for_folder(&standing).await;
     let folder = standing.folder.clone();
     let backups = blocking(move || folder.backups());
@@ -170,10 +199,24 @@ pub async fn keep(standing: Arc<BackupStatus>, store: Arc<dyn StoreBackend>, clo
         Err(error) => report_failure(&standing, &error),
     }
     let mut backoff = BackupBackoff::default();
-    let newest = standing.outcomes.lock().newest_ms;
+    let newest = {
+        let outcomes = standing.outcomes.lock();
+        // Only a backup shows that a failure has ended.
+        outcomes.newest_ms.filter(|_| outcomes.failure.is_none())
+    };
     let mut pause = Duration::from_millis(next_due_ms(newest, standing.every, clock_ms()));
     loop {
         tokio::time::sleep(pause).await;
+        let is_left_out = match &keyspace {
+            Some(keyspace) => keyspace.is_left_out().await,
+            None => false,
+        };
+        standing.waits(is_left_out, clock_ms());
+        if is_left_out {
+            backoff.reset();
+            pause = limits::BACKUP_RETRY_MIN;
+            continue;
+        }
         let made = make(standing.folder.clone(), standing.keep, store.clone(), clock_ms.clone());
         pause = match made.await {
             Ok((backup, pruned)) => {
@@ -191,7 +234,11 @@ pub async fn keep(standing: Arc<BackupStatus>, store: Arc<dyn StoreBackend>, clo
             }
             Err(error) => {
                 report_failure(&standing, &error);
-                backoff.next_pause(standing.every)
+                let pause = backoff.next_pause(standing.every);
+                match error {
+                    BackupError::NoSnapshot(_) => pause.min(NO_SNAPSHOT_PAUSE_MAX),
+                    _ => pause,
+                }
             }
         };
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use revoada_attest::NodeId;
 use revoada_core::FeatureLevel;
+use revoada_core::declaration::BackendKind;
 use revoada_core::genesis::Genesis;
 use revoada_core::keyspace::KeyspaceView;
 use revoada_core::limits;
@@ -24,6 +25,7 @@ use revoada_node::member::{
 };
 use revoada_node::tasks::panicked;
 use revoada_node::{VERSION, generation};
+use revoada_store::Keyspace;
 use revoada_store::access::CallerBackends;
 use revoada_store::audit::AuditTrail;
 use tokio::sync::watch;
@@ -480,7 +482,7 @@ impl NodeServices {
             let clients = group.counters.clients.clone();
             let served = options.faces.serve_etcd(EtcdApiContext {
                 bounds,
-                keyspace,
+                keyspace: keyspace.clone(),
                 group,
                 clock_ms: options.clock_ms.clone(),
                 entropy: options.entropy.clone(),
@@ -533,7 +535,15 @@ impl NodeServices {
             tasks.spawn_boxed(task);
         }
         if let Some(standing) = backups {
-            tasks.spawn_boxed(backup::keep(standing, store.clone(), options.clock_ms.clone()));
+            let is_replicated = genesis.declaration().backend().kind() == BackendKind::Openraft;
+            let replica = is_replicated.then(|| keyspace.clone() as Arc<dyn Keyspace>);
+            let clock_ms = options.clock_ms.clone();
+            tasks.spawn_boxed(backup::keep_while_replicated(
+                standing,
+                store.clone(),
+                replica,
+                clock_ms,
+            ));
         }
         tasks.spawn_boxed(start_log::joins(config.name.clone(), admin.clone()));
         tasks.spawn_boxed(access.keep());

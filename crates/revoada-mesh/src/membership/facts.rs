@@ -49,7 +49,9 @@ pub struct NodeFacts {
     pub rss_bytes: u64,
     /// Free space on the disk that holds its folder, in bytes, where known.
     pub disk_free_bytes: Option<u64>,
-    /// The problem with the backups that its configuration asks for, or empty.
+    /// Its configuration asks for backups; none in versions that do not say.
+    pub has_backups: Option<bool>,
+    /// The problem with those backups, or empty.
     pub backup_problem: String,
     /// Its zone, or empty.
     pub zone: String,
@@ -123,8 +125,9 @@ impl NodeFacts {
         if self.epoch > 0 {
             pairs.push(("epoch".to_owned(), self.epoch.to_string()));
         }
-        if !self.backup_problem.is_empty() {
-            pairs.push(("backup".to_owned(), self.backup_problem.clone()));
+        if let Some(has_backups) = self.has_backups {
+            pairs.push(("backups".to_owned(), has_backups.to_string()));
+            pairs.push(("backup-problem".to_owned(), self.backup_problem.clone()));
         }
         if self.restarted_itself {
             pairs.push(("restarted".to_owned(), true.to_string()));
@@ -157,7 +160,8 @@ impl NodeFacts {
                 "clock" => facts.clock_ms = value.parse().unwrap_or_default(),
                 "rss" => facts.rss_bytes = value.parse().unwrap_or_default(),
                 "free" => facts.disk_free_bytes = value.parse().ok(),
-                "backup" => facts.backup_problem = value.to_owned(),
+                "backups" => facts.has_backups = value.parse().ok(),
+                "backup-problem" => facts.backup_problem = value.to_owned(),
                 "zone" => facts.zone = value.to_owned(),
                 "rack" => facts.rack = value.to_owned(),
                 "operator" => facts.by_operator = value.parse().unwrap_or_default(),
@@ -217,6 +221,7 @@ mod tests {
             clock_ms: 98,
             rss_bytes: 1,
             disk_free_bytes: Some(2),
+            has_backups: Some(true),
             backup_problem: "the disk is full".to_owned(),
             zone: "a".to_owned(),
             rack: String::new(),

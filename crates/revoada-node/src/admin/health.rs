@@ -72,15 +72,26 @@ impl<R: Runtime> NodeAdmin<R> {
         }
     }
 
-    /// Returns a failed check for each other living node that announces a problem with its backups.
-    fn backups_of_others(&self, nodes: &[NodeStatus]) -> Vec<HealthCheck> {
+    /// Checks this node's backups, and fails for each other living node that announces a problem with its own. A node without
+    /// data cannot make any, which is no fault as long as a node with data does.
+    fn backup_checks(&self, nodes: &[NodeStatus]) -> Vec<HealthCheck> {
         let view = self.driver.view.borrow();
+        let living = || nodes.iter().filter(|node| node.membership != MemberLiveness::Dead);
+        let has_data = |node: &&NodeStatus| node.voter || node.learner;
+        let is_covered = living().filter(has_data).any(|node| match view.get(&node.id) {
+            Some(peer) => peer.facts.has_backups.unwrap_or(true),
+            None => node.id == self.driver.me && self.backups.is_some(),
+        });
         let check = |node: &NodeStatus| {
+            if node.id == self.driver.me {
+                return Some(self.backups.as_ref()?.check((self.driver.clock_ms)()));
+            }
             let problem = &view.get(&node.id)?.facts.backup_problem;
             (!problem.is_empty()).then(|| wrong("backup", format!("{}: {problem}", node.name)))
         };
-        let living = nodes.iter().filter(|node| node.membership != MemberLiveness::Dead);
-        living.filter_map(check).collect()
+        let counted = living().filter(|node| has_data(node) || !is_covered);
+        let (own, others): (Vec<_>, Vec<_>) = counted.partition(|node| node.id == self.driver.me);
+        own.into_iter().chain(others).filter_map(check).collect()
     }
 
     /// Builds the health report of a cluster with this status.
@@ -107,9 +118,7 @@ impl<R: Runtime> NodeAdmin<R> {
             checks.push(wrong("shape", why.join("; ")));
         }
         checks.extend(warnings);
-        let now_ms = (self.driver.clock_ms)();
-        checks.extend(self.backups.iter().map(|backups| backups.check(now_ms)));
-        checks.extend(self.backups_of_others(&nodes));
+        checks.extend(self.backup_checks(&nodes));
         checks.extend(backend.checks.iter().cloned());
         HealthReport {
             healthy: checks.iter().all(|check| check.ok),

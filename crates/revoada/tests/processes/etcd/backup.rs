@@ -12,7 +12,7 @@ use revoada::node::config::BackupConfig;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::{PATIENCE, TestCluster, missing, not_run, peer, program, reserved_port, until};
+use crate::support::{PATIENCE, TestCluster, missing, not_run, patient, peer, program, reserved_port, until};
 
 #[path = "../../../../revoada-bridges/tests/etcd/certificates.rs"]
 mod certificates;
@@ -564,6 +564,37 @@ async fn other_nodes_report_a_missing_disk_until_it_is_mounted() {
     std::fs::create_dir(&disk).unwrap();
     is_reported(false).await;
     assert!(disk.join("backups").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_data_is_at_fault_only_while_no_other_makes_backups() {
+    let mut cluster = TestCluster::prepare_as("cluster-3m-nw", 4, |draft| {
+        patient(draft);
+        draft.strategy.standbys = 0;
+    });
+    let backup = Some(BackupConfig {
+        every: Duration::from_secs(1),
+        keep: 2,
+        to: cluster.path().join("backups"),
+    });
+    cluster.nodes[3].config.backup.clone_from(&backup);
+    cluster.start_all();
+    cluster.settled().await;
+    let is_blamed = async |cluster: &TestCluster, wanted: bool| {
+        until(&format!("node-4 is blamed: {wanted}"), PATIENCE, async || {
+            let report = cluster.nodes[0].client().health().await;
+            let report = report.map_err(|error| error.to_string())?;
+            let is_blamed = format!("{:?}", report.checks).contains("node-4: it holds no data");
+            let holds = if wanted { is_blamed } else { report.healthy };
+            holds.then_some(()).ok_or(format!("{report:?}"))
+        })
+        .await;
+    };
+    is_blamed(&cluster, true).await;
+    cluster.nodes[1].stop().await;
+    cluster.nodes[1].config.backup.clone_from(&backup);
+    cluster.nodes[1].start();
+    is_blamed(&cluster, false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
