@@ -384,7 +384,7 @@ fn normalize(rule: &mut PolicyRule) -> Result<(), String> {
             .chain(
                 cluster_resource::ALL
                     .into_iter()
-                    .chain([super::HOST_ACCESS])
+                    .chain([super::HOST_ACCESS, super::IMAGES])
                     .map(str::to_owned),
             )
             .collect();

@@ -217,6 +217,21 @@ fn a_document_that_names_nothing_is_refused_with_the_remedy() {
 }
 
 #[test]
+fn a_role_may_allow_pushing_images_and_nothing_else() {
+    let pusher = role("ClusterRole pusher", &[GROUP], &[IMAGES], &["create"]);
+    let policy = policy(&[
+        user("ci"),
+        pusher,
+        binding("ClusterRoleBinding ci", "ClusterRole pusher", &["ci"]),
+    ]);
+    let may = |resource| {
+        let request = AccessRequest::of_cluster(AccessVerb::Create, resource);
+        policy.authorize(AccessSubject::User("ci"), &request).is_allowed()
+    };
+    assert_eq!([IMAGES, HOST_ACCESS].map(may), [true, false]);
+}
+
+#[test]
 fn a_written_document_is_read_as_the_same_object() {
     for edit in [
         user("ana"),
