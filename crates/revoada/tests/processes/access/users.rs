@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::support::{PATIENCE, TestCluster, program, until};
+use crate::support::{PATIENCE, Site, TestCluster, program, until};
 
 const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKxvEa9Wc+sabtpLRzZxpzlPP1W9kDk8+3krgFZVF41G a@b";
 const FINGERPRINT: &str = "SHA256:/2w4K2EvMgPYLm0c24pdu4c1sOg2PNn+CHY1xyakWIM";
@@ -128,4 +128,19 @@ async fn users_and_tokens_are_added_explained_revoked_and_outlast_a_restore() {
     boss.run(0, "token rotate operator --to operator");
     assert_eq!(operator.json("user list")["operator"], "valid");
     boss.run(0, "user list");
+}
+
+#[test]
+fn the_removal_of_a_user_names_the_join_tokens_that_outlive_it() {
+    let site = Site::new();
+    let first = site.first("lab");
+    let warns = || {
+        first.does(&["token", "create", "--as", "bob", "--role", "admin"], "");
+        let removed = first.run(&["user", "remove", "bob"], "");
+        assert!(removed.status.success(), "{removed:?}");
+        String::from_utf8_lossy(&removed.stderr).contains("join tokens stay valid")
+    };
+    assert!(!warns());
+    first.token(&[]);
+    assert!(warns());
 }

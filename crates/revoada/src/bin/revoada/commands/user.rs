@@ -13,6 +13,7 @@ use revoada_store::access::login::LoginInfo;
 use revoada_store::access::users::{
     AddedUser, AuthorizedKey, BoundRole, ListedToken, ListedUsers, UserAddition, UserPartsRemoval,
 };
+use revoada_store::admin::joining::JoinPermitState;
 use revoada_store::limits::SSH_KEY_FILE_BYTES_MAX;
 use serde_json::json;
 
@@ -221,6 +222,9 @@ async fn remove(
         false => client.remove_from_user(name, &removal).await,
     });
     removed.await.map_err(|error| with_list_hint(error, "user"))?;
+    if parts.is_empty() || removal.roles.iter().any(|role| role == "admin") {
+        warn_of_join_tokens(context).await;
+    }
     let shown = json!({
         "action": if parts.is_empty() { "deleted" } else { "updated" },
         "name": name,
@@ -229,6 +233,21 @@ async fn remove(
         "namespace": removal.namespace,
     });
     context.out.value(&shown, || what + "\n")
+}
+
+/// Warns of open join tokens: they outlive their creators, and root on a machine that joins is an administrator. The removal
+/// has succeeded even if this user may not list them.
+async fn warn_of_join_tokens(context: &CommandContext) {
+    let listed = context.call(async |client| client.join_permits().await).await;
+    let permits = listed.map(|listed| listed.items).unwrap_or_default();
+    let open = permits.iter().filter(|permit| permit.state == JoinPermitState::Open);
+    let ids: Vec<&str> = open.map(|permit| permit.id.as_str()).collect();
+    if !ids.is_empty() {
+        context.out.warn(&format!(
+            "these join tokens stay valid, whoever created them: {}; `revoada join-token revoke ID` ends one",
+            ids.join(", ")
+        ));
+    }
 }
 
 /// Adds the command that lists users or tokens to the error for an unknown one.

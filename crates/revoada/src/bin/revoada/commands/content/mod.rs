@@ -7,6 +7,7 @@ mod add;
 mod get;
 mod list;
 
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
@@ -77,7 +78,13 @@ pub enum ContentCommand {
     /// Lets the cluster delete a file after the retention period
     Unpin(FileArgument),
     /// Removes a file, pinned or not, or one of its several names
-    Remove(FileArgument),
+    Remove {
+        #[command(flatten)]
+        of: FileArgument,
+        /// Skips the confirmation prompt, which a terminal shows when only the current context selects the cluster
+        #[arg(long)]
+        yes: bool,
+    },
 }
 
 /// The file that a subcommand acts on.
@@ -98,12 +105,17 @@ pub async fn run(context: &CommandContext, arguments: ContentArguments) -> Comma
         ContentCommand::List => list::run(context).await,
         ContentCommand::Pin(of) => pin(context, &of.file, true).await,
         ContentCommand::Unpin(of) => pin(context, &of.file, false).await,
-        ContentCommand::Remove(of) => remove(context, &of.file).await,
+        ContentCommand::Remove { of, yes } => remove(context, &of.file, yes).await,
     };
     done.map(|()| CommandExit::Done).map_err(explain_missing_route)
 }
 
-async fn remove(context: &CommandContext, text: &str) -> Result<(), CliError> {
+async fn remove(context: &CommandContext, text: &str, yes: bool) -> Result<(), CliError> {
+    // Scripts for versions without --yes keep working.
+    let is_agreed = yes || !std::io::stdin().is_terminal();
+    context
+        .confirm_target(&format!("{} will be removed", printable(text)), is_agreed)
+        .await?;
     let removed = context.call(async |client| client.remove_file(text).await).await;
     let file = removed.map_err(
         |error| match error.kind() == ErrorKind::NotFound && text.contains(':') {
