@@ -27,9 +27,16 @@ impl Cluster for EtcdFace {
         };
         caller.require_user()?;
         self.view(consistency(!request.into_inner().linearizable)).await?;
+        let members: Vec<Member> = self.group.members().into_iter().map(member).collect();
+        if members.is_empty() {
+            // A client that synchronizes its endpoints would be left with none. After this error it asks another node.
+            return Err(Status::unavailable(
+                "etcdserver: this node holds no data, and does not know the members",
+            ));
+        }
         Ok(Response::new(MemberListResponse {
             header: self.header(0),
-            members: self.group.members().into_iter().map(member).collect(),
+            members,
         }))
     }
 
