@@ -235,8 +235,13 @@ impl PodReader<'_> {
                     "kubernetes.io/hostname" => "node.unique.name".to_owned(),
                     "kubernetes.io/os" => "attr.kernel.name".to_owned(),
                     "kubernetes.io/arch" => "attr.cpu.arch".to_owned(),
+                    // Unlike its `meta`, a node cannot claim this for itself.
+                    "revoada.dev/trusted" => "node.trusted".to_owned(),
                     _ => format!("meta.{label}"),
                 };
+                // Every node has this attribute, so as a marker it must mean more than that it is set.
+                let is_marker = value == "" && attribute == "node.trusted";
+                let value = if is_marker { &json!("true") } else { value };
                 let operator = if value == "" { "is_set" } else { "=" };
                 json!({"LTarget": format!("${{{attribute}}}"), "Operand": operator, "RTarget": reader::scalar(value)})
             });
@@ -299,14 +304,33 @@ impl PodReader<'_> {
             share("maxUnavailable"),
             share("maxSurge"),
         ) {
-            ("Deployment", "Recreate", ..) => (0, 0),
-            ("StatefulSet", "" | "RollingUpdate", ..) => (1, 0),
+            ("Deployment", "Recreate", ..) => {
+                if replicas > 1 {
+                    self.found.warn(format_args!(
+                        "spec.strategy Recreate: a new Pod may start before all old ones have ended"
+                    ));
+                }
+                (0, 0)
+            }
+            ("StatefulSet", "" | "RollingUpdate", unavailable, _) => {
+                if !rolling["maxUnavailable"].is_null() && unavailable.is_some_and(|count| count > 1.0) {
+                    self.found
+                        .warn(format_args!("spec.{key}.rollingUpdate.maxUnavailable has no effect"));
+                }
+                (1, 0)
+            }
             ("Deployment", "" | "RollingUpdate", Some(unavailable), Some(surge)) => {
                 // A new Pod beside the old one would wait for its port, or write to its data.
                 let has_room = !self.has_data
                     && is_zero(&group["Networks"][0]["ReservedPorts"])
                     && group["Meta"]["exclusive"].is_null();
                 let surges = has_room && unavailable < 1.0;
+                if !has_room && unavailable < 1.0 && !rolling["maxUnavailable"].is_null() {
+                    self.found.warn(format_args!(
+                        "spec.{key}.rollingUpdate.maxUnavailable has no effect: a Pod with data, a hostPort or a fence stops \
+                         before its replacement starts"
+                    ));
+                }
                 (
                     (unavailable as u64).max(1),
                     if surges { (surge.ceil() as u64).min(replicas) } else { 0 },
@@ -320,12 +344,24 @@ impl PodReader<'_> {
         };
         let ready_ns = seconds_ns(&spec["minReadySeconds"], 0).max(SECOND_NS);
         let deadline_ns = seconds_ns(&spec["progressDeadlineSeconds"], 600).max(ready_ns + SECOND_NS);
+        if let Some(digest) = digest_of_annotations(self.metadata) {
+            group["Meta"]["annotations_digest"] = digest.into();
+        }
         group["Count"] = replicas.into();
         group["Update"] = json!({
             "MaxParallel": parallel, "Canary": canaries, "AutoPromote": canaries > 0,
             "MinHealthyTime": ready_ns, "HealthyDeadline": deadline_ns, "ProgressDeadline": deadline_ns + SECOND_NS,
         });
     }
+}
+
+/// Returns a digest of a template's annotations, by whose change Helm and people replace Pods; none without annotations.
+fn digest_of_annotations(metadata: &Value) -> Option<String> {
+    let mut annotations = metadata["annotations"].as_object()?.clone();
+    annotations.remove(FENCE_ANNOTATION);
+    annotations.sort_keys();
+    let has_some = !annotations.is_empty();
+    has_some.then(|| blake3::hash(Value::Object(annotations).to_string().as_bytes()).to_string())
 }
 
 /// Reads a number of replicas or a percentage of them, which is 25 % by default.

@@ -55,11 +55,10 @@ impl PodReader<'_> {
             "mount": mounts.blocks,
             "healthchecks": [{"disable": true}],
         });
-        if container["imagePullPolicy"] == "Never" {
-            self.warn(
-                path,
-                "has imagePullPolicy Never, which has no effect: a node pulls an image that it lacks",
-            );
+        let policy = text(&container["imagePullPolicy"]);
+        if !matches!(policy, "" | "Always" | "IfNotPresent") {
+            let why = format!("has imagePullPolicy {policy}, which has no effect: a node pulls an image that it lacks");
+            self.warn(path, &why);
         }
         self.add_namespaces(&mut config);
         let user = self.add_security(
@@ -282,6 +281,9 @@ impl PodReader<'_> {
                     &self.at(&format!("{field}.httpGet")),
                     "path:text port:text scheme:text httpHeaders:list",
                 );
+                if !matches!(text(&http["scheme"]), "" | "HTTP" | "HTTPS") {
+                    self.warn(&format!("{field}.httpGet.scheme"), "has no effect: write HTTP or HTTPS");
+                }
                 http_check(http, &self.probed_port(container, &http["port"], field))
             }
             (Value::Null, Value::Null, tcp @ Value::Object(_)) => {
@@ -315,6 +317,13 @@ impl PodReader<'_> {
                 seconds_ns(&probe["initialDelaySeconds"], 0) + seconds_ns(&startup["initialDelaySeconds"], 0);
             check["CheckRestart"] = json!({"Limit": failures(probe), "Grace": starting_ns.saturating_add(delays_ns)});
             check["OnUpdate"] = "ignore".into();
+        } else if key == "readinessProbe" || container["livenessProbe"].is_null() {
+            // Those of a startup probe only delay the liveness probe.
+            for name in ["initialDelaySeconds", "failureThreshold"] {
+                if probe[name].as_u64().is_some_and(|number| number > 0) {
+                    self.warn(&format!("{field}.{name}"), "has no effect");
+                }
+            }
         }
         check
     }

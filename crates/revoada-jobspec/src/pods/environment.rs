@@ -104,7 +104,12 @@ impl PodReader<'_> {
                 return Some(vec![part]);
             }
         }
-        let path = from["fieldRef"]["fieldPath"].as_str()?;
+        let Some(path) = from["fieldRef"]["fieldPath"].as_str() else {
+            if from["fieldRef"].is_object() {
+                self.warn(field, "has no effect: its fieldRef lacks a fieldPath");
+            }
+            return None;
+        };
         let of_node = |name: &str| PodTextPart::OfNode(name.to_owned());
         let entry = path
             .strip_prefix("metadata.")

@@ -103,8 +103,71 @@ fn a_stateful_set_becomes_a_job_that_needs_no_host_access() {
     assert_eq!(host_options(&job), [""; 0]);
     assert_eq!(
         PodJob::warnings(&yaml(DATABASE)),
-        ["spec.template.spec.tolerations has no effect"]
+        [
+            "spec.template.spec.tolerations has no effect",
+            "spec.template.spec.securityContext.fsGroup adds the group to the containers, but does not give it a claim's files"
+        ]
     );
+}
+
+#[test]
+fn a_pod_can_ask_for_a_trusted_node() {
+    for value in ["'true'", "''"] {
+        let job = admitted(&pod(&format!("nodeSelector: {{revoada.dev/trusted: {value}}}"), ""));
+        let constraint = &job.task_groups[0].constraints[0];
+        assert_eq!(
+            (&*constraint.l_target, &*constraint.r_target),
+            ("${node.trusted}", "true")
+        );
+    }
+}
+
+#[test]
+fn a_changed_annotation_of_a_template_changes_its_group() {
+    let meta = |more: &str| {
+        let resource = yaml(&DATABASE.replace("annotations: {", &format!("annotations: {{{more}")));
+        admitted(&resource).task_groups[0].meta.clone()
+    };
+    assert_ne!(meta("checksum: a, "), meta("checksum: b, "));
+    assert_eq!(meta("a: a, b: b, "), meta("b: b, a: a, "));
+}
+
+#[test]
+fn a_field_that_would_not_do_what_it_says_gets_a_warning() {
+    for (of_container, warning) in [
+        ("imagePullPolicy: always", "imagePullPolicy always"),
+        (
+            "livenessProbe: {httpGet: {port: 80, scheme: https}}",
+            "scheme has no effect",
+        ),
+        (
+            "readinessProbe: {tcpSocket: {port: 80}, failureThreshold: 6}",
+            "failureThreshold has no effect",
+        ),
+        (
+            "startupProbe: {tcpSocket: {port: 80}, failureThreshold: 6}",
+            "failureThreshold has no effect",
+        ),
+        (
+            "env: [{name: A, valueFrom: {fieldRef: {fieldpath: metadata.name}}}]",
+            "lacks a fieldPath",
+        ),
+    ] {
+        let warnings = PodJob::warnings(&pod("", of_container)).concat();
+        assert!(warnings.contains(warning), "{of_container}: {warnings}");
+    }
+    let template = "{spec: {containers: [{name: c, image: i, ports: [{containerPort: 80, hostPort: 8080}]}]}}";
+    for (kind, strategy) in [
+        ("Deployment", "strategy: {type: Recreate}"),
+        ("Deployment", "strategy: {rollingUpdate: {maxUnavailable: 0}}"),
+        ("StatefulSet", "updateStrategy: {rollingUpdate: {maxUnavailable: 2}}"),
+    ] {
+        let spec = format!("{{replicas: 3, {strategy}, template: {template}}}");
+        let resource = yaml(&format!(
+            "{{apiVersion: apps/v1, kind: {kind}, metadata: {{name: a}}, spec: {spec}}}"
+        ));
+        assert_eq!(PodJob::warnings(&resource).len(), 1, "{strategy}");
+    }
 }
 
 #[test]

@@ -135,6 +135,12 @@ impl<'a> PodReader<'a> {
             };
             self.has_data = true;
             is_read_only |= claim["readOnly"] == true;
+            if !is_read_only && !self.pod["securityContext"]["fsGroup"].is_null() {
+                self.warn(
+                    "securityContext.fsGroup",
+                    "adds the group to the containers, but does not give it a claim's files",
+                );
+            }
             mounts
                 .blocks
                 .push(json!({"type": "volume", "source": source, "target": target, "readonly": is_read_only}));

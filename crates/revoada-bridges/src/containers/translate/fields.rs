@@ -361,7 +361,7 @@ impl ManifestProblems {
         match FIELDS.iter().find(|(known, _)| *known == pattern) {
             Some((_, Used)) => self.below(value, path, pattern),
             Some((_, Free)) => {}
-            Some(_) if says_nothing(value) && !(pattern == VOLUME_CLAIM && value.is_object()) => {}
+            Some(_) if says_nothing(value) && !is_request(pattern, value) => {}
             None if value.is_null() => {}
             Some((_, Harmless(why))) => self.warnings.push(format!("{path} has no effect: {why}")),
             Some((_, Refused(remedy))) => self.refused.push(format!("{path} is not supported: {remedy}")),
@@ -385,6 +385,11 @@ fn known_as(pattern: String) -> String {
     let probes = ["C.livenessProbe.", "C.readinessProbe.", "C.startupProbe."];
     let field = probes.iter().find_map(|probe| pattern.strip_prefix(probe));
     field.map_or_else(|| pattern.clone(), |field| format!("P.{field}"))
+}
+
+/// Returns true for the empty values that ask for something.
+fn is_request(pattern: &str, value: &Value) -> bool {
+    pattern == VOLUME_CLAIM && value.is_object() || pattern == "spec.hostUsers" && *value == false
 }
 
 fn says_nothing(value: &Value) -> bool {
