@@ -244,7 +244,7 @@ async fn warn_of_join_tokens(context: &CommandContext) {
     let ids: Vec<&str> = open.map(|permit| permit.id.as_str()).collect();
     if !ids.is_empty() {
         context.out.warn(&format!(
-            "these join tokens stay valid, whoever created them: {}; `revoada join-token revoke ID` ends one",
+            "these join tokens stay valid, whoever created them: {}; revoke one with `revoada join-token revoke ID`",
             ids.join(", ")
         ));
     }

@@ -194,7 +194,8 @@ pub fn write(folder: &LocalClusterFolder, record: &LocalClusterRecord, node: &No
     }
     for field in lost_fields(&there, &yaml) {
         note(format!(
-            "warning: {} is written again, without `{field}`: `revoada up --node-arg {field}=VALUE` sets it for good",
+            "warning: {} is written again, without `{field}`: to keep it, run `revoada up` with \
+             --node-arg {field}=VALUE and any earlier --node-arg",
             path.display()
         ));
     }

@@ -278,23 +278,24 @@ impl<'a> MigrationSide<'a> {
 
     /// Reads all resources that were applied through revoada, and counts the keys of etcd clients beside them.
     pub async fn content(&self) -> Result<SideContent, CliError> {
-        let unreadable = |error: &io::Error| CliError::temporary_file(error);
-        let mut spool = tempfile::tempfile().map_err(|error| unreadable(&error))?;
+        let mut spool = tempfile::tempfile().map_err(|error| CliError::temporary_file(&error))?;
         match &self.held {
             MigrationStore::Cluster { context, .. } => {
                 let mut download = context.call(async |client| client.snapshot().await).await?;
                 while let Some(chunk) = download.chunk().await? {
-                    spool.write_all(&chunk).map_err(|error| unreadable(&error))?;
+                    spool
+                        .write_all(&chunk)
+                        .map_err(|error| CliError::temporary_file(&error))?;
                 }
             }
             MigrationStore::Backend { store, .. } => {
                 let mut sink = BufWriter::new(&mut spool);
                 let written = store.snapshot(&mut sink).await;
                 written.map_err(|error| self.failed("cannot be read", &error))?;
-                sink.flush().map_err(|error| unreadable(&error))?;
+                sink.flush().map_err(|error| CliError::temporary_file(&error))?;
             }
         }
-        spool.rewind().map_err(|error| unreadable(&error))?;
+        spool.rewind().map_err(|error| CliError::temporary_file(&error))?;
         let read = decode(&mut spool).await;
         read.map_err(|error| self.failed("returned an incomplete snapshot", &error))
     }
