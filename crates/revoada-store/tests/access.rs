@@ -10,7 +10,7 @@ use revoada_core::access::{
 };
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{Resource, ResourceFormat, ResourceRef};
-use revoada_store::access::{AuthenticatedCaller, CallerBackends, testing};
+use revoada_store::access::{AccessWrite, AuthenticatedCaller, CallerBackends, PlannedAccessChange, testing};
 use revoada_store::{
     ApplyRequest, KindFilter, ListRequest, MemoryBackend, ReadOptions, StoreBackend, StoreError, WatchRequest,
 };
@@ -273,6 +273,35 @@ async fn an_apply_needs_create_or_update_whichever_happens() {
         r#""ana" may not create things in the namespace "ab", only in "a""#
     );
     root.get(&thing("a", "y"), ReadOptions::LINEARIZABLE).await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_apply_refuses_a_damaged_key_unless_the_user_has_it_already() {
+    const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKxvEa9Wc+sabtpLRzZxpzlPP1W9kDk8+3krgFZVF41G";
+    let (backends, root, _) = cluster().await;
+    let user = |keys: &[&str]| {
+        let ssh_keys = keys.iter().map(|key| (*key).to_owned()).collect();
+        resource(AccessObject::User(UserSpec { ssh_keys }).content(&AccessKind::User.reference("", "ana")))
+    };
+    let both = user(&[KEY, &KEY[..60]]);
+    let refused = root.apply(ApplyRequest::one(both.clone())).await.unwrap_err();
+    assert!(
+        refused.to_string().contains("sshKeys[1]: the key is damaged"),
+        "{refused}"
+    );
+
+    // Earlier versions stored such keys.
+    let unchecked = PlannedAccessChange {
+        writes: vec![AccessWrite::Put(user(&[&KEY[..60]]))],
+        ..PlannedAccessChange::default()
+    };
+    let caller = AuthenticatedCaller::local(0);
+    backends
+        .access
+        .change(&caller, &|_| Ok(unchecked.clone()))
+        .await
+        .unwrap();
+    root.apply(ApplyRequest::one(both)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

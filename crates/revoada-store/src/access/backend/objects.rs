@@ -3,13 +3,14 @@
 //! Earlier versions stored documents of these kinds in the backend, like any other. They grant nothing, and stay readable
 //! until an object takes their address.
 
-use revoada_core::access::{AccessKind, GROUP};
+use revoada_core::access::{AccessKind, AccessObject, GROUP};
 use revoada_core::resource::{Resource, ResourceRef};
 
 use super::{GuardedBackend, after};
 use crate::access::caller::CallerStanding;
 use crate::access::change::{AccessWrite, PlannedAccessChange};
 use crate::access::state::AccessState;
+use crate::access::users::AuthorizedKey;
 use crate::backend::{
     ApplyRequest, ApplyResult, DeleteResult, KindFilter, ListRequest, ReadOptions, ResourcePage, StoredResource,
 };
@@ -45,6 +46,28 @@ pub(super) fn expect_revision(
         .into()),
         _ => Ok(()),
     }
+}
+
+/// Refuses a user's new SSH key with which nobody could log in: it would count as an administrator's credential. A key
+/// that is stored already may stay.
+fn check_new_keys(state: &AccessState, resource: &Resource) -> Result<(), StoreError> {
+    let Ok(AccessObject::User(user)) = AccessObject::parse(&resource.reference, &resource.content) else {
+        return Ok(());
+    };
+    let stored = match state.policy().documents().get(&resource.reference) {
+        Some(AccessObject::User(stored)) => stored.ssh_keys.as_slice(),
+        _ => &[],
+    };
+    let mut new = user
+        .ssh_keys
+        .iter()
+        .enumerate()
+        .filter(|(_, line)| !stored.contains(line));
+    new.try_for_each(|(index, line)| {
+        let invalid =
+            |error| StoreError::invalid(format_args!("{}: spec.sshKeys[{index}]: {error}", resource.reference));
+        AuthorizedKey::parse(line).map(drop).map_err(invalid)
+    })
 }
 
 impl GuardedBackend {
@@ -139,9 +162,10 @@ impl GuardedBackend {
         let order: Vec<bool> = resources.iter().map(is_object).collect();
         let (objects, others): (Vec<_>, Vec<_>) = resources.into_iter().partition(is_object);
         let plan = |state: &AccessState| {
-            objects
-                .iter()
-                .try_for_each(|object| check_revision(state, &object.reference, if_revision))?;
+            for object in &objects {
+                check_revision(state, &object.reference, if_revision)?;
+                check_new_keys(state, object)?;
+            }
             Ok(PlannedAccessChange {
                 writes: objects.iter().cloned().map(AccessWrite::Put).collect(),
                 revokes_operator: None,
