@@ -526,6 +526,15 @@ fn a_reader_that_went_away_is_no_error_and_a_full_disk_is_one() {
     let output = child.wait_with_output().unwrap();
     assert_eq!((output.status.code(), output.stderr.as_slice()), (Some(0), &b""[..]));
 
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let invalid = folder.write("cluster.yaml", format!("{DECLARATION}\nunknown: 1\n"));
+    let checked = command(folder.0.path())
+        .args(["check", &invalid])
+        .stdout(writer)
+        .status();
+    assert_eq!(checked.unwrap().code(), Some(1), "the answer is still no");
+
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
     let output = command(folder.0.path())
         .args(["completions", "bash"])

@@ -27,7 +27,7 @@ use super::job::work::{AppliedWork, ApplyStep};
 use super::{declare, files, target};
 use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, note, printable};
+use crate::output::{OutputFormat, ignore_closed_pipe, note, printable};
 
 /// The most documents of one request.
 const REQUEST_DOCUMENTS: usize = 500;
@@ -316,7 +316,8 @@ impl ApplyProgress<'_> {
         let out = &self.context.out;
         let name = |one: &AppliedResource| printable(&target::short_name(&one.group, &one.kind, &one.name));
         if out.format(OutputFormat::Table) == OutputFormat::Name {
-            return out.text(&self.results.iter().map(|one| name(one) + "\n").collect::<String>());
+            let names: String = self.results.iter().map(|one| name(one) + "\n").collect();
+            return ignore_closed_pipe(out.text(&names));
         }
         let (mut results, mut lines) = (Vec::new(), String::new());
         for (position, one) in self.results.iter().enumerate() {

@@ -177,7 +177,7 @@ fn show(context: &CommandContext, backup: &Backup, deleted: Vec<PathBuf>) -> Res
         taken_ms: backup.taken_ms,
         deleted,
     };
-    context.out.value(&shown, || {
+    context.out.streamed_value(&shown, || {
         let gone = match shown.deleted.len() {
             0 => String::new(),
             1 => "; 1 older one deleted".to_owned(),

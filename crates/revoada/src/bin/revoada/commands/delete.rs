@@ -16,7 +16,7 @@ use super::kinds::KindArgument;
 use super::{files, target};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{FormattedOutput, OutputFormat};
+use crate::output::{FormattedOutput, OutputFormat, ignore_closed_pipe};
 
 /// Deletes resources
 #[derive(Debug, Args)]
@@ -288,7 +288,7 @@ fn print(out: &FormattedOutput, results: Vec<DeletionResult>, dry_run: bool) -> 
             .results
             .iter()
             .map(|one| target::short_name(&one.group, &one.kind, &one.name) + "\n");
-        return out.text(&names.collect::<String>());
+        return ignore_closed_pipe(out.text(&names.collect::<String>()));
     }
     out.value(&results, || {
         let lines = results.results.iter().map(|one| {

@@ -138,7 +138,13 @@ impl FormattedOutput {
     }
 
     /// Writes the result of a command: as JSON or YAML if that was requested, and otherwise as `table`, for people.
+    /// A closed pipe is no error here, so that the command still reaches the exit code of its result.
     pub fn value(&self, value: &impl Serialize, table: impl FnOnce() -> String) -> Result<(), CliError> {
+        ignore_closed_pipe(self.streamed_value(value, table))
+    }
+
+    /// Writes one of an endless series of results, as [`Self::value`] does. A closed pipe ends the series.
+    pub fn streamed_value(&self, value: &impl Serialize, table: impl FnOnce() -> String) -> Result<(), CliError> {
         match self.format(OutputFormat::Table) {
             OutputFormat::Table | OutputFormat::Wide => self.text(&table()),
             OutputFormat::Json => self.json(value),
@@ -172,6 +178,11 @@ impl FormattedOutput {
         CliError::invalid(format!("this command does not support -o {}", format.name()))
             .hint("use -o table, json or yaml")
     }
+}
+
+/// Drops the error of a write whose reader has closed stdout. That error has the exit code 0, which would hide a failure.
+pub fn ignore_closed_pipe(written: Result<(), CliError>) -> Result<(), CliError> {
+    written.or_else(|error| if error.is_quiet() { Ok(()) } else { Err(error) })
 }
 
 /// `value` in a format of documents, with a line break at its end.
