@@ -390,14 +390,23 @@ fn a_migration_into_a_backup_warns_of_what_the_file_loses() {
 #[test]
 fn a_folder_or_stdout_is_refused_where_a_file_is_needed() {
     let folder = Folder::new();
+    // Without the refusal, a command replaces this link and not the device.
+    std::os::unix::fs::symlink("/dev/null", folder.path("device")).unwrap();
+    let device = folder.path("device").display().to_string();
     for (command, remedy) in [
         ("migrate --from .", "folder:."),
         ("migrate --from folder:old --to new/", "folder:new/"),
         ("snapshot save -", "name a file"),
         ("snapshot export-etcd -", "name a file"),
         ("chain export -", "name a file"),
+        ("chain export device", "name a file"),
+        ("kubeconfig --out device", "name a file"),
+        ("token rotate operator --to device", "name a file"),
     ] {
-        let ran = folder.run(&Vec::from_iter(command.split(' ')));
+        let words = command
+            .split(' ')
+            .map(|word| if word == "device" { &device } else { word });
+        let ran = folder.run(&Vec::from_iter(words));
         assert!(
             ran.code == 2 && ran.stderr.contains(remedy),
             "{command}: {}",

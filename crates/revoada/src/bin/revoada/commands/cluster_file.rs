@@ -63,7 +63,7 @@ pub struct ClusterFileCreateArguments {
     #[arg(long = "member", alias = "founder", value_name = "NAME=ID[,zone=Z]", required = true)]
     pub members: Vec<InitialMemberText>,
     /// File to write
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = super::files::replaced_file())]
     pub out: PathBuf,
     /// File with the token for the native API over TLS; created with a new token if it does not exist (mode 0600)
     // It replaces the global flag, which names the token of an existing cluster.

@@ -26,11 +26,16 @@ const INPUT_BYTES_MAX: u64 = 1 << 30;
 /// The content of inputs that can be read only once: stdin, and pipes by their paths.
 static READ_ONCE: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
-/// Parses the path of a file that a command replaces atomically, which it cannot do with stdout.
+/// Parses the path of a file that a command replaces atomically, which it cannot do with stdout, a pipe or a device.
 pub fn replaced_file() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|path| match path == Path::new("-") {
-        true => Err("this command does not write to stdout: name a file"),
-        false => Ok(path),
+    PathBufValueParser::new().try_map(|path| {
+        // `/dev/stdout` is a link, and leads to a regular file if the shell has redirected it.
+        let is_stream = path.starts_with("/dev") && path.is_symlink();
+        let is_special = fs::metadata(&path).is_ok_and(|there| !there.is_file() && !there.is_dir());
+        match path == Path::new("-") || is_stream || is_special {
+            true => Err("this command does not write to stdout, a pipe or a device: name a file"),
+            false => Ok(path),
+        }
     })
 }
 

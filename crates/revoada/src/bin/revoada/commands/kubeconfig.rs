@@ -45,7 +45,7 @@ pub struct KubeconfigArguments {
     #[arg(long)]
     pub outside: bool,
     /// Writes to this file, readable only by you, and replaces an existing one [default: stdout]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = super::files::replaced_file())]
     pub out: Option<PathBuf>,
     #[command(subcommand)]
     pub what: Option<KubeconfigCommand>,

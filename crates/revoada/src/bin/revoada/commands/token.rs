@@ -89,7 +89,7 @@ and revoke the old one.")]
         #[arg(value_parser = [OPERATOR])]
         user: String,
         /// File for the new token [default: the file of the old token]
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", value_parser = super::files::replaced_file())]
         to: Option<PathBuf>,
         /// Does not ask for confirmation
         #[arg(long)]
