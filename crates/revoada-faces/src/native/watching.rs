@@ -1,5 +1,6 @@
 //! Watches over HTTP: one line of JSON per event.
 
+use std::borrow::Cow;
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
@@ -114,7 +115,7 @@ fn push_line(chunk: &mut Vec<u8>, event: Result<WatchEvent, StoreError>) -> Watc
             let line = WatchLine {
                 line_type: LineType::of(event),
                 revision: event.revision(),
-                object: event.object().map(|got| &got.resource.content),
+                object: event.object().map(|got| got.resource.stated_content()),
                 error: None,
             };
             let then = if matches!(event, WatchEvent::Reset { .. }) {
@@ -138,7 +139,7 @@ fn push_line(chunk: &mut Vec<u8>, event: Result<WatchEvent, StoreError>) -> Watc
     then
 }
 
-fn error_line(failure: Failure) -> WatchLine<&'static serde_json::Value> {
+fn error_line(failure: Failure) -> WatchLine<Cow<'static, serde_json::Value>> {
     WatchLine {
         line_type: LineType::Error,
         revision: 0,

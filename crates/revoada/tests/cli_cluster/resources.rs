@@ -10,7 +10,7 @@ use std::sync::{Arc, mpsc};
 
 use serde_json::{Value, json};
 
-use super::{Cluster, PATIENCE, Ran, config_map};
+use super::{Cluster, PATIENCE, Ran, config_map, node};
 
 #[test]
 fn what_an_empty_list_prints_is_applied_and_changes_nothing() {
@@ -187,4 +187,31 @@ fn an_apply_that_is_interrupted_or_gets_no_answer_reports_what_is_stored() {
         );
         assert!(results.iter().all(|one| one["action"] == "created"), "{results:?}");
     }
+}
+
+#[test]
+fn a_watch_names_the_namespace_and_outlasts_a_hung_node_and_a_restart() {
+    let up = ["--topology", "quorum-3m", "--nodes", "3"];
+    let cluster = Cluster::up(&up);
+    cluster.whole();
+    let is_printed = |name: &str| {
+        let applied = cluster.run_with(&["apply", "-n", "prod", "-f", "-"], &config_map(name).to_string());
+        assert_eq!(applied.code, 0, "{}", applied.stderr);
+        cluster.until_printed("watched", &format!(r#""name":"{name}","namespace":"prod""#));
+    };
+    let _watch = cluster.spawn(&["watch", "cm", "-A", "-o", "json"], "watched");
+    cluster.until_printed("watched", "bookmark");
+    is_printed("first");
+
+    // The first of the folder, whom commands ask first.
+    cluster.json(&["pause", "node-1"]);
+    cluster.until("another leader", |status| {
+        node(status, "node-1")["membership"] == "dead" && node(status, "node-1")["leader"] == false
+    });
+    is_printed("paused");
+    cluster.json(&["resume", "node-1"]);
+
+    cluster.json(&["down"]);
+    cluster.json(&[&["up", "--detach"][..], &up].concat());
+    is_printed("restarted");
 }

@@ -1,6 +1,6 @@
 //! `watch`: prints every change of a kind as it happens.
 //!
-//! When the node stops, the watch resumes at another one, after the last revision that was printed completely. Events
+//! When the node stops or hangs, the watch resumes at another one, after the last revision that was printed completely. Events
 //! of the next revision that were printed already are not repeated. Before all existing objects have arrived there is
 //! no revision to resume from, and the watch ends.
 
@@ -10,9 +10,10 @@ use std::time::Duration;
 use clap::Args;
 use futures::StreamExt as _;
 use revoada::client::message::{LineType, WatchLine, WatchResources};
+use revoada::client::{Client, ClientError};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::ResourceRef;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::kinds::KindArgument;
 use super::list::LabelText;
@@ -25,6 +26,8 @@ use crate::output::{OutputFormat, note};
 const RESUME_LIMIT: Duration = Duration::from_secs(30);
 /// Pause before the next attempt.
 const RESUME_PAUSE: Duration = Duration::from_millis(100);
+/// Time without a line after which the node is asked for a sign of life, and time limit for its answer.
+const SILENCE_LIMIT: Duration = Duration::from_secs(5);
 
 /// Prints changes to the resources of a kind as they happen
 #[derive(Debug, Args)]
@@ -81,10 +84,28 @@ pub async fn run(context: &CommandContext, arguments: WatchArguments) -> Command
         from,
     };
     let mut position = WatchProgress::after(from);
+    let mut deadline = Instant::now();
     loop {
-        let mut watch = context.call(async |client| client.watch(&request).await).await?;
+        let open = async |client: &Client| Ok((client.watch(&request).await?, client.clone()));
+        let (mut watch, client) = match context.call(open).await {
+            Ok(opened) => opened,
+            Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < deadline => {
+                sleep(RESUME_PAUSE).await;
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        let mut cause = "closed the watch";
         let ended = loop {
-            match watch.next().await {
+            let next = tokio::select! {
+                biased;
+                next = watch.next() => next,
+                () = until_hung(&client), if position.is_place => {
+                    cause = "does not answer";
+                    None
+                }
+            };
+            match next {
                 Some(Ok(line)) => {
                     let last = line.line_type == LineType::Reset;
                     if position.is_new(&line) {
@@ -107,27 +128,26 @@ pub async fn run(context: &CommandContext, arguments: WatchArguments) -> Command
             return Err(CliError::from(failure_of(ended)).hint("start the watch again"));
         };
         note(format!(
-            "the node closed the watch: resuming at another node, after revision {resume}"
+            "the node {cause}: resuming at another node, after revision {resume}"
         ));
         request.from = Some(resume);
-        wait_for_a_node(context).await?;
+        deadline = Instant::now() + RESUME_LIMIT;
     }
 }
 
-fn failure_of(ended: Option<revoada::client::ClientError>) -> revoada::client::Failure {
+fn failure_of(ended: Option<ClientError>) -> revoada::client::Failure {
     match ended {
         Some(error) => error.to_failure(),
         None => revoada::client::Failure::new(ErrorKind::Unavailable, "the node closed the watch"),
     }
 }
 
-async fn wait_for_a_node(context: &CommandContext) -> Result<(), CliError> {
-    let deadline = Instant::now() + RESUME_LIMIT;
+/// Returns when the node no longer answers. A paused process keeps its connections open.
+async fn until_hung(client: &Client) {
     loop {
-        match context.find().await {
-            Ok(_) => return Ok(()),
-            Err(error) if error.kind() != ErrorKind::Unavailable || Instant::now() >= deadline => return Err(error),
-            Err(_) => tokio::time::sleep(RESUME_PAUSE).await,
+        sleep(SILENCE_LIMIT).await;
+        if let Err(_) | Ok(Err(ClientError::ConnectTimedOut { .. })) = timeout(SILENCE_LIMIT, client.status()).await {
+            return;
         }
     }
 }
