@@ -80,6 +80,13 @@ fn a_kind_is_found_by_what_kubectl_accepts_and_everything_is_listed() {
     cluster.until_printed("watched", "bookmark");
     assert_eq!(cluster.run(&["delete", "cm/hello"]).code, 0);
     cluster.until_printed("watched", "deleted");
+
+    let widget = "{kind: Widget, metadata: {name: w, labels: {version: 1}}}";
+    let warning = cluster.run_with(&["apply", "-f", "-"], widget).stderr;
+    assert!(warning.contains(r#"selectors ignore the label "version""#), "{warning}");
+    cluster.json(&["delete", "widget", "w"]);
+    let hint = cluster.run(&["history", "widget", "w"]).stderr;
+    assert!(hint.contains("exactly as in its document"), "{hint}");
 }
 
 /// What happens to the answer to the second apply request that passes a [`Relay`].

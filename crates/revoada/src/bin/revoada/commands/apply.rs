@@ -99,6 +99,9 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
     if let Some(warning) = arguments.compose.unused().filter(|_| documents.compose.is_empty()) {
         context.out.warn(&warning);
     }
+    if let Some(warning) = documents.resources.iter().find_map(unquoted_label) {
+        context.out.warn(&warning);
+    }
     files::keep_drop_in_names(context, &mut documents.resources).await;
     let total = documents.resources.len() + documents.compose.len();
     if if_revision.is_some() && total != 1 {
@@ -136,6 +139,18 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
     }
     applying.print(&work, *dry_run)?;
     Ok(CommandExit::Done)
+}
+
+/// Describes the first label of a resource that is no string, such as `version: 1` in YAML.
+fn unquoted_label(resource: &Resource) -> Option<String> {
+    let labels = resource.content.pointer("/metadata/labels")?.as_object()?;
+    let (key, _) = labels
+        .iter()
+        .find(|(_, value)| value.is_number() || value.is_boolean())?;
+    Some(printable(&format!(
+        "{}: selectors ignore the label {key:?}, because it is no string: put its value in quotes",
+        resource.reference
+    )))
 }
 
 /// Returns the revision before anything is applied; none if another system stores the resources, which has its own.

@@ -90,6 +90,13 @@ pub async fn explain_absence<T>(
             .hint("`revoada get Cluster` prints it, `apply` changes it, and `audit --kind Cluster` shows who did")
     } else if kind.means("Node") {
         error.hint("`revoada history` without a kind shows the changes of the cluster's nodes")
+    } else if kind.typed.kind.starts_with(char::is_lowercase)
+        && kind
+            .resolve(context, None, false)
+            .await
+            .is_ok_and(|resolved| resolved.kind == kind.typed && !resolved.is_there)
+    {
+        error.hint("no resource of this kind is left: write the kind exactly as in its document, and pass its -n NS")
     } else if namespace.is_none() {
         error.hint("-n NS selects a namespace")
     } else {
