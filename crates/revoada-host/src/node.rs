@@ -1,6 +1,7 @@
 //! Lifecycle of a node: lock the folder, open the control socket, start, serve, stop; and start again after a recovery.
 
 mod backend;
+mod first_start;
 mod folder;
 mod listeners;
 mod page_context;
@@ -24,6 +25,7 @@ use revoada_store::{ClusterAdmin, StoreBackend};
 use tokio_util::sync::CancellationToken;
 
 use backend::KeptMemory;
+pub use first_start::{BOOTSTRAPPED_FILE, has_lost_first_data};
 pub use folder::is_node_entry;
 use folder::{REMOVED, close_to_others, lock, note_removal};
 use retry::{NodeRetry, ServicesFailure};

@@ -8,6 +8,10 @@
 //! disk was wiped after the node had voted, one of them knows, even if all nodes that voted with it are down. With
 //! three initial members this takes both others, with five three of four.
 //!
+//! The initial members may be few in a cluster that has grown: `init` has one. So a node never bootstraps if it knows a
+//! member that has joined: by its directory, by the addresses that it remembers, or, if it is the only initial
+//! member, as one of its seeds.
+//!
 //! A node waits [`limits::FORMATION_PATIENCE_MS`] for missing members. After that, a majority that includes the node
 //! itself is enough. The log reports the weaker protection, which ends once the missing members have been there. A node
 //! waits equally long for a candidate that it has voted for and that has sent nothing since, because it failed or lost
@@ -31,12 +35,14 @@ use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 use revoada_mesh::transport::{Hello, NodeConnectError, NodeProtocol, NodeRefusalKind};
 
 use crate::contacts::SeedSource;
+use crate::directory::StoredDirectory;
 use crate::driver::DirectContacts;
 
 /// Runs until this node is part of a bootstrapped cluster, or has no part in bootstrapping it.
 pub(crate) async fn run<R: Runtime>(
     me: NodeId,
     genesis: Arc<Genesis>,
+    directory: Arc<StoredDirectory>,
     seeds: Arc<dyn SeedSource>,
     peers: PeerLinks<R>,
     consensus: Consensus<R>,
@@ -49,6 +55,7 @@ pub(crate) async fn run<R: Runtime>(
     let patience = Duration::from_millis(limits::FORMATION_PATIENCE_MS);
     let mut few_since = None;
     let mut voted_since = None;
+    let (mut has_grown, mut has_reported_loss) = (false, false);
     let mut refusals = LoggedRefusals::new();
     let mut pause = BootstrapPause::new();
     loop {
@@ -103,8 +110,19 @@ pub(crate) async fn run<R: Runtime>(
             false => answers.get(*id).is_some_and(|hello| hello.shown.confirmed),
         };
         let ready_voters = first_voters.iter().filter(ready).count();
+        let has_joined = |id: &NodeId| !genesis.initial_members().contains_key(id);
+        has_grown |= directory.has_member(has_joined)
+            || peers.book().all().iter().any(|(id, _)| has_joined(id))
+            || genesis.initial_members().len() == 1 && refused.iter().any(is_with_other_member);
         if formed {
             tracing::debug!("the cluster is already bootstrapped: waiting for the leader");
+        } else if has_grown {
+            if first_voters.contains(&me) && !std::mem::replace(&mut has_reported_loss, true) {
+                tracing::warn!(
+                    "this node has lost its log, and does not start its cluster again: unless it catches up, remove it on \
+                     another node, and add it again; if the cluster is new, restart this node without its seeds"
+                );
+            }
         } else if blank >= majority
             && ready(&&me)
             && ready_voters > first_voters.len() / 2
@@ -126,7 +144,7 @@ pub(crate) async fn run<R: Runtime>(
                 Err(error) => tracing::warn!(%error, "cannot write the first membership"),
             }
         }
-        R::sleep(pause.after_attempt(&answers, lacks, refused)).await;
+        R::sleep(pause.after_attempt(&answers, lacks, !refused.is_empty())).await;
     }
 }
 
@@ -200,12 +218,12 @@ const fn confirmations_min(members: usize) -> usize {
 /// Refusals that were logged already: each is logged once, and not at every attempt.
 type LoggedRefusals = BTreeMap<SocketAddr, String>;
 
-/// Contacts all seeds. Returns the answers by node, and true if a seed and this node refused each other.
+/// Contacts all seeds. Returns the answers by node, and the refusals between seeds and this node.
 async fn ask<R: Runtime>(
     seeds: &BTreeSet<SocketAddr>,
     peers: &PeerLinks<R>,
     refusals: &mut LoggedRefusals,
-) -> (BTreeMap<NodeId, Hello>, bool) {
+) -> (BTreeMap<NodeId, Hello>, Vec<NodeConnectError>) {
     let limit = Duration::from_millis(limits::CONNECT_MS_MAX);
     let asked = seeds.iter().map(|seed| async move {
         match peers
@@ -240,7 +258,17 @@ async fn ask<R: Runtime>(
             refusals.insert(*seed, reason);
         }
     }
-    (answers, !refused.is_empty())
+    (answers, refused.into_iter().map(|(_, error)| error).collect())
+}
+
+/// Returns true if only another member of this cluster can be the other side of a refusal.
+fn is_with_other_member(error: &NodeConnectError) -> bool {
+    use NodeRefusalKind::{Evicted, LogWentBack, OtherDisk, UnknownKey};
+    match error {
+        NodeConnectError::RefusedByPeer { source, .. } => matches!(source.kind, OtherDisk | LogWentBack | Evicted),
+        NodeConnectError::RefusedHere { source, .. } => source.kind == UnknownKey,
+        _ => false,
+    }
 }
 
 fn is_unknown_there(error: &NodeConnectError) -> bool {

@@ -255,6 +255,11 @@ impl StoredDirectory {
         self.known.read().directory.members.get(node).cloned()
     }
 
+    /// Returns true if the key of a member meets a condition.
+    pub(crate) fn has_member(&self, condition: impl Fn(&NodeId) -> bool) -> bool {
+        self.known.read().directory.members.keys().any(condition)
+    }
+
     /// Returns true if the node was removed.
     pub(crate) fn was_removed(&self, node: &NodeId) -> bool {
         self.known.read().directory.removed.contains(node)

@@ -357,11 +357,13 @@ impl<R: Runtime> ClusterMember<R> {
         let forward = self.consensus.forward_handler(admin::extra(admin.clone()));
         let (me, genesis, seeds) = (self.key.id(), self.genesis.clone(), self.seeds.clone());
         let (peers, consensus, view) = (self.peers.clone(), self.consensus.clone(), surroundings.view);
+        let directory = self.gate.directory.clone();
         let mut tasks: Vec<BoxFuture<'static, ()>> = vec![
             Box::pin(async move {
                 let formed = bootstrap::run(
                     me,
                     genesis.clone(),
+                    directory,
                     seeds.clone(),
                     peers.clone(),
                     consensus.clone(),

@@ -34,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
 use super::backend::{self, KeptMemory, NodeBackend};
+use super::first_start;
 use super::folder::{check_cluster, check_key, has_cluster, read_genesis};
 use super::listeners::{NodeListener, etcd_listeners};
 use super::retry::ServicesFailure;
@@ -154,6 +155,7 @@ impl NodeServices {
         let genesis = Arc::new(directory.continue_cluster(genesis));
         if options.as_member.is_none() {
             check_key(config, &genesis, &key, directory.name(&key.id()))?;
+            first_start::check(config, &genesis, key.id())?;
         }
         let declaration = genesis.declaration();
         if options.store.is_none()
@@ -212,6 +214,7 @@ impl NodeServices {
             .await
             .map_err(|error| BootError::Backend(error.into()))?
             .map_err(BootError::Consensus)?;
+        first_start::record(config, &genesis, me);
         let alone = as_member.is_some_and(|member| member.alone);
         if reason.recovery().is_some() || alone {
             found.make_sole_voter().await.map_err(BootError::Consensus)?;

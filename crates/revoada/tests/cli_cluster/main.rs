@@ -548,6 +548,28 @@ fn removing_one_name_of_a_file_keeps_its_other_names() {
 }
 
 #[test]
+fn the_first_node_of_a_grown_cluster_does_not_start_it_again_after_it_has_lost_its_log() {
+    let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
+    cluster.json(&["up", "--detach", "--yes", "--topology", "quorum-3m", "--nodes", "3"]);
+    cluster.whole();
+    let folder = cluster.path("cluster/nodes/node-1");
+    // First only the addresses that it remembers tell of the others, and then only its seeds.
+    for (stopped, lost) in [("down", "log"), ("kill node-1", "addresses")] {
+        cluster.json(&Vec::from_iter(stopped.split(' ')));
+        for entry in ["log", "checkpoints", "node.log", lost].map(|name| folder.join(name)) {
+            drop(std::fs::remove_dir_all(&entry).or_else(|_| std::fs::remove_file(&entry)));
+        }
+        cluster.json(&["start", "node-1"]);
+        cluster.until_printed("cluster/nodes/node-1/node.log", "this node has lost its log");
+        assert_eq!(
+            cluster.json(&["--endpoint", "cluster/nodes/node-1", "status"])["cluster"]["leader"],
+            Value::Null
+        );
+        cluster.run(&["start", "node-2"]);
+    }
+}
+
+#[test]
 fn a_refused_up_leaves_the_running_cluster_alone() {
     let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
     for refused in [&["--nodes", "3"][..], &["--declaration", "missing.yaml"]] {

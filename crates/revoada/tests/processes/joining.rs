@@ -7,8 +7,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use revoada::core::TransitionKind;
+use revoada::core::roles::MemberLiveness;
 use revoada::node::config::NodeConfig;
-use revoada::store::admin::HistoryItem;
+use revoada::store::admin::{HistoryItem, NodeStatus};
 use revoada_mesh::failpoints::Failpoint;
 use revoada_mesh::identity;
 use serde_json::Value;
@@ -132,6 +133,51 @@ async fn a_machine_whose_disk_is_lost_returns_under_its_name() {
     let after = first.is_whole(&["node-1", "node-2", "node-3"]).await;
     assert_ne!(after.nodes[2].id, before.nodes[2].id);
     assert_eq!(after.cluster.redundancy.voters, 3);
+}
+
+#[tokio::test]
+async fn the_first_machine_never_starts_a_second_cluster_after_it_has_lost_its_data() {
+    let site = Site::new();
+    let (first, second, third) = (site.first("lab"), site.machine("b"), site.machine("c"));
+    for machine in [&second, &third] {
+        machine.does(&["join"], &first.token(&[]));
+    }
+    let names = ["node-1", "node-2", "node-3"];
+    second.is_whole(&names).await;
+    first.client().apply(&config_map("fact", "kept")).await.unwrap();
+
+    first.kill();
+    for entry in fs::read_dir(&first.folder).unwrap().map(Result::unwrap) {
+        if revoada::node::is_node_entry(&entry.file_name()) && entry.file_name() != "node.key" {
+            let removed = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
+            removed.unwrap();
+        }
+    }
+    let refusal = first.refuses(&["join"], "");
+    assert!(refusal.contains("--to ADDRESS"), "{refusal}");
+    // As systemd starts it.
+    let config = first.folder.join("node.yaml").display().to_string();
+    let refusal = first.refuses(&["node", "--config", &config], "");
+    assert!(refusal.contains("cannot find the node's data"), "{refusal}");
+
+    until("node-1 counts as dead", PATIENCE, async || {
+        let is_dead = |node: &NodeStatus| node.name == "node-1" && node.membership == MemberLiveness::Dead;
+        let status = second.status().await?;
+        status
+            .nodes
+            .iter()
+            .any(is_dead)
+            .then_some(())
+            .ok_or("it is alive".to_owned())
+    })
+    .await;
+    first.does(&["join", "--to", &second.listen.to_string()], "");
+    until("node-1 has the data again", PATIENCE, async || {
+        let output = first.run(&["get", "ConfigMap", "fact"], "");
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
+    })
+    .await;
+    assert_eq!(first.status().await.unwrap().nodes.len(), 3);
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use clap::Args;
 use revoada::node::JOINED_AT;
-use revoada::node::config::NodeConfig;
+use revoada::node::config::{NodeConfig, SeedNodes};
 use revoada::node::joining::{
     JoinClusterError, JoinProgress, JoinToken, JoinedNode, JoiningMachine, UntrustedMembership, join_cluster,
 };
@@ -84,13 +84,19 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
         was_removed = true;
     }
     let is_new = was_removed || former.is_none();
-    if token.is_none() && contacts.is_empty() && (is_new || !folders.key().exists()) {
-        let question = match is_new {
+    // The node of `init` has no seeds.
+    let needs_token = is_new
+        || former
+            .as_ref()
+            .is_some_and(|config| config.seeds == SeedNodes::default());
+    if token.is_none() && contacts.is_empty() && (needs_token || !folders.key().exists()) {
+        let question = match is_new || folders.key().exists() {
             true => "paste the join token (`revoada join-token create` prints one on a node of the cluster):",
+            false if needs_token => "paste the token from `revoada join-token create --replace`:",
             false => "paste the token from `revoada join-token create --replace`, or press Enter to join without one:",
         };
         token = input.wait(question).await?;
-        if is_new && token.is_none() {
+        if needs_token && token.is_none() {
             return Err(CliError::invalid("there is no join token on stdin").hint(
                 "run `revoada join-token create` on a node of the cluster, or join without a token: --to ADDRESS",
             ));

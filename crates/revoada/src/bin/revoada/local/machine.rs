@@ -11,8 +11,8 @@ use std::time::{Duration, SystemTime};
 
 use revoada::client::{Client, ClientError, Endpoint};
 use revoada::node::config::NodeConfig;
-use revoada::node::is_node_entry;
 use revoada::node::joining::{MemberDirectory, StoredDirectory, UntrustedMembership};
+use revoada::node::{BOOTSTRAPPED_FILE, has_lost_first_data, is_node_entry};
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
 use revoada_core::roles::MemberLiveness;
@@ -43,7 +43,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The files that a node and these commands write into the folders of a machine.
-const CONFIG_FILES: [&str; 3] = ["node.yaml", "genesis.json", "token"];
+const CONFIG_FILES: [&str; 4] = ["node.yaml", "genesis.json", "token", BOOTSTRAPPED_FILE];
 
 /// The name of the configuration while the node's other files are being deleted.
 const DELETED_CONFIG: &str = ".revoada-deleted.yaml";
@@ -200,6 +200,12 @@ impl MachineFolders {
         let untrusted: Option<UntrustedMembership> = untrusted.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         if untrusted.is_some_and(|membership| Some(membership.node) == id) {
             return Ok(NodeRemains::All);
+        }
+        if genesis
+            .as_ref()
+            .is_some_and(|genesis| has_lost_first_data(config, genesis))
+        {
+            return Ok(NodeRemains::NoData);
         }
         let is_initial_member = |id| {
             let genesis = genesis.as_ref();
