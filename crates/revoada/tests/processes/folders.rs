@@ -126,6 +126,7 @@ async fn a_log_with_a_flipped_bit_is_refused_by_file_and_offset_and_left_alone()
     let before = overwrite(&file, offset as u64, &[bytes[offset] ^ 1]);
     cluster.nodes[0].start();
     let message = cluster.nodes[0].gives_up("is damaged at byte").await;
+    assert!(message.contains("move `log` and `checkpoints`"), "{message}");
     assert!(message.contains(&file.display().to_string()), "{message}");
     cluster.nodes[0].kill();
     overwrite(&file, offset as u64, &before);

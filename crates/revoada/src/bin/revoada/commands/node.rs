@@ -13,7 +13,9 @@ use revoada::node::{self, NodeOptions, NodeOutcome};
 use revoada::{Bridges, NativeFaces, system};
 use revoada_core::FeatureLevel;
 use revoada_core::error::{ErrorChain, ErrorKind};
+use revoada_mesh::consensus::{CheckpointFileError, ConsensusOpenError};
 use revoada_mesh::failpoints;
+use revoada_mesh::log::LogOpenError;
 use revoada_net::task;
 use tokio_util::sync::CancellationToken;
 
@@ -105,6 +107,22 @@ pub async fn run(context: &CommandContext, arguments: &NodeArguments) -> Command
     }
 }
 
+/// Returns the sentence that follows the error of a damaged log or checkpoint; empty for other errors.
+const fn remedy(error: &node::BootError) -> &'static str {
+    match error {
+        node::BootError::Consensus(
+            ConsensusOpenError::Log {
+                source: LogOpenError::Rot(_),
+                ..
+            }
+            | ConsensusOpenError::Checkpoint(CheckpointFileError::Damaged { .. }),
+        ) => {
+            "; if the other nodes have a quorum, move `log` and `checkpoints` out of this node's folder, and start it again"
+        }
+        _ => "",
+    }
+}
+
 async fn serve(config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcome {
     if launcher.is_child() {
         node::declare_planned_start();
@@ -143,7 +161,10 @@ async fn serve(config: NodeConfig, launcher: &NodeLauncher) -> CommandOutcome {
     // On one line, so that the last line of a log has all of it.
     let ended =
         |what: &str, why: &dyn std::fmt::Display| CliError::new(ErrorKind::Unavailable, format!("{what}: {why}"));
-    let not_started = |error: &node::BootError| ended("this node could not start", &ErrorChain(error));
+    let not_started = |error: &node::BootError| {
+        let why = format!("{}{}", ErrorChain(error), remedy(error));
+        ended("this node could not start", &why)
+    };
     let node = node::ClusterNode::prepare(options).map_err(|error| not_started(&error))?;
     let outcome = node.run(stop, |running| {
         crate::startup_pages::release_when_ready(&running);
