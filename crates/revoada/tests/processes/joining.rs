@@ -317,10 +317,17 @@ async fn each_obstacle_has_a_message_with_its_remedy() {
         copy.refuses(&["join"], &first.token(&[])),
         &["node-2 runs at", "the same key", "revoada leave --force"],
     );
+    copy.does(&["leave", "--force", "--yes"], "");
+    assert!(!copy.folder.join("node.key").exists());
 
     // Another cluster has the address by now.
     let lone = site.first("lone");
     let token = lone.token(&[]);
+    // A program before this one in a pipe is slow with the token of another cluster.
+    let mut slow = second.command(&["join"]).spawn().unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    drop(slow.stdin.take().unwrap().write_all(token.as_bytes()));
+    assert_eq!(slow.wait().unwrap().code(), Some(6));
     lone.kill();
     let stranger = Machine {
         listen: lone.listen,
@@ -441,7 +448,14 @@ async fn a_removed_machine_keeps_its_settings_when_it_joins_its_cluster_again() 
     })
     .await;
     second.refuses(&["join"], &first.token(&["--ttl", "1ms"]));
-    second.does(&["join"], &first.token(&[]));
+    let mut entries = fs::read_dir(&second.folder).unwrap();
+    assert!(
+        entries.any(|entry| entry.unwrap().path().join("log").exists()),
+        "a failed join keeps the data"
+    );
+    // Without addresses.
+    second.does(&["-o", "table", "join"], &first.token(&[]));
     let config = fs::read_to_string(&file).unwrap();
     assert!(config.contains("6h"), "{config}");
+    assert_eq!(NodeConfig::load(&file).unwrap().listen, second.listen);
 }

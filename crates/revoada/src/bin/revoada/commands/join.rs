@@ -75,6 +75,9 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
         && remains == Some(NodeRemains::All)
     {
         if !folders.was_removed() {
+            if token.is_none() {
+                token = input.soon().await?;
+            }
             must_be_of(token.as_ref(), &folders, config)?;
             let config = adjust(&folders, &arguments.machine, config).await?;
             if let Some(outcome) = resume(context, &folders, &config, &contacts).await? {
@@ -111,7 +114,13 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
                 next.listen
             ));
             keep_settings(&folders, config)?;
-            folders.delete()?;
+            // After a recovery it may have writes that the cluster lost.
+            if let Some(path) = folders.delete_except_log()? {
+                note(format!(
+                    "its log, with the cluster's secrets, is kept in {}: delete that unless you need it",
+                    path.display()
+                ));
+            }
             former = Some(next);
         } else if remains == Some(NodeRemains::NoData) {
             note(format!("the data of {} is lost: this machine joins again", config.name));
@@ -119,7 +128,8 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
             note(format!("{} has lost its list of members, and asks for it", config.name));
         }
     }
-    let mut config = former.unwrap_or_else(|| arguments.machine.config(&folders, ""));
+    let retried = || RemovedNodeConfig::of_unfinished_join(&folders).map(|kept| arguments.machine.or_those_of(&kept));
+    let mut config = former.unwrap_or_else(|| retried().as_ref().unwrap_or(&arguments.machine).config(&folders, ""));
     arguments.machine.adjust(&mut config);
     ports::check_machine(&config)?;
     let has_token = token.is_some();

@@ -15,7 +15,7 @@ use super::last_copies;
 use crate::connect::{self, CommandContext};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::jobs;
-use crate::local::machine::MachineFolders;
+use crate::local::machine::{MachineFolders, remove};
 
 /// Time limit for another node to replace this one.
 const LEAVE_LIMIT: Duration = Duration::from_secs(180);
@@ -30,8 +30,9 @@ Examples:
 
 If this node is a voter, another node replaces it first. Files and images that
 only this node has are copied to another node. Then the data of the node is
-deleted, and the machine can join again. `revoada remove NODE` removes a node
-from another machine, even if the node is down.")]
+deleted, and the machine can join again; folders named former-TIME, in which
+`join` has kept older data, stay. `revoada remove NODE` removes a node from
+another machine, even if the node is down.")]
 pub struct LeaveArguments {
     /// Does not ask for confirmation
     #[arg(long)]
@@ -49,6 +50,15 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
                 "{name} is deleted here; if its cluster still lists it, run `revoada remove {name}` on another node\n"
             )
         })?;
+        return Ok(CommandExit::Done);
+    }
+    // `join` advises this command for a key that the cluster refuses.
+    if arguments.force && folders.has_only_key() {
+        let key = folders.key();
+        confirm(&format!("this deletes the key {}", key.display()), arguments.yes).await?;
+        remove(&key, std::fs::remove_file(&key))?;
+        let text = || format!("{} is deleted\n", key.display());
+        context.out.value(&json!({"left": null}), text)?;
         return Ok(CommandExit::Done);
     }
     if !folders.has_node() {

@@ -239,6 +239,12 @@ impl MachineFolders {
         self.config().exists()
     }
 
+    /// Returns true if this machine has a key, and no node has ever run with it here.
+    pub fn has_only_key(&self) -> bool {
+        let has_run = self.data.join("log").exists() || self.data.join("node.pid").exists();
+        self.key().exists() && !self.has_node() && !has_run
+    }
+
     /// Returns true if the cluster has removed the node, which then stopped.
     pub fn was_removed(&self) -> bool {
         self.data.join(revoada::node::REMOVED_FILE).exists()
@@ -492,6 +498,15 @@ impl MachineFolders {
         remove(&deleted, fs::remove_file(&deleted))
     }
 
+    /// Deletes a removed node, but moves its log and checkpoints into a folder beside it. Returns that folder.
+    pub fn delete_except_log(&self) -> Result<Option<PathBuf>, CliError> {
+        let mut kept = self.node_entries()?;
+        kept.retain(|path| path.ends_with("log") || path.ends_with("checkpoints"));
+        // The file that records the removal stays until the end, so an interrupted attempt never starts the node.
+        let former = self.move_aside(kept)?;
+        self.delete().map(|()| former)
+    }
+
     /// Finishes an interrupted [`Self::delete`], whose remains a new node would take for its own key and data. Returns the
     /// name of the deleted node; none if there is nothing to finish.
     pub fn finish_deletion(&self) -> Result<Option<String>, CliError> {
@@ -513,6 +528,10 @@ impl MachineFolders {
     pub fn put_aside(&self) -> Result<Option<PathBuf>, CliError> {
         let mut left = self.node_entries()?;
         left.retain(|path| !KEPT_FILES.iter().any(|kept| path.ends_with(kept)));
+        self.move_aside(left)
+    }
+
+    fn move_aside(&self, left: Vec<PathBuf>) -> Result<Option<PathBuf>, CliError> {
         if left.is_empty() {
             return Ok(None);
         }

@@ -23,6 +23,16 @@ impl RemovedNodeConfig {
         Self(folders.config().with_file_name(name))
     }
 
+    /// Reads the newest copy, if an attempt to join has failed and left its new key. The next attempt has to listen on the
+    /// same addresses: the defaults are open to all networks.
+    pub fn of_unfinished_join(folders: &MachineFolders) -> Option<NodeConfig> {
+        let entries = fs::read_dir(folders.config().parent()?).ok()?.flatten();
+        let is_copy = |name: &str| name.starts_with("removed-") && name.ends_with(".yaml");
+        let copies = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_copy));
+        let newest = copies.max_by_key(|entry| entry.metadata().and_then(|found| found.modified()).ok())?;
+        NodeConfig::load(&newest.path()).ok().filter(|_| folders.key().exists())
+    }
+
     /// Copies the configuration of this machine's node durably: the original is deleted next.
     pub fn save(&self, folders: &MachineFolders) -> Result<(), CliError> {
         let original = folders.config();

@@ -15,6 +15,8 @@ use crate::output::note;
 const TOKEN_BYTES_MAX: u64 = 64 << 10;
 /// Time for a program before this one in a pipe to write the token.
 const PIPE_MOMENT: Duration = Duration::from_millis(200);
+/// The same for a slow one, such as `ssh`.
+const PIPE_WAIT: Duration = Duration::from_secs(5);
 /// Time after which a pasted text has ended.
 const PASTE_PAUSE: Timespec = Timespec {
     tv_sec: 0,
@@ -39,6 +41,16 @@ impl TokenInput {
             Ok(read) => Ok((Self(None), read.unwrap_or(Ok(None))?)),
             Err(_) => Ok((Self(Some(receiver)), None)),
         }
+    }
+
+    /// Returns a token that arrives within a few seconds. It returns at once unless stdin is a pipe that is still open.
+    pub async fn soon(&mut self) -> ReadToken {
+        let Some(receiver) = &mut self.0 else { return Ok(None) };
+        let Ok(read) = tokio::time::timeout(PIPE_WAIT, receiver).await else {
+            return Ok(None);
+        };
+        self.0 = None;
+        read.unwrap_or(Ok(None))
     }
 
     /// Returns a token that arrives later. Waits for ever if there is none.
