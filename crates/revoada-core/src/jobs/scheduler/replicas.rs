@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::instances::{GroupInstance, GroupPass, MIGRATED, PlacementOrder, PlacementResult};
+use super::instances::{GroupInstance, GroupPass, MIGRATED, PlacementOrder, PlacementResult, UPDATED};
 use super::job_pass::JobPass;
 use super::reschedule::{delay_ns, has_attempt_left};
 use super::updates::may_end;
@@ -81,7 +81,13 @@ impl JobPass<'_> {
             instance.canary = None;
             instance.main = Some(self.state.change_allocation(&canary, |canary| canary.canary = false));
         } else if !deployment.is_some_and(|deployment| deployment.is_active()) {
-            self.retire(pass, instance, &canary);
+            if pass.is_alone && instance.main.is_none() && canary.index < pass.group.count {
+                // It has replaced the main allocation, so the next one has to take the data from it.
+                pass.updates.stop += u32::from(canary.is_live());
+                self.stop(pass, instance, &canary, UPDATED);
+            } else {
+                self.retire(pass, instance, &canary);
+            }
         }
     }
 
@@ -213,7 +219,7 @@ impl JobPass<'_> {
             if order.is_attempt && !self.is_attempt_due(pass.group, ended) {
                 return;
             }
-        } else if instance.previous.is_none() {
+        } else if instance.previous.as_ref().is_none_or(|previous| previous.canary) {
             let old_group = replicas
                 .fallback
                 .as_ref()
