@@ -42,6 +42,8 @@ pub(crate) enum RenderedTemplates {
     Written {
         /// The positions of the templates whose files had other contents, or did not exist.
         changed: Vec<usize>,
+        /// The digest of each template's text.
+        digests: Vec<blake3::Hash>,
         /// The variables of those with `env = true`.
         env: StringMap,
     },
@@ -69,8 +71,13 @@ fn unwritten(what: &str, path: &str, error: &io::Error) -> TaskSetupError {
     }
 }
 
-/// Renders a task's templates, and writes the files that differ. It blocks.
-pub(crate) fn render(task: &TaskContext, assignment: &NodeAssignment) -> Result<RenderedTemplates, TaskSetupError> {
+/// Renders a task's templates, and writes the files that differ. It blocks. A file stays as it is while its text has the
+/// digest in `known`, because the task may have edited it.
+pub(crate) fn render(
+    task: &TaskContext,
+    assignment: &NodeAssignment,
+    known: &[blake3::Hash],
+) -> Result<RenderedTemplates, TaskSetupError> {
     let sources = TemplateSources::new(task, assignment);
     let (mut files, mut env) = (Vec::new(), StringMap::new());
     for template in &task.spec.templates {
@@ -90,18 +97,22 @@ pub(crate) fn render(task: &TaskContext, assignment: &NodeAssignment) -> Result<
         .iter()
         .map(|file| task.path_in_allocation(&file.0.dest_path))
         .collect();
+    let digests: Vec<_> = files.iter().map(|file| blake3::hash(file.1.as_bytes())).collect();
     let mut changed = Vec::new();
     for (position, (template, text, access)) in files.iter().enumerate() {
         // Two templates that overwrite each other would change the file, and restart the task, at each rendering.
         if paths[..position].contains(&paths[position]) {
             return Err(invalid(template, "another template has the same destination"));
         }
+        if known.get(position) == Some(&digests[position]) {
+            continue;
+        }
         let written = write(task, &paths[position], text.as_bytes(), *access);
         if written.map_err(|error| unwritten("Template", &template.dest_path, &error))? {
             changed.push(position);
         }
     }
-    Ok(RenderedTemplates::Written { changed, env })
+    Ok(RenderedTemplates::Written { changed, digests, env })
 }
 
 fn access_of(template: &TaskTemplate) -> Result<FileAccess, String> {

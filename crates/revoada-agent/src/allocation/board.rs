@@ -3,7 +3,7 @@
 //! [`AllocationProgress`] is the part that is stored for the next agent. Rejected: messages between the tasks' runners,
 //! whose order would have to be restored after a restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use revoada_core::jobs::limits::TASK_EVENTS_KEPT;
@@ -74,6 +74,9 @@ pub(super) struct StoredTask {
     pub restart: Option<bool>,
     /// It is stopped for good.
     pub is_killed: bool,
+    /// The positions of the templates whose files have changed, until the task has been restarted or told.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub changed_templates: BTreeSet<usize>,
 }
 
 /// The stored state of an allocation.
@@ -105,6 +108,8 @@ pub(super) struct LiveTask {
     pub running: Option<RunningTask>,
     /// The variables from its templates.
     pub template_env: StringMap,
+    /// The digests of its templates' last texts. They are not stored, because they would let a reader guess secrets.
+    pub template_digests: Vec<blake3::Hash>,
     /// Its services are deregistered, because it is about to stop.
     pub is_leaving: bool,
     /// Its supervisor should stop it.

@@ -1,6 +1,7 @@
 //! The files of a task: its folder, artifacts and templates before a start, and the templates again while it runs.
 
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ use crate::{artifacts, checks, folders, signals};
 
 /// The time limit of a template's `change_script` that has none.
 const SCRIPT_TIME_DEFAULT: Duration = Duration::from_secs(5);
+/// The time for which a poststop task of a stopped allocation waits for a missing variable.
+const POSTSTOP_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A task that only lacks its supervisor.
 pub(super) struct PreparedTask {
@@ -190,21 +193,45 @@ impl TaskRunner {
         drop(assignments.wait_for(is_new).await);
         let (task, assignment) = (Arc::clone(task), Arc::clone(&assignments.borrow()));
         *last = Some(Arc::clone(&assignment));
-        task::blocking(move || templates::render(&task, &assignment)).await
+        let known = self.of.board.borrow().live[&self.name].template_digests.clone();
+        let rendered = task::blocking(move || templates::render(&task, &assignment, &known)).await;
+        let digests = match &rendered {
+            Ok(RenderedTemplates::Written { digests, .. }) => digests.as_slice(),
+            Ok(RenderedTemplates::Missing(_)) => return rendered,
+            // Some of the files may be written.
+            Err(_) => &[],
+        };
+        self.of
+            .change(&mut |board| digests.clone_into(&mut board.live_mut(&self.name).template_digests));
+        rendered
     }
 
     /// Waits until the templates can be rendered, and returns their variables.
     async fn first_rendering(&self, task: &Arc<TaskContext>) -> Result<StringMap, StartFailure> {
-        let mut last = None;
+        self.of
+            .change(&mut |board| board.live_mut(&self.name).template_digests.clear());
+        let (mut last, mut is_missing) = (None, false);
+        // A purged job gets no variables, and the next allocation waits for the end of this one.
+        let mut given_up = pin!(async {
+            self.of
+                .until(&|board| board.progress.ending.is_some() && board.is_assigned.is_some())
+                .await;
+            sleep(POSTSTOP_WAIT_MAX).await;
+        });
         while !task.spec.templates.is_empty() {
-            match self
-                .render_next(task, &mut last)
-                .await
-                .map_err(StartFailure::of("Template"))?
-            {
+            let rendered = tokio::select! {
+                biased;
+                rendered = self.render_next(task, &mut last) => rendered.map_err(StartFailure::of("Template"))?,
+                () = &mut given_up, if is_missing => {
+                    let reason = "Template failed: its values are missing, and its job is stopped or purged";
+                    return Err(StartFailure::fatal("Template", reason.to_owned()));
+                }
+            };
+            match rendered {
                 RenderedTemplates::Written { env, .. } => return Ok(env),
                 RenderedTemplates::Missing(names) => self.note("Template", &format!("Missing: {}", names.join(", "))),
             }
+            is_missing = true;
         }
         Ok(StringMap::new())
     }
@@ -222,9 +249,18 @@ impl TaskRunner {
             match self.render_next(&task, &mut last).await {
                 _ if self.of.read(&|board| board.progress.ending.is_some()) => return pending().await,
                 Ok(RenderedTemplates::Written { changed, .. }) => {
+                    let is_overdue = self
+                        .of
+                        .read(&|board| !board.task(&self.name).changed_templates.is_empty());
+                    // The next agent finds the files unchanged, so it has to learn from the store what is left to do.
+                    self.of
+                        .change(&mut |board| board.task_mut(&self.name).changed_templates.extend(&changed));
+                    let changed = self.of.board.borrow().task(&self.name).changed_templates.clone();
                     let changed = changed.iter().filter_map(|index| task.spec.templates.get(*index));
                     let acting: Vec<&TaskTemplate> = changed.filter(|each| each.change_mode != "noop").collect();
-                    self.act_on(&acting, running).await;
+                    self.act_on(&acting, is_overdue, running).await;
+                    self.of
+                        .change(&mut |board| board.task_mut(&self.name).changed_templates.clear());
                 }
                 Ok(RenderedTemplates::Missing(names)) => {
                     self.note("Template", &format!("Missing: {}", names.join(", ")))
@@ -234,11 +270,13 @@ impl TaskRunner {
         }
     }
 
-    async fn act_on(&self, changed: &[&TaskTemplate], running: &RunningTask) {
+    async fn act_on(&self, changed: &[&TaskTemplate], is_overdue: bool, running: &RunningTask) {
         let Some(splay) = changed.iter().map(|each| each.splay).max() else {
             return;
         };
-        sleep(Duration::from_nanos(random() % splay.max(1))).await;
+        if !is_overdue {
+            sleep(Duration::from_nanos(random() % splay.max(1))).await;
+        }
         let with_mode = |mode: &'static str| changed.iter().filter(move |each| each.change_mode == mode);
         if changed
             .iter()

@@ -187,6 +187,7 @@ impl TaskRunner {
         live.is_examined = true;
         let task = board.task_mut(&self.name);
         (task.state.phase, task.ended_run) = (TaskPhase::Pending, run.number.max(task.ended_run));
+        task.changed_templates.clear();
         let (restart, is_killed) = (task.restart.take(), std::mem::take(&mut task.is_killed));
         match exit.cause {
             TaskEndCause::Abandoned => board.end(AllocationEnding::Abandoned),

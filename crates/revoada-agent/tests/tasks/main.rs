@@ -316,6 +316,38 @@ tests! {
         }
     }
 
+    async fn a_changed_template_restarts_its_task_under_the_next_agent_and_an_unchanged_one_keeps_its_edits(bench) {
+        let text = r#"V={{ with nomadVar "nomad/jobs" }}{{ .v }}{{ end }}"#;
+        let env = json!({"EmbeddedTmpl": text, "DestPath": "local/env", "Envvars": true, "ChangeMode": "restart", "Splay": 1_000_000_000_000 * MS});
+        let own = json!({"EmbeddedTmpl": "given", "DestPath": "local/own", "ChangeMode": "noop"});
+        let set = |bench: &mut AgentBench, value: &str| {
+            let (key, items) = (NamespacedName::new("default", "nomad/jobs"), [("v".to_owned(), value.to_owned())].into());
+            bench.assignment.variables = vec![JobVariable { key, items, ..Default::default() }.into()];
+            bench.assign();
+        };
+        set(bench, "one");
+        let script = "echo $V > local/own; echo $V; exec sleep 100";
+        let id = bench.run("service", &[task("t", script, json!({"Templates": [own, env]}))]);
+        bench.line(id, 0).await;
+        set(bench, "two");
+        let stored = bench.settings.folder.join(format!("run/{id}/progress.json"));
+        eventually("the splay begins", || std::fs::read_to_string(&stored).is_ok_and(|text| text.contains("changed_templates"))).await;
+        assert_eq!(bench.read(id, "t/local/own"), "one\n");
+        bench.agent.detach().await;
+        bench.resume().await;
+        bench.assign();
+        assert_eq!(bench.line(id, 1).await, ["two"]);
+    }
+
+    async fn a_poststop_task_does_not_wait_for_ever_for_a_variable(bench) {
+        let template = json!({"EmbeddedTmpl": r#"{{ with nomadVar "nomad/jobs" }}{{ .v }}{{ end }}"#, "DestPath": "local/v"});
+        let cleanup = task("p", ":", json!({"Templates": [template], "Lifecycle": {"Hook": "poststop"}}));
+        let id = bench.run("service", &[task("t", STAYS, json!({})), cleanup]);
+        bench.line(id, 0).await;
+        bench.change(id, |old| old.desired = DesiredStatus::Stop);
+        assert!(says(&*bench.ends(id, Failed).await, "p", "its job is stopped or purged"));
+    }
+
     async fn a_script_check_runs_inside_its_task_and_requests_reach_it(bench) {
         let isolated = json!({"Driver": "exec"});
         for mut fields in [json!({})].into_iter().chain(isolates(bench).await.then_some(isolated)) {
