@@ -163,6 +163,9 @@ impl ActiveCheck {
 /// Asks for the restart of a task, by its name and with the reason.
 type RestartRequester = Box<dyn Fn(&str, String) + Send + Sync>;
 
+/// Returns true if the check with this id passed under the last agent, and its tasks have run on since.
+type EarlierVerdicts<'a> = &'a (dyn Fn(&str) -> bool + Sync);
+
 /// One start of a task.
 #[derive(Clone, Copy)]
 struct TaskStart {
@@ -182,7 +185,13 @@ struct CheckBoard {
 
 impl CheckBoard {
     /// Takes a new set of running tasks. A check keeps its result from `published` unless its task has restarted.
-    fn update(&mut self, tasks: &[Arc<TaskContext>], running: &[RunningTask], published: &[CheckResult]) {
+    fn update(
+        &mut self,
+        tasks: &[Arc<TaskContext>],
+        running: &[RunningTask],
+        published: &[CheckResult],
+        has_passed: EarlierVerdicts<'_>,
+    ) {
         let (now, before) = (Instant::now(), std::mem::take(self));
         let mut restarted = Vec::new();
         for task in running {
@@ -214,6 +223,9 @@ impl CheckBoard {
                 if !restarted.iter().any(|name| check.is_about(name)) {
                     let last = before.checks.iter().find(|last| last.result.id == check.result.id);
                     check.failing_since = last.and_then(|last| last.failing_since);
+                    if has_passed(&check.result.id) {
+                        check.result.status = CheckStatus::Success;
+                    }
                     check.result = published
                         .iter()
                         .find(|last| last.id == check.result.id)
@@ -265,11 +277,13 @@ pub(crate) async fn keep(
     mut running: watch::Receiver<Vec<RunningTask>>,
     health: watch::Sender<ServiceHealth>,
     restart: RestartRequester,
+    has_passed: EarlierVerdicts<'_>,
 ) {
     let mut board = CheckBoard::default();
     loop {
         let published = health.borrow().results.clone();
-        board.update(&tasks, &running.borrow_and_update(), &published);
+        let now_running = running.borrow_and_update().clone();
+        board.update(&tasks, &now_running, &published, has_passed);
         let first_runs = board
             .checks
             .iter()

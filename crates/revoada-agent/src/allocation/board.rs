@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::events::{self, event};
 use super::lifecycle::LifecycleRole;
 use super::restarts::RestartCount;
-use crate::checks::ServiceHealth;
+use crate::checks::{CheckStatus, ServiceHealth};
 use crate::clock::unix_time_ns;
 use crate::driver::RunningTask;
 use crate::supervisor::protocol::LeaseDeadlines;
@@ -97,6 +97,9 @@ pub(super) struct AllocationProgress {
     pub has_ports: bool,
     /// Its tasks have ended, and their drivers hold nothing more.
     pub is_over: bool,
+    /// The ids of its checks that pass.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub passing_checks: BTreeSet<String>,
 }
 
 /// The state of a task that ends with the agent.
@@ -134,6 +137,8 @@ pub(super) struct AllocationBoard {
     pub has_folder: bool,
     /// Its services and their checks.
     pub services: ServiceHealth,
+    /// The ids of the checks that passed under the last agent; empty once a task has ended.
+    pub adopted_checks: BTreeSet<String>,
     /// The processes that those results are about.
     pub checked_pids: Vec<Option<u32>>,
     /// The ports inside its network.
@@ -151,6 +156,7 @@ impl AllocationBoard {
     pub fn new(context: Arc<AllocationContext>, progress: AllocationProgress, has_folder: bool) -> Self {
         let mut board = Self {
             context: Arc::clone(&context),
+            adopted_checks: progress.passing_checks.clone(),
             progress,
             live: BTreeMap::new(),
             is_assigned: None,
@@ -226,6 +232,19 @@ impl AllocationBoard {
     /// Returns true if the checks of the tasks that run now pass.
     pub fn checks_pass(&self) -> bool {
         self.services.passing && self.checked_pids == self.running_pids()
+    }
+
+    /// Takes the results of the checks, which are about these processes.
+    pub fn set_services(&mut self, services: ServiceHealth, pids: Vec<Option<u32>>) {
+        // A task that is not adopted yet has no results.
+        let mut passing = self.adopted_checks.clone();
+        for result in &services.results {
+            match result.status {
+                CheckStatus::Success => passing.insert(result.id.clone()),
+                _ => passing.remove(&result.id),
+            };
+        }
+        (self.progress.passing_checks, self.services, self.checked_pids) = (passing, services, pids);
     }
 
     /// Adds an event to a task.

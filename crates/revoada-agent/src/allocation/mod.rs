@@ -373,13 +373,20 @@ impl AllocationRunner {
         let runner = Arc::clone(self);
         let restart =
             move |task: &str, reason: String| runner.change(&mut |board| _ = board.ask_restart(task, &reason, true));
-        let mut keep = Box::pin(checks::keep(tasks, running.subscribe(), sender, Box::new(restart)));
+        let has_passed = |id: &str| self.board.borrow().adopted_checks.contains(id);
+        let mut keep = Box::pin(checks::keep(
+            tasks,
+            running.subscribe(),
+            sender,
+            Box::new(restart),
+            &has_passed,
+        ));
         let mut changes = self.board.subscribe();
         let mut pids = changes.borrow().running_pids();
         // The checks see the tasks before their results count: without any task, all of them pass.
         while futures::poll!(tokio::task::unconstrained(&mut keep)).is_pending() {
             let services = health.borrow_and_update().clone();
-            self.change(&mut |board| (board.services, board.checked_pids) = (services.clone(), pids.clone()));
+            self.change(&mut |board| board.set_services(services.clone(), pids.clone()));
             tokio::select! {
                 () = &mut keep => break,
                 _ = health.changed() => {}

@@ -182,6 +182,8 @@ impl TaskRunner {
             self.mark_started(board, run.number);
             board.record(&self.name, events::terminated(&exit));
         }
+        board.adopted_checks.clear();
+        board.progress.passing_checks.clear();
         let live = board.live_mut(&self.name);
         let was_examined = std::mem::take(live).is_examined;
         live.is_examined = true;

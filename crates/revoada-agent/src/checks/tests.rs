@@ -36,7 +36,7 @@ impl CheckedTask {
         let ((publisher, health), (asker, restarts)) =
             (watch::channel(ServiceHealth::default()), mpsc::unbounded_channel());
         let restart = Box::new(move |task: &str, reason| drop(asker.send(format!("{task}: {reason}"))));
-        tokio::spawn(keep(vec![sample.task.clone()], tasks, publisher, restart));
+        tokio::spawn(keep(vec![sample.task.clone()], tasks, publisher, restart, &|_| false));
         Self {
             sample,
             running,
@@ -103,7 +103,9 @@ async fn a_check_that_keeps_failing_restarts_its_task_once_for_each_start() {
 async fn a_new_timestamp_alone_wakes_nobody() {
     let sample = SampleTask::new(json!({"Services": [{"Name": "s", "Checks": [{"Type": "tcp"}]}]}));
     let (mut board, (publisher, mut health)) = (CheckBoard::default(), watch::channel(ServiceHealth::default()));
-    board.update(std::slice::from_ref(&sample.task), &[sample.running(1)], &[]);
+    board.update(std::slice::from_ref(&sample.task), &[sample.running(1)], &[], &|_| {
+        false
+    });
     board.publish(&publisher);
     assert!(!health.borrow_and_update().passing);
     board.checks[0].result.timestamp_s = 7;

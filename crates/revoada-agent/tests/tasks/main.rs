@@ -368,6 +368,20 @@ tests! {
         }
     }
 
+    async fn the_next_agent_keeps_a_service_healthy_until_its_check_has_run(bench) {
+        let script = "test ! -e local/slow || exec sleep 100";
+        let check = json!({"Type": "script", "Command": "sh", "Args": ["-c", script], "Interval": 100_000 * MS, "Timeout": 100_000 * MS});
+        let id = bench.run("service", &[task("t", STAYS, json!({"Services": [{"Name": "db", "Checks": [check]}]}))]);
+        bench.until(id, |state| state.ready && !state.services.is_empty()).await;
+        bench.agent.detach().await;
+        std::fs::write(bench.folder(id).join("t/local/slow"), "").unwrap();
+        bench.resume().await;
+        bench.assign();
+        assert!(bench.until(id, |state| !state.services.is_empty()).await.services[0].healthy);
+        bench.put(id, "restart", "{}").await;
+        bench.until(id, |state| state.services.first().is_some_and(|service| !service.healthy)).await;
+    }
+
     async fn a_port_that_another_program_holds_is_named_before_the_start(bench) {
         let holder = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = AllocatedPort { label: "http".to_owned(), value: holder.local_addr().unwrap().port(), ..Default::default() };
