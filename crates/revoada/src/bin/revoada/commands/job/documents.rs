@@ -82,6 +82,16 @@ pub fn status_of(job: &Value) -> String {
     format!("{}{stopped}", text(&job["Status"]))
 }
 
+/// The explanation for a job that [`has_launches`].
+pub const LAUNCHES: &str = "\
+this job runs no tasks itself: each launch is a job of its own, with its own
+status and logs; `revoada job list` shows their names";
+
+/// Returns true for a periodic or parameterized job, as opposed to one of its launches.
+pub fn has_launches(job: &Value) -> bool {
+    (job["Periodic"].is_object() || job["ParameterizedJob"].is_object()) && text(&job["ParentID"]).is_empty()
+}
+
 /// Returns a count of a stub's summary, over all groups.
 pub fn total(stub: &Value, field: &str) -> u64 {
     fields(&stub["JobSummary"]["Summary"])
@@ -117,4 +127,17 @@ pub fn table(stubs: &Value) -> TextTable {
         ]);
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_periodic_job_has_launches_and_a_launch_has_none() {
+        let job = |periodic: Value, parent: &str| serde_json::json!({"Periodic": periodic, "ParentID": parent});
+        let cron = || serde_json::json!({"Spec": "@daily"});
+        let jobs = [job(cron(), ""), job(cron(), "report"), job(Value::Null, "")];
+        assert_eq!(jobs.each_ref().map(has_launches), [true, false, false]);
+    }
 }

@@ -17,9 +17,9 @@ use revoada_core::error::ErrorKind;
 use revoada_net::backoff::Backoff;
 use serde_json::{Value, json};
 
-use super::api;
 use super::log_text::{LogLines, TaskLogPosition, for_terminal};
 use super::tasks::ChosenTasks;
+use super::{api, documents};
 use crate::commands::pods::LogsArguments;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
@@ -53,6 +53,10 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
         return Err(CliError::invalid(
             "job logs have no timestamps, so --timestamps does not work",
         ));
+    }
+    if documents::has_launches(&chosen.job) {
+        note(documents::LAUNCHES);
+        return Ok(CommandExit::Done);
     }
     let request = chosen
         .named

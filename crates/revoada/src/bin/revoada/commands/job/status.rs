@@ -11,7 +11,7 @@ use super::api::{self, NamedJob, if_found, short_id};
 use super::{documents, placement};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{TableCell, TextStyle, TextTable, printable};
+use crate::output::{TableCell, TextStyle, TextTable, note, printable};
 
 /// The most allocations whose ports are read one by one.
 const PORTS_READ_MAX: usize = 100;
@@ -57,6 +57,9 @@ pub async fn run(context: &CommandContext, named: &NamedJob) -> CommandOutcome {
     context
         .out
         .value(&status, || render(&status, &state, &failed, context.out.colour()))?;
+    if documents::has_launches(&job) && !context.out.is_json() {
+        note(documents::LAUNCHES);
+    }
     Ok(CommandExit::Done)
 }
 
