@@ -53,3 +53,27 @@ fn an_interrupted_drill_finishes_its_round_and_deletes_its_resources() {
     let left = cluster.json(&["list", "Drill", "-n", "revoada-drill"]);
     assert_eq!(left["items"], serde_json::json!([]));
 }
+
+#[test]
+fn a_drill_reaches_each_voter_and_ignores_a_removed_node() {
+    let cluster = DrilledCluster(UpTempDir::create());
+    cluster.json(&["up", "--detach", "--nodes", "5"]);
+    cluster.json(&["remove", "node-5", "--yes"]);
+    let report = cluster
+        .json(&["drill", "kill-control-plane", "--times", "4", "--writers", "1"])
+        .to_string();
+    for node in ["node-1", "node-2", "node-3", "node-4"] {
+        assert!(report.contains(&format!(r#""victim":"{node}""#)), "{report}");
+    }
+}
+
+#[test]
+fn a_drill_restarts_the_only_node_and_writes_nothing_without_a_victim() {
+    let cluster = DrilledCluster(UpTempDir::create());
+    cluster.json(&["up", "--detach", "--nodes", "1", "--topology", "solo"]);
+    cluster.json(&["drill", "kill-leader", "--writers", "1"]);
+    let refused = cluster.command(&["drill", "kill-worker"]).output().unwrap();
+    assert_eq!(refused.status.code(), Some(1));
+    let left = cluster.json(&["list", "Drill", "-n", "revoada-drill"]);
+    assert_eq!(left["items"], serde_json::json!([]));
+}

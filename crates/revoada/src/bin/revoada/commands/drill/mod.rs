@@ -16,7 +16,7 @@ use revoada::client::Client;
 use revoada::client::message::ListResources;
 use revoada_core::TransitionKind;
 use revoada_core::error::ErrorKind;
-use revoada_core::roles::MemberLiveness;
+use revoada_core::roles::{MemberLiveness, NodeState};
 use revoada_store::admin::{ClusterStatus, QuorumState};
 use rustix::process::Signal;
 use tokio::time::Instant;
@@ -98,14 +98,18 @@ impl DrillKind {
 
 pub async fn run(context: &CommandContext, arguments: &DrillArguments) -> CommandOutcome {
     let (folder, record) = context.local()?;
-    let drill = RunningDrill {
+    let mut drill = RunningDrill {
         context,
         folder,
         record,
         kind: arguments.drill,
         is_interrupted: AtomicBool::new(false),
     };
-    drill.whole(&[]).await?;
+    drill.forget_removed().await?;
+    let before = drill.whole(&[]).await?;
+    if drill.kind != DrillKind::KillAll {
+        drill.victim(&before, &[])?;
+    }
     let mut interruption = Interruption::listen_except_hangup()?;
     let given_up = async {
         interruption.received().await;
@@ -135,11 +139,39 @@ struct RunningDrill<'a> {
 }
 
 impl RunningDrill<'_> {
+    /// Drops the nodes that the cluster has removed, which stay in the record until the next `up`.
+    async fn forget_removed(&mut self) -> Result<(), CliError> {
+        let is_listed = |status: &ClusterStatus, name: &str| status.nodes.iter().any(|listed| listed.name == name);
+        // A node that runs and is not listed is about to join, or to exit.
+        let is_settled = |status: &ClusterStatus| {
+            let mut names = self.record.nodes.iter().map(|node| node.name.as_str());
+            has_declared_voters(status)
+                && names.all(|name| is_listed(status, name) || LocalNodeProcess::find(&self.folder, name).is_none())
+        };
+        let status = self
+            .wait(
+                &[],
+                Instant::now(),
+                "every node alive, and the declared voters",
+                is_settled,
+            )
+            .await?;
+        self.record.nodes.retain(|node| is_listed(&status, &node.name));
+        Ok(())
+    }
+
     async fn run(&self, arguments: &DrillArguments) -> CommandOutcome {
         let promotions_before = self.promotions().await?;
         let writers = DrillWriters::start(self.context.candidates()?, arguments.writers)?;
         let rounds = self.rounds(&writers, arguments.times).await;
         let acknowledged = writers.stop().await;
+        if rounds.is_err()
+            && let Err(error) = self.clean_up(&writers, arguments.keep).await
+        {
+            self.context
+                .out
+                .warn(&format!("cannot clean up after the drill: {}", error.failure.message));
+        }
         let rounds = rounds?;
         self.whole(&[]).await?;
         let promotions = self.promotions().await?.saturating_sub(promotions_before);
@@ -162,6 +194,21 @@ impl RunningDrill<'_> {
         Ok(CommandExit::of_answer(lost.is_empty()))
     }
 
+    /// Starts the node that a failed round has killed, and deletes the resources.
+    async fn clean_up(&self, writers: &DrillWriters, keep: bool) -> Result<(), CliError> {
+        self.resume_all()?;
+        for node in &self.record.nodes {
+            if LocalNodeProcess::find(&self.folder, &node.name).is_none() {
+                process::start_and_wait(&self.folder, &self.record, &node.name).await?;
+            }
+        }
+        if !keep {
+            let found = self.read_back(writers.run()).await?;
+            writers.delete_resources(&found.into_keys().collect::<Vec<_>>()).await;
+        }
+        Ok(())
+    }
+
     /// Resumes the node that an unfinished round has paused. All nodes ran when the drill began.
     fn resume_all(&self) -> Result<(), CliError> {
         let nodes = self.record.nodes.iter();
@@ -180,7 +227,7 @@ impl RunningDrill<'_> {
             }
             let round = match self.kind {
                 DrillKind::KillAll => self.kill_all(writers).await?,
-                _ => self.one(writers, &before, number).await?,
+                _ => self.one(writers, &before, &rounds).await?,
             };
             note(format!("{}/{times}: {round}", number + 1));
             rounds.push(round);
@@ -191,10 +238,20 @@ impl RunningDrill<'_> {
     }
 
     /// Runs a round in which one node fails.
-    async fn one(&self, writers: &DrillWriters, before: &ClusterStatus, number: u32) -> Result<DrillRound, CliError> {
-        let victim = self.victim(before, number)?;
+    async fn one(
+        &self,
+        writers: &DrillWriters,
+        before: &ClusterStatus,
+        earlier: &[DrillRound],
+    ) -> Result<DrillRound, CliError> {
+        let victim = self.victim(before, earlier)?;
         let voted = before.nodes.iter().any(|node| node.name == victim && node.voter);
-        let can_be_replaced = !voted || before.nodes.iter().any(|node| !node.voter);
+        let keeps_quorum = !voted || voters(before).len() > 2;
+        let has_successor = before
+            .nodes
+            .iter()
+            .any(|node| !node.voter && node.state == NodeState::Active);
+        let can_be_replaced = !voted || keeps_quorum && has_successor;
         let process = process::running(&self.folder, &self.record, &victim)?;
         let pause = self.kind == DrillKind::PauseLeader;
         let signal = if pause { Signal::STOP } else { Signal::KILL };
@@ -204,10 +261,10 @@ impl RunningDrill<'_> {
         let mut back = None;
         if !can_be_replaced {
             // No other node can replace it: redundancy returns with the node itself.
-            writers
-                .gap(began, ROUND_LIMIT)
-                .await
-                .ok_or_else(|| self.missed("no write was acknowledged", began))?;
+            if keeps_quorum {
+                let gap = writers.gap(began, ROUND_LIMIT).await;
+                gap.ok_or_else(|| self.missed("no write was acknowledged", began))?;
+            }
             self.bring_back(&victim, &process, pause).await?;
             back = Some(());
         }
@@ -226,12 +283,15 @@ impl RunningDrill<'_> {
         Ok(DrillRound::new(victim, promoted.map(str::to_owned), gap, redundancy))
     }
 
-    fn victim(&self, status: &ClusterStatus, number: u32) -> Result<String, CliError> {
+    fn victim(&self, status: &ClusterStatus, earlier: &[DrillRound]) -> Result<String, CliError> {
+        // The one whose turn was longest ago: the voters change with each round.
         let pick = |names: Vec<&str>| {
-            let at = usize::try_from(number).unwrap_or(0) % names.len().max(1);
-            names.get(at).map(|name| (*name).to_owned())
+            let last_turn = |name: &&str| earlier.iter().rposition(|round| round.victim == *name);
+            names.into_iter().min_by_key(last_turn).map(str::to_owned)
         };
         let found = match self.kind {
+            // No other node could take over, so the gap would be the pause itself.
+            DrillKind::PauseLeader if voters(status).len() <= 2 => None,
             DrillKind::KillLeader | DrillKind::PauseLeader => status.cluster.leader.clone(),
             DrillKind::KillControlPlane => pick(voters(status)),
             DrillKind::KillWorker => pick(

@@ -23,7 +23,7 @@ pub struct DrillReport {
 /// One round.
 #[derive(Debug, Serialize)]
 pub struct DrillRound {
-    victim: String,
+    pub victim: String,
     promoted: Option<String>,
     write_gap_ms: f64,
     redundancy_ms: f64,
