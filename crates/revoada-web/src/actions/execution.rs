@@ -166,6 +166,10 @@ async fn restart_job(calls: &PageCalls, job: &JobAddress) -> Result<String, Fail
     let all: Value = calls.read(&job.path(&["allocations"]).build()).await?;
     let runs = |one: &&Value| one["ClientStatus"] == "running" && one["DesiredStatus"] == "run";
     let running: Vec<&Value> = items(&all).iter().filter(runs).collect();
+    if running.is_empty() {
+        let message = format!("nothing was restarted: no allocation of {} is running", job.name);
+        return Err(Failure::new(ErrorKind::NotFound, message));
+    }
     for (done, one) in running.iter().enumerate() {
         if let Err(mut failure) = restart_allocation(calls, job, text(&one["ID"])).await {
             failure

@@ -25,6 +25,8 @@ pub struct StagedCluster {
     pub status: Mutex<ClusterStatus>,
     /// The role requests that have arrived.
     pub requests: Mutex<Vec<String>>,
+    /// The declaration, once an operator has changed it.
+    pub declared: Mutex<Option<Value>>,
 }
 
 impl StagedCluster {
@@ -62,6 +64,7 @@ impl StagedCluster {
             roles: Arc::new(roles),
             status: Mutex::new(serde_json::from_value(status).unwrap()),
             requests: Mutex::default(),
+            declared: Mutex::default(),
         }
     }
 }
@@ -145,7 +148,7 @@ impl ClusterAdmin for StagedCluster {
     }
 
     async fn declaration(&self) -> Result<Value, AdminError> {
-        unsupported()
+        self.declared.lock().clone().map_or_else(unsupported, Ok)
     }
 
     async fn shutdown(&self) -> Result<(), AdminError> {

@@ -115,6 +115,13 @@ async fn the_switches_are_answered_by_the_policy() {
         &["No forecast", "no node is named node1"],
     );
 
+    let mut declared: serde_json::Value =
+        serde_json::from_str(&rig.cluster.genesis.declaration().canonical_json()).unwrap();
+    declared["topology"] = serde_json::json!({"kind": "mesh-all-peers"});
+    *rig.cluster.declared.lock() = Some(declared);
+    assert_has(&forecast("dies=node-5").await, &["with fewer voters"]);
+    *rig.cluster.declared.lock() = None;
+
     // It starts from the cluster's state, not from its declaration.
     rig.cluster.status.lock().nodes[1].membership = MemberLiveness::Dead;
     rig.nodes_digest.store(1, Ordering::Relaxed);

@@ -129,7 +129,11 @@ pub async fn show(visit: &PageVisit) -> Result<PageView, Failure> {
     let wanted = page.filter.trim().to_lowercase();
     let matches = |stub: &&Value| {
         let words = ["ID", "Namespace", "Type", "Status"].map(|field| text(&stub[field]));
-        words.iter().any(|word| word.to_lowercase().contains(&wanted))
+        let badge = (stub["Stop"] == true).then_some("stopped");
+        words
+            .into_iter()
+            .chain(badge)
+            .any(|word| word.to_lowercase().contains(&wanted))
     };
     let mut stubs: Vec<&Value> = items(&all).iter().filter(matches).collect();
     page.pager = ListPager::keep(&mut stubs, &visit.request.query, "/ui/jobs");

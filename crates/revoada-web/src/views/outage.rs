@@ -15,6 +15,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::text::counted;
 use revoada_sim::fleet::{OutageEvent, OutageForecast, OutageStep, RunningCluster, forecast_outage};
 use revoada_store::admin::ClusterStatus;
+use serde_json::Value;
 
 use super::jobs::{read_nomad, runs_jobs};
 use crate::calls::{nomad_path, off_thread};
@@ -97,9 +98,14 @@ async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<OutageFor
             "this node is busy with other simulations",
         ));
     };
-    let (genesis, roles) = (page.surroundings.genesis.clone(), (page.surroundings.roles)());
+    // A node does not restart for another topology. A user who may not read that gets the one of the node's start.
+    let declared: Option<Value> = visit.request.calls.read("/v1/declaration").await.ok();
+    let (mut genesis, roles) = ((*page.surroundings.genesis).clone(), (page.surroundings.roles)());
     off_thread(move || {
         let _place = place;
+        if let Some(Ok(declaration)) = declared.map(|declared| genesis.read_declaration(&declared.to_string())) {
+            genesis = genesis.continued_with(declaration);
+        }
         let cluster = RunningCluster {
             genesis: &genesis,
             roles: &roles,

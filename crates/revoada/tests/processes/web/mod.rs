@@ -172,6 +172,8 @@ async fn reads_a_log(rig: &WebRig) {
     browser.click("#action-Stop a").await;
     browser.click("dialog .primary").await;
     browser.shows("#facts", "stopped").await;
+    rig.open("/ui/jobs?filter=stopped").await;
+    browser.shows("main table", "clock").await;
     until("the audit log names the job", PATIENCE, async || {
         let audit = rig.run("audit");
         audit.contains("clock").then_some(()).ok_or(audit)
