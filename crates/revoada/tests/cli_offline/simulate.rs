@@ -150,6 +150,8 @@ fn the_picture_replaces_nothing_but_a_file_that_is_not_read() {
     assert_eq!(ran.code, 0, "{}", ran.stderr);
     assert!(ran.stdout.contains(", 1 zone\n"), "{}", ran.stdout);
     assert!(!ran.stdout.contains("Not counted"), "{}", ran.stdout);
+    let without = folder.run(&["simulate", &file, "--years", "1", "--zones", "1", "--faults", &rates]);
+    assert!(without.stdout.contains("No zone fails"), "{}", without.stdout);
     assert!(Path::new(&link).is_symlink());
     assert!(std::fs::read_to_string(&picture).unwrap().starts_with("<svg"));
     assert_eq!(std::fs::read_dir(folder.path(".")).unwrap().count(), 7);

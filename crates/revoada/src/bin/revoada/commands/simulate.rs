@@ -52,7 +52,8 @@ failures never occur. Set an entry to null to disable it:
   disks:      { afr: 0.0157, mttr: 3d }        a disk fails; its data is lost
   reboots:    { every: 30d, downtime: 3m }     all machines reboot, one by one
   isolations: { perYear: 2, duration: 5m }     one machine is cut off
-  splits:     { perYear: 1, duration: 5m }     the network is partitioned in two
+  splits:     { perYear: 1, duration: 5m }     up to half the nodes are cut off;
+                                               in a small cluster, often none
   zones:      { perYear: 1, duration: 2h }     a zone fails; needs --zones
 
 The policy, the roles and the topology are those of a real cluster. The same
@@ -383,6 +384,7 @@ fn left_out(arguments: &SimulateArguments, faults: &Faults) -> String {
              power outage. --zones 1 puts all nodes into one, --zones 3 into three.\n",
             length(duration.as_millis() as f64)
         ),
+        (Some(_), None) => "\nNo zone fails as a whole: the failure rates have no `zones`.\n".to_owned(),
         _ => String::new(),
     }
 }
