@@ -90,7 +90,7 @@ impl MirrorPull {
                 }
                 Ok(found.manifest)
             }
-            (Err(error), Some(known)) if error.is_outage() => self.instead(resource, known.manifest, &error).await,
+            (Err(error), Some(known)) if error.is_outage() => self.instead(tag, known, &error).await,
             (Err(error), known) => {
                 // A caller from whom upstream merely hides the tag must not remove it.
                 if let (UpstreamError::Missing, Some(known)) = (&error, known)
@@ -129,19 +129,29 @@ impl MirrorPull {
             .await
     }
 
-    /// Answers with the newest known manifest of a tag while upstream is down.
+    /// Answers with the newest known manifest of a tag while upstream is down, and restarts the tag's retention.
     async fn instead(
         &self,
-        resource: UpstreamResource<'_>,
-        known: MirroredManifest,
+        tag: &str,
+        mut known: FoundManifest,
         error: &UpstreamError,
     ) -> Result<MirroredManifest, RegistryError> {
-        if !self.was_allowed(known.digest).await {
+        let (resource, digest) = (UpstreamResource::Tag(tag), known.manifest.digest);
+        if !self.was_allowed(digest).await {
             return Err(self.unconfirmed(resource, error));
         }
-        let (registry, title, digest) = (&self.repository.upstream.name, self.title(resource), known.digest);
+        // A node that reaches upstream may have moved or removed the tag while this one waited.
+        let current = self
+            .node
+            .content
+            .manifest(&self.name, &ImageReference::Tag(tag.to_owned()))
+            .await;
+        if current.is_ok_and(|current| current.is_some_and(|current| current.blob.digest == digest)) {
+            self.keep_manifest(&mut known, &[tag.to_owned()]).await;
+        }
+        let (registry, title) = (&self.repository.upstream.name, self.title(resource));
         tracing::warn!("{registry} is down ({error}): serving the newest known {title}, which is {digest}");
-        Ok(known)
+        Ok(known.manifest)
     }
 
     /// Returns a manifest of the cluster; none if its bytes are lost, so that it is fetched again.

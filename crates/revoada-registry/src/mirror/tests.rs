@@ -93,6 +93,7 @@ impl TestMirror {
         let strategy = ContentStrategy {
             upstreams: vec![upstream.to_owned()],
             blob_mib_max: 8,
+            retention: Duration::from_secs(4 * 3_600),
             ..ContentStrategy::default()
         };
         let upstream = strategy.upstream_registries().remove(0);

@@ -150,3 +150,23 @@ async fn a_certificate_that_is_not_trusted_is_no_outage() {
     let error = mirror.manifest(ImageReference::Tag("1".to_owned()), NOBODY).await;
     assert!(error.unwrap_err().message.contains("declare it as http://"));
 }
+
+#[tokio::test]
+async fn a_tag_that_is_pulled_during_an_outage_outlasts_its_retention() {
+    let (upstream, image, mirror) = start(MockLogin::Basic, 100).await;
+    mirror.pull(&image, NOBODY).await;
+    upstream.push("unused", 2, 100);
+    mirror.tag("unused", NOBODY).await.unwrap();
+    upstream.state().status = Some(503);
+    let (name, unused) = (mirror.repository.name(), ImageReference::Tag("unused".to_owned()));
+    let is_collected = async || {
+        skip(Duration::from_secs(600)).await;
+        let is_gone = mirror.content.manifest(&name, &unused).await.unwrap().is_none();
+        assert_eq!(mirror.tag("1", NOBODY).await, Ok(image.digest()));
+        is_gone
+    };
+    tokio::select! {
+        () = mirror.content.run() => unreachable!("it never ends"),
+        () = until(is_collected) => {}
+    }
+}
