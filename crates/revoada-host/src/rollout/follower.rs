@@ -16,13 +16,13 @@ use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use revoada_node::hooks::SupervisedComponents;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::choice::{ChoiceStage, ProgramChoice, ProgramFolder, ProgramLauncher, address_of, launcher};
-use super::limits::{COMPONENTS_WAIT_MAX, REPORT_PAUSE_MAX, REPORT_PAUSE_MIN};
-use super::model::{RolloutNodeState, RolloutOrder, RolloutReport, RolloutStep, SignedRelease};
-use super::prepare::{ProgramPreparation, blocking};
+use super::limits::{COMPONENTS_WAIT_MAX, PROBE_WAIT_MAX, REPORT_PAUSE_MAX, REPORT_PAUSE_MIN};
+use super::model::{CANNOT_GO_BACK, RolloutNodeState, RolloutOrder, RolloutReport, RolloutStep, SignedRelease};
+use super::prepare::{ProgramPreparation, blocking, probe};
 
 /// The reason why a node without a launcher refuses rollouts.
 pub(super) const EMBEDDED: &str = "the node is part of another program, or was started with etcd's flags, and cannot \
@@ -58,6 +58,8 @@ pub(super) struct RolloutFollower {
     components: SupervisedComponents,
     choice: Option<ProgramChoice>,
     offered: Option<OfferedRelease>,
+    /// The reason why the former program cannot start. The node's next process tries again.
+    stuck: Option<String>,
     started: Instant,
     /// The time for which the program on trial has served.
     served: Duration,
@@ -77,6 +79,7 @@ impl RolloutFollower {
             folder,
             components,
             offered: None,
+            stuck: None,
             started: Instant::now(),
             served: Duration::ZERO,
             served_until: None,
@@ -134,7 +137,10 @@ impl RolloutFollower {
             ChoiceStage::Due | ChoiceStage::Trying => RolloutNodeState::Trying {
                 served_ms: milliseconds(self.served),
             },
-            ChoiceStage::Kept => RolloutNodeState::Upgraded,
+            ChoiceStage::Kept => match self.stuck.clone() {
+                Some(why) => RolloutNodeState::Failed { why },
+                None => RolloutNodeState::Upgraded,
+            },
             ChoiceStage::Failed => RolloutNodeState::Failed {
                 why: choice.why.clone(),
             },
@@ -243,6 +249,18 @@ impl RolloutFollower {
         let Some(mut choice) = self.choice.clone() else {
             return Ok(());
         };
+        // The file may be deleted, or the configuration may have a new field. A program on trial is worse in any case.
+        if let Some(launcher) = launcher().filter(|_| choice.stage == ChoiceStage::Kept) {
+            let former = choice
+                .former
+                .map_or_else(|| launcher.installed.clone(), |former| self.folder.program(former));
+            if let Ok(Err(error)) = timeout(PROBE_WAIT_MAX, probe(&former, &launcher.config)).await {
+                let why = format!("{CANNOT_GO_BACK}: {}: {error}", former.display());
+                tracing::error!(why, "this node stays with the new binary");
+                self.stuck = Some(why);
+                return Ok(());
+            }
+        }
         (choice.stage, choice.program) = (ChoiceStage::Reverted, choice.former.take());
         self.choose(choice).await
     }
@@ -288,7 +306,7 @@ impl RolloutFollower {
             launcher.restart.cancel();
             return std::future::pending().await;
         }
-        (self.choice, self.offered) = (Some(choice), None);
+        (self.choice, self.offered, self.stuck) = (Some(choice), None, None);
         Ok(())
     }
 }

@@ -14,6 +14,9 @@ use super::limits::TEXT_CHARS_MAX;
 /// The name of the record among those of the content service.
 pub(super) const RECORD: &str = "rollout";
 
+/// The beginning of the reason of a node that has failed to go back. A further state would stop older leaders.
+pub(super) const CANNOT_GO_BACK: &str = "its previous program cannot start";
+
 /// The body of `POST /v1/rollout`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutRequest {
@@ -178,6 +181,11 @@ impl RolloutNodeState {
     /// Returns true if the node runs the program of the rollout.
     pub const fn has_switched(&self) -> bool {
         matches!(self, Self::Trying { .. } | Self::Upgraded)
+    }
+
+    /// Returns true if the node still runs the program of the rollout, because it has failed to go back.
+    pub fn is_stuck(&self) -> bool {
+        matches!(self, Self::Failed { why } if why.starts_with(CANNOT_GO_BACK))
     }
 
     /// Returns true if the node has nothing left to do on the way forward.

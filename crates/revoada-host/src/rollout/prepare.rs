@@ -59,7 +59,8 @@ impl ProgramPreparation {
             file.commit()
         });
         verified.await.map_err(|error| failed("accept the program", error))?;
-        let described = timeout(PROBE_WAIT_MAX, self.probe()).await;
+        let path = self.folder.program(self.release.program.address);
+        let described = timeout(PROBE_WAIT_MAX, probe(&path, self.config)).await;
         let late = || format!("the program did not respond within {} s", PROBE_WAIT_MAX.as_secs());
         let program = described.map_err(|_| late())?;
         let program = program.map_err(|error| failed("run the program", error))?;
@@ -105,26 +106,26 @@ impl ProgramPreparation {
             _ => Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }
+}
 
-    /// Lets the program read this node's configuration, and describe itself.
-    async fn probe(&self) -> io::Result<ProgramDescription> {
-        let mut child = tokio::process::Command::new(self.folder.program(self.release.program.address))
-            .args(["node", "--check", "-o", "json", "--config"])
-            .arg(self.config)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(explain_spawn_error)?;
-        let (stdout, stderr) = (beginning(child.stdout.take()), beginning(child.stderr.take()));
-        let (stdout, stderr, status) = tokio::try_join!(stdout, stderr, child.wait())?;
-        if !status.success() {
-            let why = format!("`revoada node --check` exited with {status}: {}", complaint(&stderr));
-            return Err(io::Error::other(why));
-        }
-        serde_json::from_slice(&stdout).map_err(|_| io::Error::other("it is not revoada 0.7.0 or later"))
+/// Lets a program read this node's configuration, and describe itself.
+pub(super) async fn probe(program: &Path, config: &Path) -> io::Result<ProgramDescription> {
+    let mut child = tokio::process::Command::new(program)
+        .args(["node", "--check", "-o", "json", "--config"])
+        .arg(config)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .map_err(explain_spawn_error)?;
+    let (stdout, stderr) = (beginning(child.stdout.take()), beginning(child.stderr.take()));
+    let (stdout, stderr, status) = tokio::try_join!(stdout, stderr, child.wait())?;
+    if !status.success() {
+        let why = format!("`revoada node --check` exited with {status}: {}", complaint(&stderr));
+        return Err(io::Error::other(why));
     }
+    serde_json::from_slice(&stdout).map_err(|_| io::Error::other("it is not revoada 0.7.0 or later"))
 }
 
 async fn beginning(output: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
@@ -206,10 +207,14 @@ fn check_version(program: &ProgramDescription, running: &str, level: u32, allow_
     Ok(())
 }
 
-/// Orders versions by their numbers. An unknown one is older than all others.
+/// Orders versions by their numbers, a pre-release before its release. An unknown one is older than all others.
 pub fn version_order(version: &str) -> Vec<u64> {
     let numbers = version.split('-').next().unwrap_or_default().split('.');
-    numbers.filter_map(|number| number.parse().ok()).collect()
+    let mut order: Vec<u64> = numbers.filter_map(|number| number.parse().ok()).collect();
+    if !order.is_empty() {
+        order.push(u64::from(!version.contains('-')));
+    }
+    order
 }
 
 #[cfg(test)]
@@ -225,6 +230,7 @@ mod tests {
         assert_eq!(check("0.10.0", 7, false), Ok(()));
         assert_eq!(check("0.9.1", 6, false), Ok(()));
         assert!(check("0.9.0", 6, false).unwrap_err().contains("--allow-older"));
+        assert!(check("0.9.1-rc1", 6, false).unwrap_err().contains("--allow-older"));
         assert_eq!(check("0.9.0", 6, true), Ok(()));
         assert!(check("0.6.0", 5, true).unwrap_err().contains("the cluster has 6"));
     }

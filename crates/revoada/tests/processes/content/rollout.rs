@@ -306,6 +306,24 @@ async fn a_program_outlasts_an_older_installed_one_and_is_rolled_back_after_two_
 
 #[tokio::test]
 #[ignore = "needs minisign"]
+async fn a_rollback_leaves_a_node_running_whose_previous_program_cannot_start() {
+    let desk = ReleaseDesk::new();
+    let cluster = desk.cluster("solo", 1).await;
+    let folder = cluster.nodes[0].config.folder.clone();
+    let broken = folder.join("broken");
+    let run = format!("exec '{}' \"$@\"", program());
+    let former = desk.script("former", &format!("test ! -e '{}' || exit 2\n{run}", broken.display()));
+    let new = desk.script("new", &run);
+    for program in [&former, &new] {
+        ends_with(&cluster, &["--to", program, "--trial", "1s"], 0, "runs on 1 of 1").await;
+    }
+    fs::write(broken, "").unwrap();
+    ends_with(&cluster, &["rollback", "--yes"], 1, "its previous program cannot start").await;
+    assert!(runs(&folder, &new));
+}
+
+#[tokio::test]
+#[ignore = "needs minisign"]
 async fn the_commands_of_up_control_a_node_that_has_switched() {
     let (desk, cluster) = (ReleaseDesk::new(), LocalCluster::new(program()));
     let declaration = desk.declaration(prescribed_for("solo", 1).unwrap());

@@ -54,7 +54,25 @@ fn headline(status: &RolloutStatus) -> String {
         RolloutPhase::Reverted if status.version.is_empty() => {
             "the rollout was stopped before any node restarted".to_owned()
         }
+        RolloutPhase::Reverted if status.nodes.iter().any(|node| not_back(node).is_some()) => {
+            "the rollout was undone, but not on every node".to_owned()
+        }
         RolloutPhase::Reverted => "the rollout was undone, and the nodes run their previous program".to_owned(),
+    }
+}
+
+/// Returns the reason why a node does not run its previous program after a rollback, if that is known.
+fn not_back(node: &RolloutNodeStatus) -> Option<String> {
+    let name = &node.name;
+    match &node.state {
+        RolloutNodeState::Failed { why } if node.state.is_stuck() => {
+            Some(format!("{name} stays: {why}; correct that, and restart the node"))
+        }
+        RolloutNodeState::Replaced => Some(format!(
+            "{name} runs a program that was installed later: only installing another changes that"
+        )),
+        state if state.has_switched() && !node.alive => Some(format!("{name} is down, and goes back when it returns")),
+        _ => None,
     }
 }
 
@@ -97,6 +115,9 @@ pub fn summary(status: &RolloutStatus) -> String {
         let may_repeat = !failures.is_empty() && status.phase == RolloutPhase::Done;
         lines.extend(failures);
         lines.extend(may_repeat.then(|| "correct that, and run `revoada upgrade --to` again".to_owned()));
+    }
+    if status.phase == RolloutPhase::Reverted {
+        lines.extend(status.nodes.iter().filter_map(not_back).take(NAMES_MAX));
     }
     let behind = status.nodes.iter().filter(|node| node.alive && is_behind(status, node));
     let behind = behind.map(|node| format!("the untrusted node {} has yet to follow", node.name));
@@ -228,5 +249,11 @@ mod tests {
         });
         let text = summary(&status);
         assert!(text.contains("a failed: no") && !text.contains('\u{1b}'), "{text}");
+        status.nodes[1].state = RolloutNodeState::Replaced;
+        let text = summary(&status);
+        assert!(
+            text.contains("not on every node") && text.contains("b runs a program that"),
+            "{text}"
+        );
     }
 }

@@ -236,6 +236,7 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
     }
     let mut trusted = status.nodes.iter().filter(|node| !node.untrusted);
     let has_failure = trusted.any(|node| matches!(node.state, RolloutNodeState::Failed { .. }));
-    let is_partial = has_failure && status.phase == RolloutPhase::Done;
+    let is_stuck = status.nodes.iter().any(|node| node.state.is_stuck());
+    let is_partial = has_failure && status.phase == RolloutPhase::Done || is_stuck;
     Ok(CommandExit::of_answer(status.phase == wanted && !is_partial))
 }

@@ -1,6 +1,7 @@
 //! `upgrade status`: which version each node runs, and which one is next.
 
 use revoada::node::rollout::{RolloutPhase, RolloutStatus, version_order as order};
+use revoada_core::FeatureLevel;
 use revoada_core::Role;
 use revoada_core::roles::MemberLiveness;
 use revoada_core::text::counted;
@@ -75,6 +76,9 @@ impl<'a> UpgradeProgress<'a> {
         let is_old = |version: &str| order(version) < order(newest);
         // Nodes that do not vote first: their restart costs no redundancy. The leader hands over when it stops.
         let waiting = status.nodes.iter().filter(|node| is_old(&node.version));
+        // At the newest level, nobody records versions: a node that is down since the others' start may be current.
+        let is_newest_level = status.cluster.feature_level >= Some(FeatureLevel::NEWEST.number());
+        let waiting = waiting.filter(|node| !(is_newest_level && node.version.is_empty()));
         let next = waiting.min_by_key(|node| {
             let is_down = node.membership == MemberLiveness::Dead;
             (is_down, node.leader, node.role == Role::ControlPlane)
@@ -173,6 +177,9 @@ impl<'a> UpgradeProgress<'a> {
             .filter(|node| !node.upgraded)
             .partition(|node| node.version.is_empty());
         let sum = match self.next {
+            None if self.nodes.iter().any(|node| !node.upgraded) => {
+                "start the nodes whose version is unknown, and run this again\n".to_owned()
+            }
             None if !behind.is_empty() => format!(
                 "every trusted node runs {};\ninstall it on {}, too\n",
                 self.newest,
@@ -208,6 +215,11 @@ mod tests {
         assert_eq!(order, ["node-3", "node-1", "node-2"]);
         let text = UpgradeProgress::of(&seen).render(false);
         assert!(text.ends_with(&format!("every node runs {VERSION}\n")), "{text}");
+
+        seen.cluster.feature_level = Some(FeatureLevel::NEWEST.number());
+        seen.nodes[1].version.clear();
+        let text = UpgradeProgress::of(&seen).render(false);
+        assert!(text.contains("unknown, down") && !text.contains("install"), "{text}");
     }
 
     #[test]
