@@ -60,6 +60,17 @@ fn install_registers_the_registry_with_podman_and_containerd() {
         let text = std::fs::read_to_string(root.path().join("etc").join(file)).unwrap();
         assert!(text.contains(setting), "{text}");
     }
+
+    let config = "{name: a, folder: a, cluster_file: a, listen: '127.0.0.1:1', registry: {enabled: false}}";
+    std::fs::create_dir(root.path().join("etc/revoada")).unwrap();
+    std::fs::write(root.path().join("etc/revoada/node.yaml"), config).unwrap();
+    assert!(install.output().unwrap().status.success());
+    assert!(
+        !root
+            .path()
+            .join("etc/containers/registries.conf.d/revoada-5555.conf")
+            .exists()
+    );
 }
 
 #[tokio::test]

@@ -86,6 +86,7 @@ fn register(root: &Path) -> Result<Option<String>, CliError> {
     let config = NodeConfig::load(&root.join(CONFIG_FOLDER.trim_start_matches('/')).join("node.yaml"));
     let registry = config.ok().and_then(|config| config.registry).unwrap_or_default();
     let Some(port) = registry.address().map(|address| address.port()) else {
+        unregister(root)?;
         return Ok(None);
     };
     let podman = EngineFile::for_podman(&root.join("etc/containers"), port);
@@ -132,8 +133,9 @@ fn must_be_possible(is_removal: bool) -> Result<(), CliError> {
     let packaged = Installation::of_package(Path::new("/"));
     if !is_removal && packaged.unit().exists() {
         let message = "revoada is installed as a package on this machine";
-        return Err(CliError::new(ErrorKind::Conflict, message)
-            .hint("upgrade or remove it with apt, dpkg, dnf or rpm, whichever installed it"));
+        return Err(CliError::new(ErrorKind::Conflict, message).hint(
+            "upgrade or remove it with apt, dpkg, dnf or rpm; after `install --root`, upgrade with `install --root /`",
+        ));
     }
     Ok(())
 }
@@ -199,7 +201,11 @@ async fn uninstall(context: &CommandContext) -> CommandOutcome {
         return Err(CliError::new(ErrorKind::NotFound, message));
     }
     service::disable().await?;
-    unregister(Path::new("/"))?;
+    // A package that was installed afterwards has the same files in /etc.
+    if !Installation::of_package(Path::new("/")).unit().exists() {
+        unregister(Path::new("/"))?;
+        installation.delete_restart_rule()?;
+    }
     installation.delete()?;
     service::reload().await?;
     let kept = [CONFIG_FOLDER, DATA_FOLDER]

@@ -112,10 +112,16 @@ impl Installation {
         write_program(&mut from, &to).map_err(|error| unwritable(&to, &error))
     }
 
-    /// Deletes all files.
+    /// Deletes the rule for needrestart, which all installations of a machine share.
+    pub fn delete_restart_rule(&self) -> Result<(), CliError> {
+        let path = self.root.join(NEEDRESTART);
+        remove(&path, fs::remove_file(&path))
+    }
+
+    /// Deletes all files below the prefix.
     pub fn delete(&self) -> Result<(), CliError> {
         let completions = COMPLETIONS.map(|(_, path)| self.at(path));
-        let others = [self.unit(), self.program(), self.root.join(NEEDRESTART)];
+        let others = [self.unit(), self.program()];
         for path in others.into_iter().chain(completions) {
             remove(&path, fs::remove_file(&path))?;
         }
@@ -195,6 +201,8 @@ mod tests {
         assert!(unit.contains("\nExecStart=/usr/bin/revoada node "), "{unit}");
         assert!(files(root.path()).len() > 50);
         installation.delete().unwrap();
+        assert!(root.path().join(NEEDRESTART).exists());
+        installation.delete_restart_rule().unwrap();
         assert_eq!(files(root.path()), [foreign]);
     }
 }
