@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use revoada_core::jobs::{DesiredStatus, TaskPhase};
+use revoada_core::jobs::{ClientStatus, DesiredStatus, TaskPhase};
 use revoada_net::task;
 
 use super::AllocationRunner;
@@ -98,8 +98,12 @@ impl AllocationRunner {
 
     /// Returns true if it has ended, and no replacement may want its data.
     pub fn is_garbage(&self) -> bool {
-        let is_kept = self.is_sticky()
-            && self.read(&|board| board.has_failed() && board.context.allocation.desired == DesiredStatus::Run);
+        let awaits_heir = |board: &AllocationBoard| {
+            let allocation = &board.context.allocation;
+            let has_left = allocation.migrate || allocation.state.status == ClientStatus::Lost;
+            board.has_failed() && allocation.desired == DesiredStatus::Run || has_left && !board.has_handed_over
+        };
+        let is_kept = self.is_sticky() && self.read(&awaits_heir);
         self.read(&|board| board.progress.is_over) && !is_kept && !self.is_orphan() && self.heir().is_none()
     }
 

@@ -258,6 +258,19 @@ tests! {
         assert!(says(&*bench.ends(id, Failed).await, "t", "Inappropriate ioctl"));
     }
 
+    async fn the_sticky_disk_of_a_drained_allocation_is_no_garbage(bench) {
+        let group = json!({"Tasks": [task("t", STAYS, json!({}))], "EphemeralDisk": {"Sticky": true}});
+        let ids = [(); 2].map(|()| bench.run_with("service", group.clone(), |_| {}));
+        for (id, is_drained) in ids.into_iter().zip([true, false]) {
+            bench.line(id, 0).await;
+            bench.change(id, |old| (old.desired, old.migrate) = (DesiredStatus::Stop, is_drained));
+            bench.ends(id, Complete).await;
+        }
+        let request = axum::http::Request::put("/v1/client/gc").body("".into()).unwrap();
+        assert_eq!(bench.agent.answer(request).await.status(), 200);
+        assert_eq!(ids.map(|id| bench.folder(id).exists()), [true, false]);
+    }
+
     async fn a_replacement_waits_for_its_predecessor_and_takes_its_data(bench) {
         let group = |script| json!({"Tasks": [task("t", script, json!({}))], "EphemeralDisk": {"Sticky": true}});
         let script = "trap 'sleep 0.1; echo a > local/f; echo b > ../alloc/data/f; exit' INT; echo up; while :; do sleep 0.05; done";

@@ -154,9 +154,11 @@ impl DataPin {
             command += &format!(" -n {}", shell_word(&key.job.namespace));
         }
         command += &format!(" --group {}", shell_word(&key.group));
-        if self.home.is_some() {
-            command += &format!(" --node {}", shell_word(node_name));
-        }
+        // Another node may have the name of a removed one.
+        command += &match self.home {
+            Some(_) => format!(" --node {}", shell_word(node_name)),
+            None => format!(" --node {}", self.claim.node),
+        };
         format!(
             "waits for node {node_name}, which has its data ({}) and {condition}; to start it elsewhere without that data, \
              run: {command}",

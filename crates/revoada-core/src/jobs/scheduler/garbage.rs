@@ -3,8 +3,8 @@
 //! Each pass deletes its own job's garbage and sets the job's timer for the next. Rejected: a periodic sweep, which reads the
 //! whole state and wakes an idle cluster.
 //!
-//! Three kinds of allocation stay whatever their age: one that may run, an exclusive one that is lost and not fenced, and one
-//! that keeps its instance from running again, such as a completed batch.
+//! Four kinds of allocation stay whatever their age: one that may run, an exclusive one that is lost and not fenced, one
+//! that keeps its instance from running again, such as a completed batch, and one whose disk its successor needs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use super::instances::NOT_NEEDED;
 use super::job_pass::JobPass;
 use super::nanoseconds;
 use crate::jobs::{
-    Allocation, DesiredStatus, EvaluationStatus, JobDeployment, JobEvaluation, JobRecord, JobStatus, JobType,
-    JobVersion, NamespacedName, RecordIndexes, WorkId, WorkNode, WorkNodeStatus, WorkState, limits,
+    Allocation, DataClaim, DesiredStatus, EvaluationStatus, JobDeployment, JobEvaluation, JobRecord, JobStatus,
+    JobType, JobVersion, NamespacedName, RecordIndexes, WorkId, WorkNode, WorkNodeStatus, WorkState, limits,
 };
 
 /// A record that may be deleted.
@@ -26,13 +26,14 @@ struct EndedRecord {
 }
 
 impl WorkState {
-    /// Has everything deleted that has ended, and forgets the nodes that are down.
+    /// Has everything deleted that has ended, and forgets the nodes that are down and have no data.
     pub(super) fn collect_all_garbage(&mut self) {
         self.memory.collected_index = self.index();
         self.mark_all_jobs();
+        let with_data: BTreeSet<WorkId> = self.all::<DataClaim>().map(|claim| claim.node).collect();
         let down = self
             .all::<WorkNode>()
-            .filter(|node| node.status == WorkNodeStatus::Down && node.is_eligible());
+            .filter(|node| node.status == WorkNodeStatus::Down && node.is_eligible() && !with_data.contains(&node.id));
         for node in down.map(|node| node.id).collect::<Vec<_>>() {
             self.forget_node_if_idle(node);
         }
@@ -98,7 +99,7 @@ impl JobPass<'_> {
         let stopped = allocations
             .iter()
             .filter(|one| one.desired == DesiredStatus::Stop && !one.may_run());
-        let stopped = stopped.filter(|one| !self.is_being_replaced(one));
+        let stopped = stopped.filter(|one| !self.is_being_replaced(one) && !self.keeps_system_disk(one));
         let stopped = stopped.map(|one| ended(one.id, one.indexes, one.modify_ns)).collect();
         let most = limits::ENDED_ALLOCATIONS_MAX + placed.max(counts.sum());
         self.delete_expired(stopped, most, |state, id| drop(state.remove::<Allocation>(&id)));
@@ -139,6 +140,22 @@ impl JobPass<'_> {
             && stopped.job_create_index == self.create_index
             && stopped.desired_description != NOT_NEEDED
             && stopped.next.is_none_or(is_present)
+    }
+
+    /// Returns true if a system job returns to the sticky disk of a stopped allocation when its node is in service again.
+    fn keeps_system_disk(&self, stopped: &Allocation) -> bool {
+        let job = &self.version.job;
+        job.kind == JobType::System
+            && self.runs()
+            && stopped.job_create_index == self.create_index
+            && stopped.next.is_none()
+            && job
+                .group(&stopped.group)
+                .is_some_and(|group| group.ephemeral_disk.sticky || group.ephemeral_disk.migrate)
+            && self
+                .state
+                .get::<WorkNode>(&stopped.node)
+                .is_some_and(|node| !node.is_open())
     }
 
     fn delete_expired(&mut self, mut records: Vec<EndedRecord>, most: usize, delete: fn(&mut WorkState, WorkId)) {

@@ -1,5 +1,6 @@
 //! A cluster for tests: the scheduler, a clock, the stored records, and agents that do as they are told.
 
+mod data;
 mod exclusive;
 mod operators;
 mod pinned;

@@ -232,20 +232,6 @@ fn a_service_is_updated_in_place_or_one_allocation_at_a_time() {
 }
 
 #[test]
-fn a_canary_that_is_not_promoted_hands_its_sticky_disk_on() {
-    let sticky = json!({"group": {"EphemeralDisk": {"Sticky": true}, "Update": {"Canary": 1}}});
-    let mut bench = SchedulerBench::new(2);
-    let mut former = None;
-    for image in ["a", "b", "c"] {
-        bench.send(run("db", 1, &with_image(&sticky, image)));
-        bench.converge();
-        let [live] = &bench.live()[..] else { panic!("{image}") };
-        assert_eq!((live.previous, live.canary), (former, former.is_some()), "{image}");
-        former = Some(live.id);
-    }
-}
-
-#[test]
 fn canaries_wait_for_promotion_and_a_failed_deployment_reverts() {
     let mut story = SchedulerStory::new(2);
     let canary = json!({"group": {"Update": {"Canary": 1, "AutoRevert": true}}});

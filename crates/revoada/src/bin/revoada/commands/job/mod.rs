@@ -316,7 +316,7 @@ async fn restart(context: &CommandContext, job: &NamedJob, group: Option<&str>, 
     )
 }
 
-/// Returns the id of a node. One that is no longer listed can be named by its whole id.
+/// Returns the id of a node, or else its name: the server knows a removed node by the data that it has.
 async fn node_id(context: &CommandContext, node: &str) -> Result<String, CliError> {
     if node.parse::<revoada_core::jobs::WorkId>().is_ok() {
         return Ok(node.to_owned());
@@ -328,10 +328,7 @@ async fn node_id(context: &CommandContext, node: &str) -> Result<String, CliErro
     }
     match found[..] {
         [one] => Ok(text(&one["ID"]).to_owned()),
-        [] => Err(
-            CliError::new(ErrorKind::NotFound, format!("the cluster has no node {node:?}"))
-                .hint("without --node, the command gives up the data on all nodes"),
-        ),
+        [] => Ok(node.to_owned()),
         _ => {
             let mut error = CliError::invalid(format!("several nodes were named {node:?}: pass the id of one"));
             let described = |one: &&Value| format!("{} is {}", text(&one["ID"]), text(&one["Status"]));

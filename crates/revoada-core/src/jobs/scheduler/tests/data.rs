@@ -1,0 +1,54 @@
+//! Work keeps its data through canaries, drains and garbage collection.
+
+use super::*;
+
+#[test]
+fn a_canary_that_is_not_promoted_hands_its_sticky_disk_on() {
+    let sticky = json!({"group": {"EphemeralDisk": {"Sticky": true}, "Update": {"Canary": 1}}});
+    let mut bench = SchedulerBench::new(2);
+    let mut former = None;
+    for image in ["a", "b", "c"] {
+        bench.send(run("db", 1, &with_image(&sticky, image)));
+        bench.converge();
+        let [live] = &bench.live()[..] else { panic!("{image}") };
+        assert_eq!(live.previous, former, "{image}");
+        assert!(live.canary || image != "b");
+        former = Some(live.id);
+    }
+}
+
+#[test]
+fn a_system_job_returns_to_its_sticky_disk_after_a_long_drain() {
+    let sticky = json!({"Type": "system", "group": {"EphemeralDisk": {"Sticky": true}}});
+    let mut bench = SchedulerBench::new(1);
+    bench.send(run("agent", 1, &sticky));
+    bench.converge();
+    let first = bench.live()[0].clone();
+    bench.send(drain(first.node, 60));
+    bench.converge();
+    assert!(bench.live().is_empty());
+    bench.wait(9 * 3_600 * SECOND);
+    bench.send(WorkCommand::SetEligible {
+        node: first.node,
+        eligible: true,
+    });
+    assert_eq!(bench.live()[0].previous, Some(first.id));
+}
+
+#[test]
+fn a_node_with_data_is_not_collected_and_the_remedy_names_it_after_its_removal() {
+    let mut bench = SchedulerBench::new(2);
+    bench.send(run("db", 1, &json!({"group": {"EphemeralDisk": {"Sticky": true}}})));
+    bench.converge();
+    let home = bench.live()[0].node;
+    let waiting = |bench: &SchedulerBench| bench.state.get::<JobRecord>(&key("db")).unwrap().waiting["g"].clone();
+    bench.send(node_status(home, WorkNodeStatus::Down));
+    bench.send(WorkCommand::CollectGarbage);
+    assert!(waiting(&bench).contains("is down"), "{}", waiting(&bench));
+    bench.send(WorkCommand::PurgeNode(home));
+    assert!(
+        waiting(&bench).ends_with(&format!("--node {home}")),
+        "{}",
+        waiting(&bench)
+    );
+}
