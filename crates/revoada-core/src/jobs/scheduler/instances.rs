@@ -256,9 +256,17 @@ impl JobPass<'_> {
             return PlacementResult::Queued;
         }
         let (name, job) = (&pass.group.name, &order.version.job);
-        let is_alone = pass.is_alone || job.group(name).is_some_and(|group| job.is_exclusive(group));
+        let is_new = instance.main.is_none() && instance.previous.is_none();
+        let is_exclusive = job.group(name).is_some_and(|group| job.is_exclusive(group));
+        let (is_alone, departing) = (
+            pass.is_alone || is_exclusive,
+            self.departing.clone().filter(|_| is_exclusive && is_new),
+        );
         let running = order.replaced.as_deref().filter(|old| old.may_run());
-        if let Some(blocker) = instance.blocker(is_alone, running.map(|old| old.id)) {
+        if let Some(blocker) = instance
+            .blocker(is_alone, running.map(|old| old.id))
+            .or(departing.as_ref())
+        {
             self.wait_for_end(name, blocker);
             return PlacementResult::Queued;
         }

@@ -36,6 +36,8 @@ pub(super) struct JobPass<'a> {
     /// The groups whose metrics have the reasons of the nodes. A group may also have failed by waiting for another allocation.
     pub explained: BTreeSet<String>,
     pub promised: PromisedRoom,
+    /// An exclusive allocation that may still run, of a group that the job no longer has. The group may have been renamed.
+    pub departing: Option<Arc<Allocation>>,
     /// The evaluations that this pass made for failed allocations, by their time.
     pub new_followups: BTreeMap<u64, WorkId>,
     /// The evaluations for which failed allocations wait.
@@ -70,6 +72,7 @@ impl WorkState {
             wanted: None,
             explained: BTreeSet::new(),
             promised: PromisedRoom::default(),
+            departing: None,
             new_followups: BTreeMap::new(),
             followups: BTreeSet::new(),
             awaits_health: false,
@@ -130,6 +133,9 @@ impl JobPass<'_> {
             .map(|group| by_group.remove(group.name.as_str()).unwrap_or_default())
             .collect();
         for allocation in by_group.into_values().flatten() {
+            if allocation.exclusive && allocation.may_run() {
+                self.departing = Some(allocation.clone());
+            }
             if allocation.desired == DesiredStatus::Run && self.may_write() {
                 self.plan.updates.entry(allocation.group.clone()).or_default().stop += u32::from(allocation.is_live());
                 self.state.stop_allocation(allocation, NOT_NEEDED);

@@ -685,6 +685,24 @@ fn a_compose_service_that_has_run_stays_on_its_node_after_a_failure_and_an_updat
 }
 
 #[test]
+fn a_renamed_exclusive_group_waits_for_the_end_of_the_former_one() {
+    let named = |name: &str| {
+        run(
+            "one",
+            1,
+            &json!({"Meta": {"exclusive": "true"}, "group": {"Name": name}}),
+        )
+    };
+    let mut bench = SchedulerBench::new(2);
+    bench.send(named("a"));
+    bench.converge();
+    bench.send(named("b"));
+    assert!(bench.live().is_empty());
+    bench.converge();
+    assert_eq!(bench.live()[0].group, "b");
+}
+
+#[test]
 fn exclusive_work_waits_for_proof_of_its_end() {
     let mut story = SchedulerStory::new(3);
     let exclusive = json!({"Meta": {"exclusive": "true"}, "group": {"Update": {"Canary": 1, "AutoPromote": true}}});
