@@ -122,11 +122,15 @@ impl OwnDisk {
 
     /// Leaves no room on it.
     pub fn fill(&self) {
-        let free = statvfs(self.seen()).map(|of| of.f_bavail * of.f_frsize).unwrap();
         let mut filler = File::create(self.filler()).unwrap();
         // The last blocks go one by one: what the file system itself takes is not known before, nor how large they are.
-        let most = free.saturating_sub(1 << 20).max(1);
-        fallocate(&filler, FallocateFlags::empty(), 0, most).unwrap();
+        let take_most = |_| {
+            let free = statvfs(self.seen()).map(|of| of.f_bavail * of.f_frsize).unwrap();
+            let most = free.saturating_sub(1 << 20).max(1);
+            fallocate(&filler, FallocateFlags::empty(), 0, most).ok().map(|()| most)
+        };
+        // The node may allocate a segment of its log between the two calls.
+        let most = (0..5).find_map(take_most).expect("the free space keeps shrinking");
         filler.seek(SeekFrom::Start(most)).unwrap();
         for bytes in BLOCKS_BYTES {
             let full = loop {
