@@ -1,6 +1,6 @@
 //! The record that the node of `revoada init` has started before.
 //!
-//! That node is the only initial member, so with its key and an empty folder it would bootstrap a second cluster beside the
+//! The node is the only initial member, so with its key and an empty folder it would bootstrap a second cluster beside the
 //! running one. The record is beside the configuration, which outlasts the disk of the data. Rejected: a field in the
 //! configuration, which older versions would refuse.
 

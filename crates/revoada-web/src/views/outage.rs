@@ -98,7 +98,8 @@ async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<OutageFor
             "this node is busy with other simulations",
         ));
     };
-    // A node does not restart for another topology. A user who may not read that gets the one of the node's start.
+    // A node does not restart for another topology. If the read is refused or fails, the forecast uses the one of the
+    // node's start, which is the same unless an operator has changed it since.
     let declared: Option<Value> = visit.request.calls.read("/v1/declaration").await.ok();
     let (mut genesis, roles) = ((*page.surroundings.genesis).clone(), (page.surroundings.roles)());
     off_thread(move || {

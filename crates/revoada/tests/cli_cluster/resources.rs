@@ -89,7 +89,7 @@ fn a_kind_is_found_by_what_kubectl_accepts_and_everything_is_listed() {
     assert!(hint.contains("exactly as in its document"), "{hint}");
 }
 
-/// What happens to the answer to the second apply request that passes a [`Relay`].
+/// The fate of the answer to the second apply request that passes a [`relay`].
 #[derive(Clone, Copy, PartialEq)]
 enum SecondAnswer {
     /// The connection ends instead.

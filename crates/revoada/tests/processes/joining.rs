@@ -323,7 +323,8 @@ async fn each_obstacle_has_a_message_with_its_remedy() {
     // Another cluster has the address by now.
     let lone = site.first("lone");
     let token = lone.token(&[]);
-    // A program before this one in a pipe is slow with the token of another cluster.
+    // A program before this one in a pipe is slow with the token of another cluster. The pause is that input: nothing
+    // shows from outside that the command has begun to wait.
     let mut slow = second.command(&["join"]).spawn().unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     drop(slow.stdin.take().unwrap().write_all(token.as_bytes()));
