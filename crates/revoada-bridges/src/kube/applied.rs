@@ -2,24 +2,29 @@
 //!
 //! The server records the fields of each applier (`fieldsV1`): `f:` names a field of an object, `k:` a list item by its
 //! keys, `v:` one by its value, `i:` one by its index; an entry without children covers the whole value. Following this
-//! record through the object returns what was applied, without defaults, status, and the fields of others; also without
-//! fields that somebody else has taken over since, which a restore must not touch. Rejected: comparing with what was
-//! sent. That would be lost after a restart, and unknown to other nodes.
+//! record through the object returns what was applied, without defaults, status, and the fields of others. Rejected:
+//! comparing with what was sent. That would be lost after a restart, and unknown to other nodes.
+//!
+//! A writer that changes a field takes it over. A controller or another applier can write it again, but an edit with
+//! `kubectl` exists nowhere else, so its fields count as applied. Their record goes with the resource, so that a restore
+//! can give them their owner again: as revoada's alone, the next apply of the user's file would delete them.
 
 use revoada_core::resource::{Resource, ResourceFormat};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use super::document::{OURS_LABEL, is_ours};
+use super::document::{OURS_LABEL, RESTORED_EDITS, is_manual_edit, is_ours};
 
 /// Returns the resource as it was applied; none if it was not applied through revoada.
 pub(super) fn applied(there: &Resource) -> Option<Resource> {
     let object = there.content.as_object()?;
     let metadata = object.get("metadata")?.as_object()?;
-    let owned = metadata
-        .get("managedFields")?
-        .as_array()?
-        .iter()
-        .find(|owner| is_ours(owner))?;
+    let owners = metadata.get("managedFields")?.as_array()?;
+    let owned = owners.iter().find(|owner| is_ours(owner))?;
+    let (mut fields, mut edited) = (owned["fieldsV1"].clone(), None);
+    for edit in owners.iter().filter(|owner| is_manual_edit(owner)) {
+        add_fields(&mut fields, &edit["fieldsV1"]);
+        add_fields(edited.get_or_insert_with(|| json!({})), &edit["fieldsV1"]);
+    }
     let mut content = Map::new();
     for field in ["apiVersion", "kind"] {
         content.insert(field.to_owned(), object.get(field)?.clone());
@@ -30,12 +35,17 @@ pub(super) fn applied(there: &Resource) -> Option<Resource> {
             address.insert(field.to_owned(), value.clone());
         }
     }
+    if let Some(edited) = edited {
+        let record = json!({"manager": RESTORED_EDITS, "operation": "Update", "apiVersion": object["apiVersion"],
+            "fieldsType": "FieldsV1", "fieldsV1": edited});
+        address.insert("managedFields".to_owned(), json!([record]));
+    }
     content.insert("metadata".to_owned(), address.into());
     // The record uses the field names of the version in which it was applied, and they may differ here. The server has
     // converted the values; so everything that is not plainly the server's counts as applied.
     let same_version = owned["apiVersion"] == object["apiVersion"];
     let Value::Object(ours) = (match same_version {
-        true => owned_part(&owned["fieldsV1"], &there.content),
+        true => owned_part(&fields, &there.content),
         false => all_but_the_servers(object),
     }) else {
         return None;
@@ -50,6 +60,26 @@ pub(super) fn applied(there: &Resource) -> Option<Resource> {
         }
     }
     Resource::from_content(content.into(), ResourceFormat::Json).ok()
+}
+
+/// Returns the JSON patch that restores the owner of the edits in a result of [`applied`]; none for other documents.
+pub(super) fn patch_for_edits(resource: &Resource) -> Option<Vec<u8>> {
+    let [record] = resource.content["metadata"]["managedFields"].as_array()?.as_slice() else {
+        return None;
+    };
+    // Of two records of one manager, the server keeps the last.
+    let patch = json!([{"op": "add", "path": "/metadata/managedFields/-", "value": record}]);
+    (record["manager"] == RESTORED_EDITS).then(|| patch.to_string().into_bytes())
+}
+
+/// Extends a record of fields by those of another.
+fn add_fields(fields: &mut Value, other: &Value) {
+    let (Some(fields), Some(other)) = (fields.as_object_mut(), other.as_object()) else {
+        return;
+    };
+    for (name, below) in other {
+        add_fields(fields.entry(name).or_insert_with(|| json!({})), below);
+    }
 }
 
 /// Removes the label that revoada itself added from an entry of the metadata.
@@ -91,8 +121,12 @@ fn owned_part(fields: &Value, value: &Value) -> Value {
         }
         Value::Array(items) => {
             let part = items.iter().enumerate().filter_map(|(index, item)| {
-                let mut named = fields.iter().filter(|(key, _)| names(key, index, item));
-                named.next().map(|(_, below)| owned_part(below, item))
+                let (_, below) = fields.iter().find(|(key, _)| names(key, index, item))?;
+                // Without the entry `.`, the item is another's, and the owned fields lack its keys.
+                let is_foreign = below
+                    .as_object()
+                    .is_some_and(|below| !below.is_empty() && !below.contains_key("."));
+                (!is_foreign).then(|| owned_part(below, item))
             });
             Value::Array(part.collect())
         }
@@ -115,8 +149,6 @@ fn names(key: &str, index: usize, item: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn there(fields: Value, object: Value) -> Resource {
@@ -154,6 +186,26 @@ mod tests {
             "spec": {"selector": {"matchLabels": {"app": "site"}}, "template": {"spec": {
                 "containers": [{"name": "web", "image": "a:1", "ports": [{"containerPort": 80}]}]}}}});
         assert_eq!(found.content, expected);
+    }
+
+    #[test]
+    fn edits_with_kubectl_count_except_in_the_status_and_in_list_items_of_others() {
+        let (web, sidecar) = (r#"k:{"name":"web"}"#, r#"k:{"name":"sidecar"}"#);
+        let mut there = there(
+            json!({"f:containers": {web: {".": {}, "f:name": {}}}}),
+            json!({"containers": [{"name": "sidecar", "image": "b:2"}, {"name": "web", "image": "a:2"}],
+                "theirs": 1, "status": 1}),
+        );
+        there.content["metadata"]["managedFields"].as_array_mut().unwrap().extend([
+            json!({"manager": "kubectl-set", "operation": "Update", "apiVersion": "apps/v1",
+                "fieldsV1": {"f:containers": {web: {"f:image": {}}, sidecar: {"f:image": {}}}}}),
+            json!({"manager": "kubectl-edit", "operation": "Update", "apiVersion": "apps/v1", "subresource": "status",
+                "fieldsV1": {"f:status": {}}}),
+            json!({"manager": "kubectl", "operation": "Apply", "apiVersion": "apps/v1", "fieldsV1": {"f:theirs": {}}}),
+        ]);
+        let found = applied(&there).unwrap().content;
+        assert_eq!(found["containers"], json!([{"name": "web", "image": "a:2"}]));
+        assert!(found["status"].is_null() && found["theirs"].is_null(), "{found}");
     }
 
     #[test]

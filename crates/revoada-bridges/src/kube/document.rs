@@ -2,7 +2,7 @@
 //!
 //! The document is sent as it was applied, without the fields that only the server writes, so that the output of a read
 //! can be applied again. Objects are stored as the server's JSON, but without its record of field owners: that is often
-//! half of an object, and only revoada's own part of it is needed again, by [`applied`](super::applied). Rejected:
+//! half of an object, and [`applied`](super::applied) needs only the parts of revoada and of manual edits. Rejected:
 //! storing the applied document in an annotation. It doubles each object, and repeats secrets in the output of other
 //! tools.
 
@@ -19,6 +19,22 @@ use super::kinds::KubeKind;
 pub const FIELD_MANAGER: &str = "revoada";
 /// Label of all resources that were applied through revoada, for searches on the server.
 pub const OURS_LABEL: &str = "revoada.dev/applied";
+
+/// Field manager of the manual edits that a restore or a migration has written.
+pub(super) const RESTORED_EDITS: &str = "revoada-restored-edits";
+/// Field managers of manual edits. `kubectl scale` and `rollout undo` send no name, so the server records the program's.
+const EDITING_MANAGERS: [&str; 10] = [
+    RESTORED_EDITS,
+    "kubectl",
+    "kubectl.exe",
+    "kubectl-annotate",
+    "kubectl-edit",
+    "kubectl-label",
+    "kubectl-patch",
+    "kubectl-replace",
+    "kubectl-rollout",
+    "kubectl-set",
+];
 
 /// Fields of the metadata that only the server writes.
 const SERVERS_OWN: [&str; 8] = [
@@ -141,13 +157,14 @@ pub(super) fn seen(kind: &KubeKind, object: Value) -> Result<Resource, ManifestE
         );
     }
     if let Some(Value::Object(metadata)) = content.get_mut("metadata")
-        && let Some(Value::Array(owners)) = metadata.shift_remove("managedFields")
+        && let Some(Value::Array(mut owners)) = metadata.shift_remove("managedFields")
+        && owners.iter().any(is_ours)
     {
-        let ours = owners.into_iter().find(is_ours);
-        if let Some(Value::Object(mut ours)) = ours {
-            ours.shift_remove("time");
-            metadata.insert("managedFields".to_owned(), json!([ours]));
+        owners.retain(|owner| is_ours(owner) || is_manual_edit(owner));
+        for owner in owners.iter_mut().filter_map(Value::as_object_mut) {
+            owner.shift_remove("time");
         }
+        metadata.insert("managedFields".to_owned(), owners.into());
     }
     Resource::from_content(content.into(), ResourceFormat::Json)
 }
@@ -155,6 +172,14 @@ pub(super) fn seen(kind: &KubeKind, object: Value) -> Result<Resource, ManifestE
 /// Returns true for the record of the fields that revoada applied.
 pub(super) fn is_ours(owner: &Value) -> bool {
     owner["manager"] == FIELD_MANAGER && owner["operation"] == "Apply" && owner.get("subresource").is_none()
+}
+
+/// Returns true for the record of a `kubectl` command that changes an object in place. `kubectl apply` and `create` are
+/// not among them: their fields come from another owner's file.
+pub(super) fn is_manual_edit(owner: &Value) -> bool {
+    owner["operation"] == "Update"
+        && owner.get("subresource").is_none_or(|part| part == "scale")
+        && EDITING_MANAGERS.iter().any(|name| owner["manager"] == *name)
 }
 
 /// Returns the `resourceVersion` of an object.

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::DropGuard;
 
-use super::applied::applied;
+use super::applied::{applied, patch_for_edits};
 use super::backend::{DeletionPropagation, KubeApiServerBackend};
 use super::call::KubeCall;
 use super::document::{FIELD_MANAGER, ObjectIdentity, outgoing, seen, stated_version, version_of};
@@ -145,6 +145,22 @@ impl KubePeer {
             true => ApplyAction::Unchanged,
             false => ApplyAction::Updated,
         }
+    }
+
+    /// Gives the manual edits in a resource of a snapshot their owner, if it has any, and returns the object's metadata.
+    async fn restore_owner_of_edits(&self, resource: &Resource, path: String) -> Result<Option<Value>, StoreError> {
+        let Some(patch) = patch_for_edits(resource) else {
+            return Ok(None);
+        };
+        let call = KubeCall::sending(Method::PATCH, path, "application/json-patch+json", patch).accepting(METADATA);
+        let answer = self.mirroring.server.call(&call).await.map_err(|error| {
+            let what = format_args!(
+                "{} was written, but not the owner of its edited fields",
+                resource.reference
+            );
+            StoreError::outcome_unknown_because(what, error)
+        })?;
+        Ok(serde_json::from_slice(&answer.body).ok())
     }
 
     /// Waits until the kind of a CustomResourceDefinition can be used: its resources usually follow at once.
@@ -282,10 +298,8 @@ impl BridgePeer for KubePeer {
         let kind = self.served(&followed, stated_version(resource)).await?;
         let expected = how.exact.then_some(there);
         let sent = outgoing(&kind, resource, expected)?;
-        let mut path = format!(
-            "{}?fieldManager={FIELD_MANAGER}&force=true&fieldValidation=Strict",
-            kind.object(&sent.version, &reference.namespace, &reference.name)
-        );
+        let address = kind.object(&sent.version, &reference.namespace, &reference.name);
+        let mut path = format!("{address}?fieldManager={FIELD_MANAGER}&force=true&fieldValidation=Strict");
         if how.dry_run {
             path.push_str("&dryRun=All");
         }
@@ -310,6 +324,7 @@ impl BridgePeer for KubePeer {
                 revision: unchanged.unwrap_or_else(|| self.mirroring.mirror.revision()),
             });
         }
+        let object = self.restore_owner_of_edits(resource, address).await?.unwrap_or(object);
         let version = version_of(&object).ok_or_else(|| {
             StoreError::outcome_unknown(format_args!(
                 "{reference} was sent, but the response has no resourceVersion"

@@ -106,6 +106,9 @@ async fn a_snapshot_goes_into_kubernetes_and_back_with_the_same_content() {
     ]);
     assert_eq!(before, after);
 
+    edits_with_kubectl_are_restored(&server).await;
+    let backend = server.backend().await;
+
     // A namespace or a definition would take the resources of others with it.
     let mut empty = Vec::new();
     MemoryBackend::new().snapshot(&mut empty).await.unwrap();
@@ -114,4 +117,46 @@ async fn a_snapshot_goes_into_kubernetes_and_back_with_the_same_content() {
     assert!(server.kubectl(&["get", "crd", "settings.example.org"]).is_ok());
     let phase = server.kubectl(&["get", "namespace", "web", "-o", "jsonpath={.status.phase}"]);
     assert_eq!(phase.unwrap(), "Active");
+}
+
+/// Each of these commands takes a field from revoada, and a Deployment without its image is invalid.
+async fn edits_with_kubectl_are_restored(server: &Kubernetes) {
+    let kubectl = |line: &str| {
+        let words: Vec<&str> = ["-n", "web"].into_iter().chain(line.split(' ')).collect();
+        server.kubectl(&words).unwrap()
+    };
+    kubectl("set image deploy/site web=a:2");
+    kubectl("scale deploy/site --replicas=3");
+    kubectl("label deploy/site --overwrite app=shop");
+    kubectl("annotate service/site --overwrite a/b=d");
+    kubectl(r#"patch secret/key -p {"stringData":{"key":"new","added":"one"}}"#);
+    kubectl("label deploy/site --field-manager=controller of=others");
+    // Each new backend lists the objects, so that its mirror has the changes.
+    let mut file = Vec::new();
+    server.backend().await.snapshot(&mut file).await.unwrap();
+    kubectl("delete deploy/site service/site secret/key");
+    server.backend().await.restore(&mut file.as_slice()).await.unwrap();
+    assert_eq!(
+        kubectl("get deploy/site -o jsonpath={..image},{.spec.replicas},{.metadata.labels.app},{.metadata.labels.of}"),
+        "a:2,3,shop,"
+    );
+    assert_eq!(
+        kubectl("get service/site -o jsonpath={.metadata.annotations}"),
+        r#"{"a/b":"d"}"#
+    );
+    assert_eq!(kubectl("get secret/key -o jsonpath={.data.key}"), "bmV3");
+
+    // A restore over a later edit. The user's files then take their own fields back, and leave the added one.
+    kubectl(r#"patch secret/key -p {"stringData":{"added":"two"}}"#);
+    let backend = server.backend().await;
+    backend.restore(&mut file.as_slice()).await.unwrap();
+    backend.apply(ApplyRequest::many(cluster())).await.unwrap();
+    assert_eq!(
+        kubectl("get secret/key -o jsonpath={.data.key},{.data.added}"),
+        "aHVudGVyMg==,b25l"
+    );
+    assert_eq!(
+        kubectl("get deploy/site -o jsonpath={..image},{.spec.replicas}"),
+        "a:1,2"
+    );
 }
