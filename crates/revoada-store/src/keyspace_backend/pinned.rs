@@ -141,7 +141,7 @@ async fn snapshots_of_a_released_version_are_read() {
     });
 
     let verified = verify_snapshot(&mut written.as_slice()).unwrap();
-    assert_eq!((verified.inspection.entries, verified.keys), (4, 2));
+    assert_eq!((verified.inspection.entries, verified.keys), (4, 1));
     let WholeSnapshot {
         inspection,
         restore,

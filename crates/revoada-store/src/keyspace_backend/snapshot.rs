@@ -426,7 +426,7 @@ pub fn verify_snapshot(source: &mut (dyn io::Read + Send)) -> Result<VerifiedSna
     Ok(VerifiedSnapshot {
         inspection,
         contents: contents.unwrap_or_else(|| unnamed_contents(keys.spaces())),
-        keys: keys.count() - keys.of_jobs,
+        keys: keys.of_etcd_clients,
         users,
     })
 }

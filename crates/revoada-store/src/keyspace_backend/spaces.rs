@@ -193,8 +193,8 @@ pub(super) struct CheckedKeys {
     leases: BTreeSet<LeaseId>,
     last: Bytes,
     count: usize,
-    /// Number of those that are records of jobs.
-    pub(super) of_jobs: usize,
+    /// Number of those that etcd clients have written.
+    pub(super) of_etcd_clients: usize,
 }
 
 impl CheckedKeys {
@@ -247,7 +247,7 @@ impl CheckedKeys {
                 "with a lease that is not in the snapshot"
             } else {
                 self.count += 1;
-                self.of_jobs += usize::from(key.starts_with(space::JOBS));
+                self.of_etcd_clients += usize::from(key.starts_with(space::ETCD));
                 self.last = key;
                 continue;
             };

@@ -507,9 +507,8 @@ async fn decode(source: &mut (dyn Read + Send)) -> Result<SideContent, StoreErro
     let whole = read_snapshot(source).await?;
     let (mut resources, mut etcd_keys) = (ResourcesByAddress::new(), 0);
     for (key, value) in &whole.restore.entries {
-        // Keys beside resources are those of etcd's clients.
         let Some(reference) = parse_key(key) else {
-            etcd_keys += u64::from(!key.starts_with(space::JOBS));
+            etcd_keys += u64::from(key.starts_with(space::ETCD));
             continue;
         };
         let resource = stored::decode(value, &reference);
