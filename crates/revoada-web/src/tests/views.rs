@@ -119,8 +119,14 @@ async fn the_switches_are_answered_by_the_policy() {
         serde_json::from_str(&rig.cluster.genesis.declaration().canonical_json()).unwrap();
     declared["topology"] = serde_json::json!({"kind": "mesh-all-peers"});
     *rig.cluster.declared.lock() = Some(declared);
-    assert_has(&forecast("dies=node-5").await, &["with fewer voters"]);
+    let current = forecast("dies=node-5").await;
+    assert_has(&current, &["with fewer voters"]);
+    assert!(!current.contains("assumes"), "{current}");
     *rig.cluster.declared.lock() = None;
+    assert_has(
+        &forecast("dies=node-5").await,
+        &["assumes the topology with which node-2 started"],
+    );
 
     // It starts from the cluster's state, not from its declaration.
     rig.cluster.status.lock().nodes[1].membership = MemberLiveness::Dead;

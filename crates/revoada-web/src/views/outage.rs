@@ -62,8 +62,17 @@ pub async fn forecast(visit: &PageVisit, dying: &BTreeSet<&str>) -> OutagePanel 
         if names.len() == 1 { "dies" } else { "die" }
     );
     match simulate(visit, dying).await {
-        Ok(forecast) => {
+        Ok(SimulatedOutage {
+            forecast,
+            is_declaration_current,
+        }) => {
             panel.describe(&forecast);
+            if !is_declaration_current {
+                let own = &visit.request.page.surroundings.node;
+                panel.remarks.push(PageProse::new(&format!(
+                    "The page cannot read the declaration, so it assumes the topology with which {own} started."
+                )));
+            }
             let work = allocations(visit, dying, forecast.survives.is_some()).await;
             panel.remarks.extend(work.iter().map(|remark| PageProse::new(remark)));
         }
@@ -75,7 +84,12 @@ pub async fn forecast(visit: &PageVisit, dying: &BTreeSet<&str>) -> OutagePanel 
     panel
 }
 
-async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<OutageForecast, Failure> {
+struct SimulatedOutage {
+    forecast: OutageForecast,
+    is_declaration_current: bool,
+}
+
+async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<SimulatedOutage, Failure> {
     let (page, status, now_ms) = (&visit.request.page, visit.status.clone(), visit.now_ms);
     // The roles hold the reasons of quarantines and the history of failures, as `history` shows them.
     let permission = AccessRequest::of_cluster(AccessVerb::Get, cluster_resource::NODES);
@@ -98,13 +112,14 @@ async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<OutageFor
             "this node is busy with other simulations",
         ));
     };
-    // A node does not restart for another topology. If the read is refused or fails, the forecast uses the one of the
-    // node's start, which is the same unless an operator has changed it since.
+    // A node does not restart for another topology, so the declaration of its start is only a fallback.
     let declared: Option<Value> = visit.request.calls.read("/v1/declaration").await.ok();
     let (mut genesis, roles) = ((*page.surroundings.genesis).clone(), (page.surroundings.roles)());
     off_thread(move || {
         let _place = place;
-        if let Some(Ok(declaration)) = declared.map(|declared| genesis.read_declaration(&declared.to_string())) {
+        let current = declared.and_then(|declared| genesis.read_declaration(&declared.to_string()).ok());
+        let is_declaration_current = current.is_some();
+        if let Some(declaration) = current {
             genesis = genesis.continued_with(declaration);
         }
         let cluster = RunningCluster {
@@ -113,7 +128,10 @@ async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<OutageFor
             nodes: &status.nodes,
             now_ms,
         };
-        forecast_outage(cluster, &failing)
+        SimulatedOutage {
+            forecast: forecast_outage(cluster, &failing),
+            is_declaration_current,
+        }
     })
     .await
 }
