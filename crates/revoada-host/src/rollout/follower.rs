@@ -127,12 +127,15 @@ impl RolloutFollower {
                 };
             }
             let (rollout, state) = (offered.release.id, offered.state.clone());
-            return RolloutReport { rollout, state };
+            let chosen = self.report_of_choice().map(Box::new);
+            return RolloutReport { rollout, state, chosen };
         }
-        let Some(choice) = &self.choice else {
-            let state = RolloutNodeState::Waiting;
-            return RolloutReport { rollout: 0, state };
-        };
+        self.report_of_choice()
+            .unwrap_or(RolloutReport::new(0, RolloutNodeState::Waiting))
+    }
+
+    fn report_of_choice(&self) -> Option<RolloutReport> {
+        let choice = self.choice.as_ref()?;
         let state = match choice.stage {
             ChoiceStage::Due | ChoiceStage::Trying => RolloutNodeState::Trying {
                 served_ms: milliseconds(self.served),
@@ -147,8 +150,7 @@ impl RolloutFollower {
             ChoiceStage::Reverted => RolloutNodeState::Reverted,
             ChoiceStage::Replaced => RolloutNodeState::Replaced,
         };
-        let rollout = choice.rollout;
-        RolloutReport { rollout, state }
+        Some(RolloutReport::new(choice.rollout, state))
     }
 
     async fn obey(&mut self, RolloutOrder { step, pause_ms }: RolloutOrder) {
@@ -187,6 +189,11 @@ impl RolloutFollower {
     }
 
     async fn prepare(&mut self, release: SignedRelease, feature_level: u32) -> io::Result<()> {
+        // An older leader does not read `chosen`, and offers a resumed rollout again. A new choice would lose the way back.
+        if self.choice.as_ref().is_some_and(|choice| choice.rollout == release.id) {
+            self.offered = None;
+            return Ok(());
+        }
         let offered = self.offered.insert(OfferedRelease {
             release: release.clone(),
             state: RolloutNodeState::Fetching,

@@ -130,7 +130,7 @@ impl RolloutLeader {
         let cluster = self.observe(&record).await?;
         let next = plan::advance(&record, &cluster);
         if next != record {
-            tracing::info!(phase = ?next.phase, turns = next.turns.len(), failure = ?next.failure, "the rollout continues");
+            tracing::info!(phase = ?next.phase, turns = next.turns.len(), failure = ?next.failure, refused = ?next.refused, "the rollout continues");
             self.write(&next, revision).await?;
         } else if !record.phase.has_ended() {
             self.wake_unknown(&cluster).await;
@@ -309,7 +309,7 @@ impl RolloutLeader {
             untrusted: node.rank == RestartRank::Untrusted,
             state: node.state,
         });
-        Ok(Some(RolloutStatus {
+        let mut status = RolloutStatus {
             nodes: nodes.collect(),
             held_up,
             id: record.release.id,
@@ -318,7 +318,11 @@ impl RolloutLeader {
             phase: record.phase,
             trial_ms: record.release.trial_ms,
             failure: record.failure,
-        }))
+        };
+        if let Some(refused) = record.refused {
+            refused.show_in(&mut status);
+        }
+        Ok(Some(status))
     }
 
     /// Begins a rollout. Repeating the request while that runs changes nothing.
@@ -342,7 +346,7 @@ impl RolloutLeader {
         }
         let missing = || ContentError::new(ErrorKind::NotFound, format!("there is no file {}", request.address));
         let program = self.content.file(request.address).await?.ok_or_else(missing)?;
-        let id_min = before.as_ref().map_or(1, |before| before.record.release.id + 1);
+        let id_min = before.as_ref().map_or(1, |before| before.record.last_id() + 1);
         let mut record = RolloutRecord {
             keeps: vec![program.address],
             release: SignedRelease {
@@ -358,6 +362,8 @@ impl RolloutLeader {
             version: String::new(),
             turns: Vec::new(),
             failure: None,
+            suspended: None,
+            refused: None,
         };
         let revision = before.as_ref().map_or(0, |before| before.revision);
         if let Some(before) = before {
@@ -372,7 +378,8 @@ impl RolloutLeader {
             let message = "there is nothing to roll back: `revoada upgrade --to` has never run in this cluster";
             return Err(ContentError::new(ErrorKind::NotFound, message));
         };
-        if record.phase.is_backward() {
+        // A script that rolls back after a refusal, or a repeated request, does not mean the rollout before.
+        if record.phase.is_backward() || record.refused.is_some() {
             return Ok(());
         }
         if self.feature_level() > record.feature_level {

@@ -17,6 +17,10 @@ pub(super) const RECORD: &str = "rollout";
 /// The beginning of the reason of a node that has failed to go back. A further state would stop older leaders.
 pub(super) const CANNOT_GO_BACK: &str = "its previous program cannot start";
 
+/// The addition to the reason for a refusal that leaves a completed rollout in force.
+const STAYS_IN_FORCE: &str =
+    "; the last completed rollout stays in force: to roll it back, first repeat it with `revoada upgrade --to`";
+
 /// The body of `POST /v1/rollout`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutRequest {
@@ -96,6 +100,43 @@ pub struct RolloutFailure {
     pub why: String,
 }
 
+/// A rollout that was stopped before any node had a turn.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RefusedRollout {
+    pub id: u64,
+    pub address: ContentAddress,
+    pub trial_ms: u64,
+    pub failure: RolloutFailure,
+}
+
+impl RefusedRollout {
+    /// Turns the status of the rollout in force into that of this one, which its command waits for.
+    ///
+    /// Turns and trials of late nodes stay, because they hold up `upgrade finish`.
+    pub fn show_in(mut self, status: &mut RolloutStatus) {
+        let late_failure = status.nodes.iter().find_map(|node| match &node.state {
+            RolloutNodeState::Failed { why } => Some(format!("; {} failed to follow it: {why}", node.name)),
+            _ => None,
+        });
+        for node in &mut status.nodes {
+            node.state = match &node.state {
+                RolloutNodeState::Trying { .. } if !node.untrusted => continue,
+                _ if self.failure.node.as_ref() == Some(&node.name) => RolloutNodeState::Failed {
+                    why: self.failure.why.clone(),
+                },
+                _ => RolloutNodeState::Waiting,
+            };
+        }
+        if status.phase == RolloutPhase::Done {
+            self.failure.why.push_str(STAYS_IN_FORCE);
+            self.failure.why.extend(late_failure);
+        }
+        (status.id, status.address, status.trial_ms) = (self.id, self.address, self.trial_ms);
+        (status.phase, status.failure) = (RolloutPhase::Reverted, Some(self.failure));
+        status.version.clear();
+    }
+}
+
 /// The replicated state of the last rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RolloutRecord {
@@ -112,20 +153,39 @@ pub(super) struct RolloutRecord {
     /// The trusted nodes that may restart now.
     pub turns: Vec<NodeId>,
     pub failure: Option<RolloutFailure>,
+    /// The rollout before, which resumes if this one is stopped while the nodes still check the program.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<Box<RolloutRecord>>,
+    /// The later rollout after whose refusal this one has resumed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<RefusedRollout>,
 }
 
 impl RolloutRecord {
     /// Continues `before` if that has brought the same program to the cluster, so that a rollback undoes both.
+    /// Otherwise suspends it.
     pub fn follow_on(&mut self, before: Self) {
         if before.phase == RolloutPhase::Done && before.release.program.address == self.release.program.address {
             self.continues = Some(before.continues.unwrap_or(before.release.id));
             self.phase = RolloutPhase::Spreading;
             (self.feature_level, self.version) = (before.feature_level, before.version);
+        } else {
+            self.keeps.extend_from_slice(&before.keeps);
+            self.suspended = Some(Box::new(before));
         }
     }
 
+    /// Returns the number of the last rollout, refused or not.
+    pub fn last_id(&self) -> u64 {
+        self.refused.as_ref().map_or(self.release.id, |refused| refused.id)
+    }
+
     /// Returns the state of a node in this rollout.
-    pub fn state_of(&self, RolloutReport { rollout, state }: RolloutReport) -> RolloutNodeState {
+    pub fn state_of(&self, report: RolloutReport) -> RolloutNodeState {
+        let RolloutReport { rollout, state, chosen } = report;
+        if let Some(chosen) = chosen.filter(|_| rollout != self.release.id) {
+            return self.state_of(*chosen);
+        }
         let is_continued = self
             .continues
             .is_some_and(|first| (first..self.release.id).contains(&rollout));
@@ -136,11 +196,21 @@ impl RolloutRecord {
         }
     }
 
-    /// Sends the nodes back.
+    /// Sends the nodes back, or resumes the suspended rollout.
     pub fn revert(&mut self, failure: RolloutFailure) {
-        self.phase = RolloutPhase::Reverting;
+        if let Some(mut suspended) = self.suspended.take() {
+            suspended.refused = Some(RefusedRollout {
+                id: self.release.id,
+                address: self.release.program.address,
+                trial_ms: self.release.trial_ms,
+                failure,
+            });
+            *self = *suspended;
+        } else {
+            self.phase = RolloutPhase::Reverting;
+            (self.failure, self.refused) = (Some(failure), None);
+        }
         self.turns.clear();
-        self.failure = Some(failure);
     }
 }
 
@@ -259,6 +329,19 @@ pub(super) struct RolloutReport {
     pub rollout: u64,
     #[serde(flatten)]
     pub state: RolloutNodeState,
+    /// Its state in the last rollout for which it has switched, if it was offered another one since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chosen: Option<Box<RolloutReport>>,
+}
+
+impl RolloutReport {
+    pub const fn new(rollout: u64, state: RolloutNodeState) -> Self {
+        Self {
+            rollout,
+            state,
+            chosen: None,
+        }
+    }
 }
 
 /// The next step of a node.

@@ -34,6 +34,8 @@ pub(super) fn record() -> RolloutRecord {
         version: String::new(),
         turns: Vec::new(),
         failure: None,
+        suspended: None,
+        refused: None,
     }
 }
 
@@ -99,6 +101,7 @@ fn the_requests_between_nodes_are_pinned() {
         report: RolloutReport {
             rollout: 7,
             state: RolloutNodeState::Trying { served_ms: 5 },
+            chosen: None,
         },
     };
     let start = RolloutCall::Start(RolloutRequest {
@@ -169,4 +172,26 @@ fn the_answers_are_pinned() {
         &ProgramDescription { version, feature_level },
         r#"{"version":"1","feature_level":6}"#,
     );
+}
+
+#[test]
+fn the_fields_for_a_refused_rollout_are_pinned() {
+    let (mut before, mut next) = (record(), record());
+    before.phase = RolloutPhase::Reverted;
+    next.release.id = 8;
+    next.follow_on(before.clone());
+    assert_eq!(serde_json::json!(next)["suspended"], serde_json::json!(before));
+    let why = "no".to_owned();
+    next.revert(RolloutFailure { node: None, why });
+    let text = r#"{"keeps":["<01>"],"release":RELEASE,"continues":null,"phase":"reverted","feature_level":6,"version":"",
+"turns":[],"failure":null,"refused":{"id":8,"address":"<01>","trial_ms":60000,"failure":{"node":null,"why":"no"}}}"#;
+    pin(&next, &text.replace("RELEASE", RELEASE));
+
+    let mut report = RolloutReport::new(8, RolloutNodeState::Fetching);
+    report.chosen = Some(Box::new(RolloutReport::new(7, RolloutNodeState::Upgraded)));
+    let text = r#"{"rollout":8,"state":"fetching","chosen":{"rollout":7,"state":"upgraded"}}"#;
+    pin(&report, text);
+    // An older version skips the field, as this one skips an unknown one.
+    let skipped: RolloutReport = serde_json::from_str(&text.replace("chosen", "later")).unwrap();
+    assert_eq!(skipped, RolloutReport::new(8, RolloutNodeState::Fetching));
 }

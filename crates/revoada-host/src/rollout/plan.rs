@@ -124,6 +124,10 @@ pub(super) fn advance(record: &RolloutRecord, cluster: &RolloutClusterView) -> R
         RolloutPhase::Spreading | RolloutPhase::Done => spread(&mut next, cluster),
         RolloutPhase::Reverting | RolloutPhase::Reverted => go_back(&mut next, cluster, can_go_back),
     }
+    // A node keeps only one former program, so the first switch ends the way back of the rollout before.
+    if next.phase != RolloutPhase::Preparing && next.suspended.take().is_some() {
+        next.keeps = vec![next.release.program.address];
+    }
     next
 }
 

@@ -256,8 +256,43 @@ fn a_repeated_rollout_continues_the_first_and_a_failure_sends_no_node_back() {
         assert_eq!(cluster.run(20), RolloutPhase::Done);
     }
     assert_eq!(cluster.restarts[3..], [[1], [1]]);
-    let state_of = |rollout, state| cluster.record.state_of(RolloutReport { rollout, state });
+    let state_of = |rollout, state| cluster.record.state_of(RolloutReport::new(rollout, state));
     assert_eq!(state_of(7, RolloutNodeState::Upgraded), RolloutNodeState::Upgraded);
     assert_eq!(state_of(6, RolloutNodeState::Upgraded), RolloutNodeState::Waiting);
     assert_eq!(state_of(8, RolloutNodeState::Replaced), RolloutNodeState::Waiting);
+}
+
+/// Returns the record of a rollout of another program, which begins after `before`.
+fn another_after(before: &RolloutRecord) -> RolloutRecord {
+    let mut next = record();
+    next.release.id = 8;
+    next.release.program.address = revoada_content::ContentAddress([8; 32]);
+    next.keeps = vec![next.release.program.address];
+    next.follow_on(before.clone());
+    next
+}
+
+#[test]
+fn a_late_node_follows_the_completed_rollout_after_a_refused_one() {
+    let mut cluster = ObedientCluster::of(&[Leader, Worker]);
+    cluster.view.nodes[1].is_alive = false;
+    assert_eq!(cluster.run(40), RolloutPhase::Done);
+    cluster.record = another_after(&cluster.record);
+    assert!(cluster.record.keeps.contains(&record().release.program.address));
+    cluster.fail(0);
+    cluster.round();
+    cluster.view.nodes[0].state = RolloutNodeState::Upgraded;
+    cluster.view.nodes[1].is_alive = true;
+    assert_eq!(cluster.run(40), RolloutPhase::Done);
+    assert_eq!(cluster.restarts, [[0], [1]]);
+    assert_eq!(cluster.record.release, record().release);
+    assert_eq!(cluster.record.keeps, record().keeps);
+
+    // A rollout that restarts a node replaces the completed one for good.
+    cluster.record = another_after(&cluster.record);
+    cluster.view.nodes[1].state = RolloutNodeState::Waiting;
+    assert_eq!(cluster.run(2), RolloutPhase::Trial);
+    assert_eq!(cluster.record.keeps, [cluster.record.release.program.address]);
+    cluster.fail(1);
+    assert_eq!(cluster.run(10), RolloutPhase::Reverted);
 }

@@ -306,6 +306,25 @@ async fn a_program_outlasts_an_older_installed_one_and_is_rolled_back_after_two_
 
 #[tokio::test]
 #[ignore = "needs minisign"]
+async fn a_rollout_that_is_repeated_after_a_refused_one_is_rolled_back() {
+    let desk = ReleaseDesk::new();
+    let cluster = desk.cluster("solo", 1).await;
+    let folder = cluster.nodes[0].config.folder.clone();
+    let new = desk.release("new", ":");
+    let broken = desk.script("broken", "echo no such library >&2; exit 127");
+    ends_with(&cluster, &["--to", &new, "--trial", "1s"], 0, "runs on 1 of 1").await;
+    for _ in 0..2 {
+        ends_with(&cluster, &["--to", &broken], 1, "no such library").await;
+    }
+    ends_with(&cluster, &["rollback", "--yes"], 0, "stays in force").await;
+    assert!(runs(&folder, &new), "the rollback was meant for the refused program");
+    ends_with(&cluster, &["--to", &new, "--trial", "1s"], 0, "runs on 1 of 1").await;
+    ends_with(&cluster, &["rollback", "--yes"], 0, "run their previous program").await;
+    assert!(!runs(&folder, &new));
+}
+
+#[tokio::test]
+#[ignore = "needs minisign"]
 async fn a_rollback_leaves_a_node_running_whose_previous_program_cannot_start() {
     let desk = ReleaseDesk::new();
     let cluster = desk.cluster("solo", 1).await;

@@ -191,7 +191,10 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
     let mut status = parse(first)?.ok_or_else(|| lost("the cluster has no rollout"))?;
     if detach {
         let text = "the rollout continues in the cluster: `revoada upgrade status` shows it\n";
-        context.out.value(&status, || text.to_owned())?;
+        context.out.value(&status, || match status.phase.has_ended() {
+            true => progress::summary(&status),
+            false => text.to_owned(),
+        })?;
         return Ok(CommandExit::Done);
     }
     let print_line = |line: String| {
