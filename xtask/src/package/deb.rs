@@ -14,12 +14,13 @@ const ZSH_FOLDER: &str = "usr/share/zsh/site-functions/";
 /// Makes the package.
 pub fn package(content: &PackageContent<'_>) -> Result<Vec<u8>> {
     let files = for_debian(content.files);
+    let postrm = script("remove", scripts::REMOVED) + &branch("purge", &scripts::purged());
     let control = [
         part("conffiles", 0o644, format!("/{NEEDRESTART}\n")),
         part("control", 0o644, control(content)),
         part("md5sums", 0o644, sums(&files)),
         part("postinst", 0o755, script("configure", &scripts::installed())),
-        part("postrm", 0o755, script("remove", scripts::REMOVED)),
+        part("postrm", 0o755, postrm),
         part("prerm", 0o755, script("remove", scripts::REMOVING)),
     ];
     let archive = |files: &[PackagedFile]| gzip(&tar(files, "./", content.time)?);
@@ -68,5 +69,59 @@ fn sums(files: &[PackagedFile]) -> String {
 
 /// A script that does something only when dpkg calls it for `action`.
 fn script(action: &str, body: &str) -> String {
-    format!("#!/bin/sh\nset -e\nif [ \"$1\" = {action} ]; then\n{body}fi\n")
+    format!("#!/bin/sh\nset -e\n{}", branch(action, body))
+}
+
+fn branch(action: &str, body: &str) -> String {
+    format!("if [ \"$1\" = {action} ]; then\n{body}fi\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::io::read_to_string;
+    use std::process::Command;
+
+    use flate2::read::GzDecoder;
+
+    use super::*;
+    use crate::package::Architecture;
+
+    /// Returns the script `postrm` from the first archive of a package.
+    fn packaged_postrm() -> String {
+        let content = PackageContent {
+            architecture: Architecture::X86_64,
+            time: 0,
+            files: &[],
+        };
+        let deb = package(&content).unwrap();
+        let start = deb.windows(2).position(|bytes| bytes == b"\x1f\x8b").unwrap();
+        let archive = read_to_string(GzDecoder::new(&deb[start..])).unwrap();
+        let member = &archive[archive.find("./postrm").unwrap()..];
+        let size = usize::from_str_radix(&member[124..135], 8).unwrap();
+        member[512..512 + size].to_owned()
+    }
+
+    #[test]
+    fn a_purge_leaves_the_restart_rule_to_an_installation_in_usr_local() {
+        let root = tempfile::tempdir().unwrap();
+        let postrm = packaged_postrm().replace("/etc/", "etc/").replace("/usr/", "usr/");
+        let rule = root.path().join(NEEDRESTART);
+        let rule_after_purge = || {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", postrm.as_str(), "postrm", "purge"]);
+            assert!(shell.current_dir(root.path()).status().unwrap().success());
+            fs::read_to_string(&rule).unwrap_or_default()
+        };
+        fs::create_dir_all(rule.parent().unwrap()).unwrap();
+        assert_eq!(rule_after_purge(), "");
+
+        let units = root.path().join("usr/local/lib/systemd/system");
+        fs::create_dir_all(&units).unwrap();
+        fs::write(units.join("revoada.service"), "").unwrap();
+        assert!(rule_after_purge().ends_with("$nrconf{override_rc}->{q(^revoada\\.service)} = 0;\n"));
+
+        fs::remove_dir_all(rule.parent().unwrap()).unwrap();
+        assert_eq!(rule_after_purge(), "", "the machine has no needrestart");
+    }
 }

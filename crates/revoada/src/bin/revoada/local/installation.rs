@@ -28,10 +28,7 @@ const COMPLETIONS: [(Shell, &str); 3] = [
 
 /// Ubuntu restarts the services whose programs an upgrade has replaced, on all machines at once if they upgrade at once.
 const NEEDRESTART: &str = "etc/needrestart/conf.d/revoada.conf";
-const NO_RESTART: &str = "\
-# An upgrade restarts one node after the other: https://github.com/revoada/revoada/blob/main/docs/install.md
-$nrconf{override_rc}->{q(^revoada\\.service)} = 0;
-";
+const NO_RESTART: &str = include_str!("../../../../packaging/needrestart.conf");
 
 /// An installation, which may not exist yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
