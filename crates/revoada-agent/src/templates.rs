@@ -32,6 +32,8 @@ use crate::task::TaskContext;
 
 /// The default mode of a rendered file.
 const DEFAULT_MODE: u32 = 0o644;
+/// The digest for a file whose text is unknown.
+const NO_DIGEST: blake3::Hash = blake3::Hash::from_bytes([0; blake3::OUT_LEN]);
 
 /// The result of rendering a task's templates.
 #[derive(Debug, Clone)]
@@ -42,8 +44,6 @@ pub(crate) enum RenderedTemplates {
     Written {
         /// The positions of the templates whose files had other contents, or did not exist.
         changed: Vec<usize>,
-        /// The digest of each template's text.
-        digests: Vec<blake3::Hash>,
         /// The variables of those with `env = true`.
         env: StringMap,
     },
@@ -72,11 +72,11 @@ fn unwritten(what: &str, path: &str, error: &io::Error) -> TaskSetupError {
 }
 
 /// Renders a task's templates, and writes the files that differ. It blocks. A file stays as it is while its text has the
-/// digest in `known`, because the task may have edited it.
+/// digest in `known`, because the task may have edited it. `known` follows the files, also after an error.
 pub(crate) fn render(
     task: &TaskContext,
     assignment: &NodeAssignment,
-    known: &[blake3::Hash],
+    known: &mut Vec<blake3::Hash>,
 ) -> Result<RenderedTemplates, TaskSetupError> {
     let sources = TemplateSources::new(task, assignment);
     let (mut files, mut env) = (Vec::new(), StringMap::new());
@@ -97,22 +97,24 @@ pub(crate) fn render(
         .iter()
         .map(|file| task.path_in_allocation(&file.0.dest_path))
         .collect();
-    let digests: Vec<_> = files.iter().map(|file| blake3::hash(file.1.as_bytes())).collect();
+    known.resize(files.len(), NO_DIGEST);
     let mut changed = Vec::new();
     for (position, (template, text, access)) in files.iter().enumerate() {
         // Two templates that overwrite each other would change the file, and restart the task, at each rendering.
         if paths[..position].contains(&paths[position]) {
             return Err(invalid(template, "another template has the same destination"));
         }
-        if known.get(position) == Some(&digests[position]) {
+        let digest = blake3::hash(text.as_bytes());
+        if known[position] == digest {
             continue;
         }
         let written = write(task, &paths[position], text.as_bytes(), *access);
+        known[position] = if written.is_ok() { digest } else { NO_DIGEST };
         if written.map_err(|error| unwritten("Template", &template.dest_path, &error))? {
             changed.push(position);
         }
     }
-    Ok(RenderedTemplates::Written { changed, digests, env })
+    Ok(RenderedTemplates::Written { changed, env })
 }
 
 fn access_of(template: &TaskTemplate) -> Result<FileAccess, String> {

@@ -194,15 +194,14 @@ impl TaskRunner {
         let (task, assignment) = (Arc::clone(task), Arc::clone(&assignments.borrow()));
         *last = Some(Arc::clone(&assignment));
         let known = self.of.board.borrow().live[&self.name].template_digests.clone();
-        let rendered = task::blocking(move || templates::render(&task, &assignment, &known)).await;
-        let digests = match &rendered {
-            Ok(RenderedTemplates::Written { digests, .. }) => digests.as_slice(),
-            Ok(RenderedTemplates::Missing(_)) => return rendered,
-            // Some of the files may be written.
-            Err(_) => &[],
-        };
+        let rendering = task::blocking(move || {
+            let mut digests = known;
+            let rendered = templates::render(&task, &assignment, &mut digests);
+            (rendered, digests)
+        });
+        let (rendered, digests) = rendering.await;
         self.of
-            .change(&mut |board| digests.clone_into(&mut board.live_mut(&self.name).template_digests));
+            .change(&mut |board| board.live_mut(&self.name).template_digests.clone_from(&digests));
         rendered
     }
 

@@ -352,6 +352,27 @@ tests! {
         assert_eq!(bench.line(id, 1).await, ["two"]);
     }
 
+    async fn an_edited_file_outlasts_an_error_of_another_template(bench) {
+        let own = json!({"EmbeddedTmpl": "given", "DestPath": "local/own", "ChangeMode": "noop"});
+        let text = r#"{{ with nomadVar "nomad/jobs" }}{{ .v }}{{ end }}"#;
+        let env = json!({"EmbeddedTmpl": text, "DestPath": "local/env", "Envvars": true, "ChangeMode": "noop"});
+        let set = |bench: &mut AgentBench, value: &str| {
+            let (key, items) = (NamespacedName::new("default", "nomad/jobs"), [("v".to_owned(), value.to_owned())].into());
+            bench.assignment.variables = vec![JobVariable { key, items, ..Default::default() }.into()];
+            bench.assign();
+        };
+        set(bench, "V=1");
+        let script = "echo edited > local/own; echo up; exec sleep 100";
+        let id = bench.run("service", &[task("t", script, json!({"Templates": [own, env]}))]);
+        bench.line(id, 0).await;
+        bench.until(id, |state| state.status == Running).await;
+        set(bench, "no assignment");
+        bench.until(id, |state| says(state, "t", "error parsing env template")).await;
+        set(bench, "V=3");
+        eventually("it renders after the error", || bench.read(id, "t/local/env") == "V=3").await;
+        assert_eq!(bench.read(id, "t/local/own"), "edited\n");
+    }
+
     async fn a_poststop_task_does_not_wait_for_ever_for_a_variable(bench) {
         let template = json!({"EmbeddedTmpl": r#"{{ with nomadVar "nomad/jobs" }}{{ .v }}{{ end }}"#, "DestPath": "local/v"});
         let cleanup = task("p", ":", json!({"Templates": [template], "Lifecycle": {"Hook": "poststop"}}));
