@@ -158,8 +158,11 @@ impl NodeAgent {
             return;
         }
         let assignment = Arc::new(assignment);
-        self.shared.assignment.send_replace(Arc::clone(&assignment));
         let assigned: BTreeMap<WorkId, _> = assignment.allocations.iter().map(|each| (each.id, each)).collect();
+        for runner in self.shared.all_runners() {
+            runner.note_purge(assigned.get(&runner.id).copied(), &assignment);
+        }
+        self.shared.assignment.send_replace(Arc::clone(&assignment));
         // Those that stop come first, so that their replacements wait for them.
         for runner in self.shared.all_runners() {
             match assigned.get(&runner.id) {

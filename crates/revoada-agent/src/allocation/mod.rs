@@ -25,7 +25,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
-use revoada_core::jobs::{Allocation, ClientStatus, DesiredStatus, JobVersion, StringMap, TaskSpec, WorkId};
+use revoada_core::jobs::{
+    Allocation, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, StringMap, TaskSpec, WorkId,
+};
 use revoada_net::task;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -79,6 +81,8 @@ pub(crate) struct AllocationRunner {
     agent: Arc<AgentShared>,
     board: watch::Sender<AllocationBoard>,
     files: Mutex<AllocationFiles>,
+    /// The last assignment with its job, from the purge of that job until the allocation has ended.
+    before_purge: Mutex<Option<Arc<NodeAssignment>>>,
 }
 
 impl AllocationRunner {
@@ -92,6 +96,7 @@ impl AllocationRunner {
             agent: Arc::clone(agent),
             board: watch::Sender::new(AllocationBoard::new(context, stored.progress, stored.has_folder)),
             files: Mutex::default(),
+            before_purge: Mutex::default(),
         }))
     }
 
@@ -124,6 +129,22 @@ impl AllocationRunner {
             .is_some_and(|driver| driver.has_own_root());
         let values = fingerprint::node_values(&of.settings, &self.agent.fingerprint.borrow().attributes);
         environment::task_context(of, spec, has_own_root, values, template_env)
+    }
+
+    /// Keeps the current assignment for the templates if the next one stops the allocation and lacks its job, because
+    /// the leader sends no variables and services for a purged job. `allocation` is the one in `next`.
+    pub fn note_purge(&self, allocation: Option<&Arc<Allocation>>, next: &NodeAssignment) {
+        if allocation.is_none_or(|one| one.desired != DesiredStatus::Stop || one.state.status.is_terminal()) {
+            *self.before_purge.lock() = None;
+            return;
+        }
+        let own = Arc::clone(&self.context().version);
+        let is_own =
+            |other: &Arc<JobVersion>| other.indexes.create == own.indexes.create && other.job.key() == own.job.key();
+        let current = Arc::clone(&self.agent.assignment.borrow());
+        if current.jobs.iter().any(is_own) && !next.jobs.iter().any(is_own) {
+            *self.before_purge.lock() = Some(current);
+        }
     }
 
     /// Takes the allocation from a new assignment, with its job if that has it.

@@ -193,6 +193,7 @@ impl TaskRunner {
         drop(assignments.wait_for(is_new).await);
         let (task, assignment) = (Arc::clone(task), Arc::clone(&assignments.borrow()));
         *last = Some(Arc::clone(&assignment));
+        let assignment = self.of.before_purge.lock().clone().unwrap_or(assignment);
         let known = self.of.board.borrow().live[&self.name].template_digests.clone();
         let rendering = task::blocking(move || {
             let mut digests = known;
@@ -210,7 +211,7 @@ impl TaskRunner {
         self.of
             .change(&mut |board| board.live_mut(&self.name).template_digests.clear());
         let (mut last, mut is_missing) = (None, false);
-        // A purged job gets no variables, and the next allocation waits for the end of this one.
+        // A purged job gets no new variables, and the next allocation waits for the end of this one.
         let mut given_up = pin!(async {
             self.of
                 .until(&|board| board.progress.ending.is_some() && board.is_assigned.is_some())

@@ -373,6 +373,22 @@ tests! {
         assert_eq!(bench.read(id, "t/local/own"), "edited\n");
     }
 
+    async fn a_poststop_task_of_a_purged_job_gets_the_last_variables(bench) {
+        let template = json!({"EmbeddedTmpl": r#"{{ with nomadVar "nomad/jobs" }}{{ .v }}{{ end }}"#, "DestPath": "local/v"});
+        let cleanup = task("p", ":", json!({"Templates": [template], "Lifecycle": {"Hook": "poststop"}}));
+        let (key, items) = (NamespacedName::new("default", "nomad/jobs"), [("v".to_owned(), "last".to_owned())].into());
+        bench.assignment.variables = vec![JobVariable { key, items, ..Default::default() }.into()];
+        let id = bench.run("service", &[task("t", STAYS, json!({})), cleanup]);
+        bench.until(id, |state| state.status == Running).await;
+        bench.assignment.jobs.clear();
+        bench.assignment.variables.clear();
+        bench.change(id, |old| old.desired = DesiredStatus::Stop);
+        // They also outlast further assignments.
+        bench.assign();
+        bench.ends(id, Complete).await;
+        assert_eq!(bench.read(id, "p/local/v"), "last");
+    }
+
     async fn a_poststop_task_does_not_wait_for_ever_for_a_variable(bench) {
         let template = json!({"EmbeddedTmpl": r#"{{ with nomadVar "nomad/jobs" }}{{ .v }}{{ end }}"#, "DestPath": "local/v"});
         let cleanup = task("p", ":", json!({"Templates": [template], "Lifecycle": {"Hook": "poststop"}}));
