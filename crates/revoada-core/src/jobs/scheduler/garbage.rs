@@ -99,7 +99,14 @@ impl JobPass<'_> {
         let stopped = allocations
             .iter()
             .filter(|one| one.desired == DesiredStatus::Stop && !one.may_run());
-        let stopped = stopped.filter(|one| !self.is_being_replaced(one) && !self.keeps_system_disk(one));
+        let with_canary: BTreeSet<(&str, u32)> = allocations
+            .iter()
+            .filter(|one| one.canary && one.next.is_none() && one.desired_description != NOT_NEEDED)
+            .map(|one| (one.group.as_str(), one.index))
+            .collect();
+        let has_canary = |one: &Allocation| with_canary.contains(&(one.group.as_str(), one.index));
+        let stopped =
+            stopped.filter(|one| !self.is_being_replaced(one, has_canary(one)) && !self.keeps_system_disk(one));
         let stopped = stopped.map(|one| ended(one.id, one.indexes, one.modify_ns)).collect();
         let most = limits::ENDED_ALLOCATIONS_MAX + placed.max(counts.sum());
         self.delete_expired(stopped, most, |state, id| drop(state.remove::<Allocation>(&id)));
@@ -130,16 +137,17 @@ impl JobPass<'_> {
     }
 
     /// Returns true if a drain or an update may still read from a stopped allocation that its instance is on the move.
-    fn is_being_replaced(&self, stopped: &Allocation) -> bool {
-        let is_present = |next: WorkId| {
-            self.state
-                .get::<Allocation>(&next)
-                .is_some_and(|next| next.desired == DesiredStatus::Run)
+    /// One that canaries have replaced names the version to which its instance returns if they are not promoted.
+    fn is_being_replaced(&self, stopped: &Allocation, has_canary: bool) -> bool {
+        let is_needed_by = |next: WorkId| {
+            let next = self.state.get::<Allocation>(&next);
+            next.is_some_and(|next| next.desired == DesiredStatus::Run)
+                || (has_canary && !stopped.canary && next.is_none_or(|next| next.canary))
         };
         (self.awaits_health || !self.queued.is_empty())
             && stopped.job_create_index == self.create_index
             && stopped.desired_description != NOT_NEEDED
-            && stopped.next.is_none_or(is_present)
+            && stopped.next.is_none_or(is_needed_by)
     }
 
     /// Returns true if a system job returns to the sticky disk of a stopped allocation when its node is in service again.

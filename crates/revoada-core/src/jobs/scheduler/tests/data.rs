@@ -18,6 +18,33 @@ fn a_canary_that_is_not_promoted_hands_its_sticky_disk_on() {
 }
 
 #[test]
+fn the_former_version_returns_when_a_canary_fails_after_hours() {
+    let sticky = json!({"group": {"EphemeralDisk": {"Sticky": true}, "Update": {"Canary": 1}}});
+    for is_rescheduled in [false, true] {
+        let mut bench = SchedulerBench::new(1);
+        for image in ["a", "b"] {
+            bench.send(run("db", 1, &with_image(&sticky, image)));
+            bench.converge();
+        }
+        if is_rescheduled {
+            let first = bench.live()[0].clone();
+            bench.report(&first, with_status(ClientStatus::Failed));
+            bench.wait(30 * SECOND);
+            bench.converge();
+        }
+        bench.wait(9 * 3_600 * SECOND);
+        let canary = bench.live()[0].clone();
+        bench.send(WorkCommand::Fail(canary.deployment.unwrap()));
+        bench.converge();
+        let main = bench.live()[0].clone();
+        assert_eq!(
+            (main.job_version, main.canary, main.previous),
+            (0, false, Some(canary.id))
+        );
+    }
+}
+
+#[test]
 fn a_system_job_returns_to_its_sticky_disk_after_a_long_drain() {
     let sticky = json!({"Type": "system", "group": {"EphemeralDisk": {"Sticky": true}}});
     let mut bench = SchedulerBench::new(1);
