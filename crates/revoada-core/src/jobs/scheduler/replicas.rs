@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::instances::{GroupInstance, GroupPass, MIGRATED, PlacementOrder, PlacementResult, UPDATED};
 use super::job_pass::JobPass;
 use super::reschedule::{delay_ns, has_attempt_left};
-use super::updates::may_end;
+use super::updates::{may_end, needs_new_allocations};
 use crate::jobs::{
     Allocation, ClientStatus, DeploymentStatus, JobDeployment, JobEvaluation, JobType, JobVersion, TaskGroup, limits,
 };
@@ -48,7 +48,7 @@ impl JobPass<'_> {
                 replicas.outdated.push(index as u32);
             }
         }
-        let canaries = self.canaries_wanted(&replicas);
+        let canaries = self.canaries_wanted(&replicas, allocations);
         if canaries > 0 {
             replicas.fallback = Some(self.version_before_canaries(group, allocations));
             self.place_canaries(&mut replicas, canaries);
@@ -116,7 +116,8 @@ impl JobPass<'_> {
     }
 
     /// Returns the number of canaries that the group needs before anything else gets the newest version.
-    fn canaries_wanted(&mut self, replicas: &GroupReplicas<'_>) -> u32 {
+    fn canaries_wanted(&mut self, replicas: &GroupReplicas<'_>, allocations: &[&Arc<Allocation>]) -> u32 {
+        let has_outdated_gap = self.has_outdated_gap(replicas, allocations);
         let group = replicas.pass.group;
         let Some(progress) = self
             .deployment
@@ -125,7 +126,8 @@ impl JobPass<'_> {
         else {
             return 0;
         };
-        if progress.desired_canaries == 0 && !replicas.outdated.is_empty() {
+        let is_destructive = !replicas.outdated.is_empty() || (has_outdated_gap && progress.placed == 0);
+        if progress.desired_canaries == 0 && is_destructive {
             let most = if replicas.pass.is_alone {
                 group.count
             } else {
@@ -138,6 +140,19 @@ impl JobPass<'_> {
         } else {
             progress.desired_canaries
         }
+    }
+
+    /// Returns true if an instance has given up its main allocation for an update, and that one would be outdated now.
+    fn has_outdated_gap(&self, replicas: &GroupReplicas<'_>, allocations: &[&Arc<Allocation>]) -> bool {
+        let group = replicas.pass.group;
+        let instances = replicas.instances.range(..u128::from(group.count));
+        let mut stopped = instances.filter_map(|(_, one)| one.previous.as_ref().filter(|_| one.main.is_none()));
+        if !replicas.pass.is_alone || !stopped.any(|one| one.canary || one.desired_description == UPDATED) {
+            return false;
+        }
+        let former = self.version_before_canaries(group, allocations);
+        let is_unknown = former.version == self.version.version;
+        is_unknown || needs_new_allocations(&former.job, &self.version.job, &group.name)
     }
 
     fn version_before_canaries(&self, group: &TaskGroup, allocations: &[&Arc<Allocation>]) -> Arc<JobVersion> {

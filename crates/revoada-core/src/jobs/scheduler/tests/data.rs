@@ -7,12 +7,12 @@ fn a_canary_that_is_not_promoted_hands_its_sticky_disk_on() {
     let sticky = json!({"group": {"EphemeralDisk": {"Sticky": true}, "Update": {"Canary": 1}}});
     let mut bench = SchedulerBench::new(2);
     let mut former = None;
-    for image in ["a", "b", "c"] {
+    for image in ["a", "b", "c", "a"] {
         bench.send(run("db", 1, &with_image(&sticky, image)));
         bench.converge();
         let [live] = &bench.live()[..] else { panic!("{image}") };
         assert_eq!(live.previous, former, "{image}");
-        assert!(live.canary || image != "b");
+        assert_eq!(live.canary, image != "a", "{image}");
         former = Some(live.id);
     }
 }
@@ -42,6 +42,19 @@ fn the_former_version_returns_when_a_canary_fails_after_hours() {
             (0, false, Some(canary.id))
         );
     }
+}
+
+#[test]
+fn a_version_has_a_canary_while_the_main_allocation_stops_for_an_earlier_one() {
+    let sticky = json!({"group": {"EphemeralDisk": {"Sticky": true}, "Update": {"Canary": 1}}});
+    let mut bench = SchedulerBench::new(1);
+    bench.send(run("db", 1, &sticky));
+    bench.converge();
+    for image in ["b", "c"] {
+        bench.send(run("db", 1, &with_image(&sticky, image)));
+    }
+    bench.converge();
+    assert!(bench.live()[0].canary);
 }
 
 #[test]
