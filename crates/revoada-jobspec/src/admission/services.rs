@@ -109,6 +109,9 @@ fn check_check(check: &ServiceCheck, service: &ServiceSpec, found: &mut JobFindi
             "invalid check type ({kind:?}), must be one of tcp, http, script"
         )),
     }
+    if check.kind == "http" {
+        check_request(check, found);
+    }
     let protocol = check.protocol.as_str();
     found.require(
         check.kind != "http" || matches!(protocol, "" | "http" | "https"),
@@ -125,6 +128,34 @@ fn check_check(check: &ServiceCheck, service: &ServiceSpec, found: &mut JobFindi
         matches!(on_update, "require_healthy" | "ignore_warnings" | "ignore"),
         format_args!("on_update must be \"require_healthy\", \"ignore_warnings\", or \"ignore\"; got {on_update:?}"),
     );
+}
+
+/// Returns true for a token of RFC 9110, section 5.6.2.
+fn is_http_token(text: &str) -> bool {
+    !text.is_empty()
+        && text
+            .bytes()
+            .all(|c| c.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&c))
+}
+
+/// Refuses a method or a header that no request can have.
+fn check_request(check: &ServiceCheck, found: &mut JobFindings) {
+    let method = &check.method;
+    found.require(
+        method.is_empty() || method.contains("${") || is_http_token(method),
+        format_args!("method {method:?} is not a valid HTTP method"),
+    );
+    for (name, values) in &check.header {
+        found.require(
+            is_http_token(name),
+            format_args!("header name {name:?} is not valid; use letters, digits and dashes"),
+        );
+        let is_forbidden = |c: char| c.is_ascii_control() && c != '\t';
+        found.require(
+            !values.iter().any(|value| value.contains(is_forbidden)),
+            format_args!("header {name:?} has a control character, such as a line break, in its value"),
+        );
+    }
 }
 
 fn check_ignored(check: &Value, service: &str, found: &mut JobFindings) {

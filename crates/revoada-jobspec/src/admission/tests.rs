@@ -126,6 +126,9 @@ fn an_invalid_job_is_refused_with_the_reason() {
         group {"Services": [{"Connect": {}}]} => connect
         group {"Services": [{"PortLabel": "web"}]} => "web" does not exist
         group {"Services": [{"Checks": [{"Type": "tcp"}]}]} => check requires a port
+        group {"Services": [{"Checks": [{"Type": "http", "Header": {"X Y": ["a"]}}]}]} => header name "X Y"
+        group {"Services": [{"Checks": [{"Type": "http", "Header": {"X": ["a\n"]}}]}]} => header "X" has a control
+        group {"Services": [{"Checks": [{"Type": "http", "Method": "GET /"}]}]} => method "GET /"
         task {"Name": ".."} => Task name cannot be
         task {"Driver": "java"} => "java" is not supported
         task {"Vault": {}} => vault is not supported

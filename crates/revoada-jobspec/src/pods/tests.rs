@@ -111,6 +111,15 @@ fn a_stateful_set_becomes_a_job_that_needs_no_host_access() {
 }
 
 #[test]
+fn a_probe_needs_valid_header_names() {
+    for (name, is_valid) in [("X-Token_1", true), ("X-Token:", false), ("", false)] {
+        let probe = format!("readinessProbe: {{httpGet: {{port: 8080, httpHeaders: [{{name: '{name}', value: a}}]}}}}");
+        let job = translate(&pod("", &probe)).unwrap().job;
+        assert_eq!(admit_job(job, TARGET).is_ok(), is_valid, "{name}");
+    }
+}
+
+#[test]
 fn a_pod_can_ask_for_a_trusted_node() {
     for value in ["'true'", "''"] {
         let job = admitted(&pod(&format!("nodeSelector: {{revoada.dev/trusted: {value}}}"), ""));
