@@ -18,7 +18,7 @@ use crate::events::EventBuffer;
 use crate::json::RequestFields;
 use crate::limits::{AUDIT_REFERENCE_CHARS_MAX, BODY_BYTES_INLINE_MAX, BODY_BYTES_MAX, BODY_WAIT_MAX};
 use crate::permission::{NomadPermission, require_all};
-use crate::query::NomadQuery;
+use crate::query::{ALL_NAMESPACES, NomadQuery};
 use crate::refusal::{JSON, NomadRefusal, response_of};
 use crate::{JobsCluster, JobsUnavailable, WorkFailure};
 
@@ -122,6 +122,14 @@ impl NomadCall {
     /// Returns the key of a job or a variable in the request's namespace.
     pub fn key(&self, name: &str) -> NamespacedName {
         NamespacedName::new(self.query.namespace(), name)
+    }
+
+    /// Returns the key of a job or a variable that the request changes, which needs a single namespace.
+    pub fn key_to_change(&self, name: &str) -> Result<NamespacedName, NomadRefusal> {
+        if self.query.namespace() == ALL_NAMESPACES {
+            return Err(NomadRefusal::bad_request("can not target wildcard (\"*\") namespace"));
+        }
+        Ok(self.key(name))
     }
 
     pub fn called_node(&self) -> Option<WorkId> {

@@ -27,7 +27,7 @@ pub(crate) fn registration_fields(outcome: &WorkOutcome) -> Value {
 impl NomadCall {
     /// Checks that the caller may update a job of the request's namespace, and returns its key.
     async fn authorize_update(&mut self, verb: &'static str, id: &str) -> Result<NamespacedName, NomadRefusal> {
-        let job = self.key(id);
+        let job = self.key_to_change(id)?;
         let needed = NomadPermission::on_job(AccessVerb::Update, JOBS, &job);
         self.authorize(AuditedChange::of_job(verb, &job), needed).await?;
         Ok(job)
@@ -82,7 +82,7 @@ impl NomadCall {
 }
 
 pub(crate) async fn deregister(call: &mut NomadCall, id: &str) -> NomadAnswer {
-    let (job, purge) = (call.key(id), call.query.flag("purge")?);
+    let (job, purge) = (call.key_to_change(id)?, call.query.flag("purge")?);
     let change = AuditedChange::of_job(if purge { "purge" } else { "stop" }, &job);
     let needed = NomadPermission::on_job(AccessVerb::Delete, JOBS, &job);
     call.authorize(change, needed).await?;
@@ -140,7 +140,7 @@ pub(crate) async fn evaluate(call: &mut NomadCall, body: Body, id: &str) -> Noma
 }
 
 pub(crate) async fn scale(call: &mut NomadCall, body: Body, id: &str) -> NomadAnswer {
-    let job = call.key(id);
+    let job = call.key_to_change(id)?;
     let needed = NomadPermission::on_job(AccessVerb::Update, JOB_SCALE, &job);
     let standing = call.authorize(AuditedChange::of_job("scale", &job), needed).await?;
     let mut fields = call.fields_about(&job, body).await?;
@@ -179,7 +179,7 @@ pub(crate) async fn scale(call: &mut NomadCall, body: Body, id: &str) -> NomadAn
 }
 
 pub(crate) async fn dispatch(call: &mut NomadCall, body: Body, id: &str) -> NomadAnswer {
-    let job = call.key(id);
+    let job = call.key_to_change(id)?;
     let needed = NomadPermission::on_job(AccessVerb::Create, JOB_DISPATCH, &job);
     let standing = call.authorize(AuditedChange::of_job("dispatch", &job), needed).await?;
     let mut fields = call.fields_about(&job, body).await?;

@@ -16,7 +16,6 @@ use crate::call::{AuditedChange, NomadAnswer, NomadCall, empty_response, with_in
 use crate::json::{merged, strings_of};
 use crate::listing::by_name;
 use crate::permission::NomadPermission;
-use crate::query::ALL_NAMESPACES;
 use crate::read::ReadView;
 use crate::refusal::NomadRefusal;
 use crate::render::with_indexes;
@@ -108,10 +107,7 @@ pub fn reader_with_host_options(state: &WorkState, variable: &NamespacedName) ->
 
 /// Writes a variable, or deletes it if there is no body.
 pub(crate) async fn change(call: &mut NomadCall, body: Option<Body>, path: &str) -> NomadAnswer {
-    let key = call.key(path);
-    if key.namespace == ALL_NAMESPACES {
-        return Err(NomadRefusal::bad_request("can not target wildcard (\"*\") namespace"));
-    }
+    let key = call.key_to_change(path)?;
     let asked_index = call.query.number("cas")?;
     let present_index = call.committed().get::<JobVariable>(&key).map(|one| one.indexes.modify);
     let verb = match (&body, asked_index.or(present_index)) {

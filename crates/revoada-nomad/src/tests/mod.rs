@@ -94,6 +94,12 @@ async fn refusals_have_the_status_and_the_text_of_nomad() {
         ("GET /v1/jobs?filter=ID", "", "400 invalid failed to read filter"),
         ("GET /v1/jobs?region=mars", "", "500 invalid No path to region"),
         ("DELETE /v1/jobs", "", "405 invalid Invalid method"),
+        ("DELETE /v1/job/web?namespace=*", "", "400 invalid can not target"),
+        (
+            "PUT /v1/job/web/evaluate?namespace=*",
+            "{}",
+            "400 invalid can not target",
+        ),
         ("GET /v1/system/gc", "", "405 invalid Invalid method"),
         ("GET /v1/agent/pprof/heap", "", "404 not-found"),
         ("GET /v1/quotas", "", "501 unsupported Nomad Enterprise only endpoint"),
