@@ -100,6 +100,25 @@ impl ContentService {
         Err(contended())
     }
 
+    /// Restarts the retention of a mirrored tag if it names this manifest. It never moves or creates the tag.
+    pub async fn renew_tag(&self, repository: &str, tag: &str, manifest: &ManifestRecord) -> Result<(), ContentError> {
+        let tags = BTreeSet::from([tag]);
+        for _ in 0..CHANGE_ATTEMPTS_MAX {
+            let reader = self.reader().await?;
+            let [slot] = reader.get([keys::tag(repository, tag)]).await?;
+            let has_moved = slot.tag() != Some(manifest.blob.digest);
+            if has_moved || self.is_put_recently(&reader, repository, &tags, manifest).await? {
+                return Ok(());
+            }
+            let mut change = manifest_change(&reader, repository, &tags, manifest).await?;
+            change.expect(slot.key, slot.revision);
+            if self.apply(change).await? {
+                return Ok(());
+            }
+        }
+        Err(contended())
+    }
+
     /// Returns true if a mirrored manifest and its tags are recorded, and no mark is older than the collector allows for.
     async fn is_put_recently(
         &self,

@@ -133,21 +133,22 @@ impl MirrorPull {
     async fn instead(
         &self,
         tag: &str,
-        mut known: FoundManifest,
+        known: FoundManifest,
         error: &UpstreamError,
     ) -> Result<MirroredManifest, RegistryError> {
-        let (resource, digest) = (UpstreamResource::Tag(tag), known.manifest.digest);
+        let (resource, reference) = (UpstreamResource::Tag(tag), ImageReference::Tag(tag.to_owned()));
+        // A node that reaches upstream may have moved or removed the tag while this one waited.
+        let Some(known) = self.stored_manifest(&reference).await.unwrap_or(Some(known)) else {
+            return Err(self.failed(resource, error));
+        };
+        let digest = known.manifest.digest;
         if !self.was_allowed(digest).await {
             return Err(self.unconfirmed(resource, error));
         }
-        // A node that reaches upstream may have moved or removed the tag while this one waited.
-        let current = self
-            .node
-            .content
-            .manifest(&self.name, &ImageReference::Tag(tag.to_owned()))
-            .await;
-        if current.is_ok_and(|current| current.is_some_and(|current| current.blob.digest == digest)) {
-            self.keep_manifest(&mut known, &[tag.to_owned()]).await;
+        if let Some(record) = &known.record
+            && let Err(error) = Box::pin(self.node.content.renew_tag(&self.name, tag, record)).await
+        {
+            tracing::warn!("cannot restart the retention of {}:{tag}: {error}", self.name);
         }
         let (registry, title) = (&self.repository.upstream.name, self.title(resource));
         tracing::warn!("{registry} is down ({error}): serving the newest known {title}, which is {digest}");

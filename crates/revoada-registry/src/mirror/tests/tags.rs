@@ -170,3 +170,21 @@ async fn a_tag_that_is_pulled_during_an_outage_outlasts_its_retention() {
         () = until(is_collected) => {}
     }
 }
+
+#[tokio::test]
+async fn a_node_that_waits_for_upstream_in_vain_serves_the_tag_that_another_has_moved() {
+    let (upstream, older, slow) = start(MockLogin::Basic, 100).await;
+    slow.pull(&older, NOBODY).await;
+    upstream.state().hangs = true;
+    let requests = upstream.count("");
+    let mut waiting = Box::pin(slow.tag("1", NOBODY));
+    tokio::select! {
+        _ = &mut waiting => unreachable!("upstream does not answer"),
+        () = until(async || upstream.count("") > requests) => {}
+    }
+    upstream.state().hangs = false;
+    let newer = upstream.push("1", 2, 100).digest();
+    assert_eq!(slow.other_node().tag("1", NOBODY).await, Ok(newer));
+    skip(SHORT_WAIT).await;
+    assert_eq!(waiting.await, Ok(newer));
+}
