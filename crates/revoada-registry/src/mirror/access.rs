@@ -86,7 +86,9 @@ impl MirrorPull {
                     _ if !found.has_used_credentials => false,
                     UpstreamError::Refused => true,
                     // Some registries hide private images behind 404. Asking again rules out a push in between.
-                    UpstreamError::Missing => head(UpstreamAudience::Everybody).await.err() == Some(anonymous),
+                    UpstreamError::Missing | UpstreamError::NoToken => {
+                        head(UpstreamAudience::Everybody).await.err() == Some(anonymous)
+                    }
                     _ => false,
                 };
                 grant(

@@ -177,7 +177,10 @@ impl UpstreamClient {
             allows_loopback: refusal.is_local,
             wait: request.wait,
         };
-        let answer = successful(self.follow(&chain).await?)?;
+        let answer = successful(self.follow(&chain).await?).map_err(|error| match error {
+            UpstreamError::Missing => UpstreamError::NoToken,
+            other => other,
+        })?;
         let body = answer.bytes(TOKEN_BYTES_MAX, request.wait).await?;
         let body: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
         let mut tokens = ["token", "access_token"]

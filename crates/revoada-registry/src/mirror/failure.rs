@@ -26,6 +26,9 @@ pub(super) enum UpstreamError {
     /// The status is 404.
     #[error("it does not have it")]
     Missing,
+    /// The status of the token server is 404, which says nothing about a tag or a digest.
+    #[error("its token server answers 404 Not Found")]
+    NoToken,
     /// The answer cannot be trusted or used.
     #[error("{0}")]
     Unusable(String),
@@ -85,6 +88,10 @@ impl MirrorPull {
                     _ => RegistryCode::ManifestUnknown,
                 },
                 format!("{title} does not exist upstream; check the name"),
+            ),
+            UpstreamError::NoToken => (
+                RegistryCode::Unavailable,
+                format!("cannot mirror {title}: {error}; check the name"),
             ),
             UpstreamError::Unusable(reason) => (RegistryCode::Unavailable, format!("cannot mirror {title}: {reason}")),
         };

@@ -188,3 +188,21 @@ async fn a_node_that_waits_for_upstream_in_vain_serves_the_tag_that_another_has_
     skip(SHORT_WAIT).await;
     assert_eq!(waiting.await, Ok(newer));
 }
+
+#[tokio::test]
+async fn a_404_of_the_token_server_deletes_no_tag() {
+    let (upstream, image, mirror) = start(MockLogin::Token, 100).await;
+    mirror.pull(&image, NOBODY).await;
+    upstream.state().hides_token_server = true;
+    let answer = mirror.tag("1", NOBODY).await;
+    upstream.state().status = Some(503);
+    assert_eq!(mirror.tag("1", NOBODY).await, Ok(image.digest()));
+    assert_eq!(answer, Err(RegistryCode::Unavailable));
+
+    // A token server may hide a private repository in this way.
+    upstream.state().status = None;
+    let private = upstream.push("1", 2, 100);
+    mirror.pull(&private, ANA).await;
+    upstream.state().status = Some(503);
+    assert!(!mirror.serves(&private, NOBODY).await);
+}

@@ -74,6 +74,8 @@ pub struct MockState {
     pub status: Option<u16>,
     /// Anonymous clients get 429.
     pub limits_anonymous: bool,
+    /// Anonymous clients get 404 from the token server.
+    pub hides_token_server: bool,
     pub hangs: bool,
     pub omits_digests: bool,
     pub ignores_ranges: bool,
@@ -213,6 +215,7 @@ impl MockState {
         let body = match (is_user, is_anonymous) {
             (true, _) => json!({"access_token": "user"}),
             (false, false) => return empty(401, &[]),
+            _ if self.hides_token_server => return empty(404, &[]),
             _ if !self.is_private => json!({"token": "public"}),
             _ if self.login == MockLogin::StrictToken => return empty(403, &[]),
             _ => json!({"token": "nothing"}),
