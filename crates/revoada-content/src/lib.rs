@@ -16,7 +16,7 @@ mod transfer;
 
 pub use address::{ContentAddress, ImageDigest};
 pub use error::ContentError;
-pub use model::{BlobInfo, BlobStream, ImageReference, ManifestRecord, SharedRecord};
+pub use model::{BlobInfo, BlobStream, ContentLosses, ImageReference, ManifestRecord, SharedRecord};
 pub use peers::{ContentNeeds, ContentPeers, NeededImage};
 pub use service::{ContentService, ContentSettings, answer_record_read};
 pub use store::BlobWriter;

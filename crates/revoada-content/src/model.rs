@@ -67,3 +67,19 @@ pub struct SharedRecord {
     /// The revision of its last change.
     pub revision: Revision,
 }
+
+/// The content of which a part has no copy on any reachable node. Mirrored images do not count: a pull fetches them again.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ContentLosses {
+    /// The addresses of the files.
+    pub files: Vec<ContentAddress>,
+    /// The pushed images, as `REPOSITORY:TAG`.
+    pub images: Vec<String>,
+}
+
+impl ContentLosses {
+    /// Returns true if nothing is lost.
+    pub fn is_empty(&self) -> bool {
+        self.files.is_empty() && self.images.is_empty()
+    }
+}

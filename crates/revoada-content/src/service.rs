@@ -13,6 +13,7 @@ mod keys;
 mod last_copies;
 mod limits;
 mod listing;
+mod losses;
 mod placement;
 mod reader;
 mod record;
@@ -24,7 +25,7 @@ mod sweeper;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,7 +42,7 @@ use revoada_core::timestamp::milliseconds;
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::transport::FramedStream;
 use revoada_store::Keyspace;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 pub use self::reader::answer_record_read;
@@ -50,7 +51,7 @@ use self::limits::{COLLECTION_PAUSE_MAX, COLLECTION_PAUSE_MIN, FILE_UPLOADS_MAX,
 use self::record::ContentChange;
 use crate::store::BlobStore;
 use crate::transfer::BlobExchange;
-use crate::{ContentAddress, ContentError, ContentNeeds, ContentPeers, SharedRecord};
+use crate::{ContentAddress, ContentError, ContentLosses, ContentNeeds, ContentPeers, SharedRecord};
 
 /// The settings of a node's content.
 pub struct ContentSettings {
@@ -84,6 +85,9 @@ struct ContentServiceParts {
     was_left_out: AtomicBool,
     /// The blobs on this disk that have no record, each with the time at which a read first showed that.
     orphans: Mutex<BTreeMap<ContentAddress, Instant>>,
+    /// The blobs for which this leader's repair has found no holder.
+    suspects: Mutex<BTreeSet<ContentAddress>>,
+    losses: watch::Sender<ContentLosses>,
     uploads: Semaphore,
 }
 
@@ -107,6 +111,8 @@ impl ContentService {
             has_level: AtomicBool::new(false),
             was_left_out: AtomicBool::new(false),
             orphans: Mutex::default(),
+            suspects: Mutex::default(),
+            losses: watch::Sender::new(ContentLosses::default()),
             uploads: Semaphore::new(FILE_UPLOADS_MAX),
         })))
     }
@@ -116,6 +122,7 @@ impl ContentService {
         let _end = TransfersEnd(&self.0.exchange);
         futures::join!(
             Box::pin(repair::run(self)),
+            Box::pin(losses::run(self)),
             Box::pin(collector::run(self)),
             Box::pin(scrubber::run(self)),
             Box::pin(sweeper::run(self))

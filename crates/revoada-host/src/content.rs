@@ -7,6 +7,8 @@ mod absent;
 #[cfg(feature = "content")]
 mod containerd;
 #[cfg(feature = "content")]
+mod health;
+#[cfg(feature = "content")]
 mod image_names;
 #[cfg(feature = "content")]
 mod listener;
@@ -34,7 +36,9 @@ use revoada_store::{Keyspace, StoreBackend};
 use tokio::sync::watch;
 
 #[cfg(not(feature = "content"))]
-pub(crate) use absent::{NoContent as NodeContent, with_record_reads};
+pub(crate) use absent::{NoContent as NodeContent, NoContentHealth as ContentHealth, with_record_reads};
+#[cfg(feature = "content")]
+pub(crate) use health::ContentHealth;
 #[cfg(feature = "content")]
 pub(crate) use present::NodeContent;
 #[cfg(feature = "content")]

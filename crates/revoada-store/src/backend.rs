@@ -260,6 +260,25 @@ pub struct HealthCheck {
     pub detail: String,
 }
 
+impl HealthCheck {
+    /// Marks a warning in its detail, which nodes and clients of every version forward and show.
+    const WARNING_PREFIX: &'static str = "warning: ";
+
+    /// Makes a check that reports a problem but passes, so that it stops neither restarts nor load balancers.
+    pub fn warning(name: &str, problem: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            ok: true,
+            detail: format!("{}{problem}", Self::WARNING_PREFIX),
+        }
+    }
+
+    /// Returns true if the check passes with a warning.
+    pub fn is_warning(&self) -> bool {
+        self.ok && self.detail.starts_with(Self::WARNING_PREFIX)
+    }
+}
+
 /// Health of a backend.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackendHealth {

@@ -4,7 +4,7 @@
 //! pass. A change of the leader loses minutes of it, and a cluster that is down none. Rejected: the time of day, with which one
 //! wrong clock would end every retention at once.
 
-mod graph;
+pub(super) mod graph;
 mod plan;
 
 use std::time::Duration;

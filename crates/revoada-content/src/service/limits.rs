@@ -16,6 +16,10 @@ pub const REPAIRS_MAX: usize = 4;
 pub const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// The most failed repairs that a leader remembers.
 pub const FAILED_REPAIRS_MAX: usize = 100_000;
+/// The most blobs without a holder that a leader remembers.
+pub const SUSPECT_BLOBS_MAX: usize = 100_000;
+/// The most lost files, and the most lost images, that the log names at once.
+pub const LOGGED_LOSSES_MAX: usize = 32;
 /// Time from the start of a node to the first verification of its copies.
 pub const SCRUB_FIRST_AFTER: Duration = Duration::from_secs(3_600);
 /// Time between two verifications.

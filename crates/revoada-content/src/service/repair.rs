@@ -112,6 +112,9 @@ impl CopyRepair {
         for record in records {
             let (address, mut holders) = (record.blob.address, record.holders.clone());
             holders.retain(|node| counted.contains(node) && !answers.denies(node, &address));
+            if holders.is_empty() {
+                service.suspect_loss(address);
+            }
             if holders.len() < wanted {
                 missing.extend(
                     self.failed

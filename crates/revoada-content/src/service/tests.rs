@@ -21,7 +21,7 @@ use revoada_mesh::transport::FramedStream;
 use revoada_store::{Consistency, Keyspace, KeyspaceError, MemoryKeyspace};
 
 use super::collector::GarbageCollector;
-use super::{keys, sweeper};
+use super::{keys, losses, sweeper};
 use crate::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -17,6 +17,18 @@ pub(crate) fn with_record_reads(features: &NodeFeatures, _: &Arc<RaftKeyspace>) 
     features.clone()
 }
 
+/// A check that reports nothing.
+#[derive(Default)]
+pub(crate) struct NoContentHealth {}
+
+impl NoContentHealth {
+    pub fn added_to(&self, features: &NodeFeatures) -> NodeFeatures {
+        features.clone()
+    }
+
+    pub fn observe(&self, _: &NoContent) {}
+}
+
 /// No value has this type.
 pub(crate) enum NoContent {}
 

@@ -43,7 +43,7 @@ use crate::addresses::{self, ConfiguredAddresses};
 use crate::backup;
 use crate::boot::BootError;
 use crate::config::{EtcdApiConfig, EtcdBounds};
-use crate::content::{ContentSurroundings, NodeContent};
+use crate::content::{ContentHealth, ContentSurroundings, NodeContent};
 use crate::faces::{ApiContext, EtcdApiContext, NodeApis};
 use crate::group::{ByName, GroupCounters, NodeRaftGroup};
 use crate::https::{self, HttpsKeeper, HttpsListener};
@@ -349,7 +349,8 @@ impl NodeServices {
             &config.folder,
             options.clock_ms.clone(),
         );
-        let features = crate::content::with_record_reads(&features, &keyspace);
+        let content_health = ContentHealth::default();
+        let features = crate::content::with_record_reads(&content_health.added_to(&features), &keyspace);
         let WorkingMember {
             admin,
             metrics,
@@ -392,6 +393,7 @@ impl NodeServices {
         if let Some(content) = &content {
             handlers.insert(NodeProtocol::Content, content.handler());
             routes = routes.merge(content.routes());
+            content_health.observe(content);
         }
         let mut jobs = NodeJobs::start(JobsSurroundings {
             options,

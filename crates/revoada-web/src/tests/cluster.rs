@@ -88,7 +88,7 @@ impl ClusterAdmin for StagedCluster {
         }
         Ok(HealthReport {
             healthy: true,
-            checks: Vec::new(),
+            checks: self.status.lock().warnings.clone(),
             cluster_running: true,
             face_running: true,
             resource_count: 0,

@@ -196,6 +196,14 @@ async fn a_deletion_is_refused_if_the_resource_has_changed_since_it_was_shown() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_warning_is_a_problem_although_its_check_passes() {
+    let rig = PageRig::of(5);
+    rig.cluster.status.lock().warnings = vec![revoada_store::HealthCheck::warning("content", "2 files")];
+    let overview = rig.as_root().await.page("/ui/").await;
+    assert_has(&overview, &["Files or images have no copy", "2 files"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_a_quorum_views_are_marked_and_none_hangs() {
     let rig = PageRig::of(5);
     rig.store(json!({"kind": "ConfigMap", "metadata": {"name": "web"}}))

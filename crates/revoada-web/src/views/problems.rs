@@ -80,7 +80,7 @@ pub fn of_cluster(visit: &PageVisit, health: Option<Result<&HealthReport, &Failu
     let checks = health
         .and_then(Result::ok)
         .map_or(&status.warnings, |health| &health.checks);
-    let failed = checks.iter().filter(|check| !check.ok);
+    let failed = checks.iter().filter(|check| !check.ok || check.is_warning());
     problems.extend(failed.filter_map(|check| of_check(visit, check)));
     problems.extend(status.nodes.iter().flat_map(|node| of_node(visit, node)));
     let silent = status
@@ -133,6 +133,7 @@ fn of_check(visit: &PageVisit, check: &HealthCheck) -> Option<PageProblem> {
             let remedy = format!("{detail}. Check their machines and the network.");
             PageProblem::new("Nodes are not responding", &remedy)
         }),
+        "content" => Some(PageProblem::new("Files or images have no copy", detail)),
         "shape" => Some(PageProblem::new("The desired topology is not met", detail)),
         name if detail.starts_with("since ") && nodes.iter().any(|node| node.name == name) => None,
         name => Some(PageProblem::new(&format!("The check “{name}” is failing"), detail)),

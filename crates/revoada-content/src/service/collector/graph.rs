@@ -11,7 +11,7 @@ use crate::service::images::parts_of;
 use crate::service::keys;
 use crate::service::reader::read_view;
 use crate::service::record::{RecordBody, RecordSlot};
-use crate::{ContentError, ImageReference, NeededImage};
+use crate::{ContentAddress, ContentError, ContentLosses, ImageReference, NeededImage};
 
 /// The records that can be collected, in the order of their keys.
 pub struct RecordGraph {
@@ -47,6 +47,34 @@ impl RecordGraph {
         }
         graph.add_rollout(view);
         Ok(graph)
+    }
+
+    /// Returns the files and the pushed tags that lead to one of the `lost` blobs.
+    pub fn losses(&self, lost: &BTreeSet<ContentAddress>) -> ContentLosses {
+        let mut users: Vec<Vec<usize>> = vec![Vec::new(); self.records.len()];
+        for (index, record) in self.records.iter().enumerate() {
+            for part in &record.parts {
+                users[*part].push(index);
+            }
+        }
+        let blobs = lost.iter().filter_map(|address| self.find(&keys::blob(*address)));
+        let mut pending: Vec<usize> = blobs.collect();
+        let mut affected = BTreeSet::new();
+        while let Some(index) = pending.pop() {
+            affected.insert(index);
+            pending.append(&mut users[index]);
+        }
+        let (files, tags, mut losses) = (keys::files(""), keys::of("tag/"), ContentLosses::default());
+        for index in affected {
+            let key = &self.entries[index].key;
+            let name = keys::last_part(key);
+            if key.starts_with(&files) {
+                losses.files.extend(name.parse::<ContentAddress>().ok());
+            } else if key.starts_with(&tags) && !self.records[index].is_mirrored {
+                losses.images.push(format!("{}:{name}", keys::repository_of(key)));
+            }
+        }
+        losses
     }
 
     fn find(&self, key: &Bytes) -> Option<usize> {

@@ -275,3 +275,29 @@ async fn the_scrubber_finds_damage_that_nobody_reads_and_writes_no_record() {
     assert!(store.has(&good.address) && !store.has(&bad.address));
     assert_eq!(node.log_entries(), entries);
 }
+
+#[tokio::test]
+async fn a_blob_without_a_copy_is_a_loss_only_while_a_file_or_a_pushed_tag_leads_to_it() {
+    let node = NodeUnderTest::start(HOUR).await;
+    node.put(&["1"], &node.manifest("pushed", &["layer"]).await).await;
+    let mut mirrored = node.manifest("mirrored", &["layer"]).await;
+    mirrored.is_mirrored = true;
+    node.put(&["2"], &mirrored).await;
+    let whole = node.manifest("whole", &[]).await;
+    node.put(&["3"], &whole).await;
+    node.service.suspect_loss(whole.blob.address);
+    let file = node.commit("file").await;
+    node.service.add_file(file, None, true).await.unwrap();
+    let later = std::time::SystemTime::now() + HOUR;
+    for blob in [file, node.commit("layer").await, node.commit("upload").await] {
+        assert!(node.service.0.store.delete(blob.address, later).await.unwrap());
+        node.service.suspect_loss(blob.address);
+    }
+    let found = losses::find(&node.service).await.unwrap();
+    assert_eq!(found.files, [file.address]);
+    assert_eq!(found.images, ["shop:1"]);
+
+    node.commit("file").await;
+    node.untag("1").await;
+    assert!(losses::find(&node.service).await.unwrap().is_empty());
+}

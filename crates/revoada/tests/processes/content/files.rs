@@ -186,6 +186,29 @@ async fn the_second_copy_is_in_another_zone_and_returns_there_after_an_outage() 
     .await;
 }
 
+#[tokio::test]
+async fn health_warns_of_a_file_without_a_copy_until_it_is_added_again() {
+    let mut cluster = start(prepare("solo", 1)).await;
+    write(&cluster, "notes", 100);
+    run(&cluster, 0, 0, "content add notes");
+    cluster.kill_all();
+    fs::remove_dir_all(cluster.nodes[0].config.folder.join("content")).unwrap();
+    let cluster = start(cluster).await;
+    until_health_succeeds_with(&cluster, "running, with 1 warning\n").await;
+    assert!(run(&cluster, 0, 0, "health -o json").contains("1 file and 0 pushed images"));
+    run(&cluster, 0, 0, "content add notes");
+    until_health_succeeds_with(&cluster, "healthy\n").await;
+}
+
+async fn until_health_succeeds_with(cluster: &TestCluster, verdict: &str) {
+    until(&format!("health reports {verdict:?}"), PATIENCE, async || {
+        let output = command(cluster, 0, "health").output().unwrap();
+        let is_reported = output.status.success() && output.stdout.starts_with(verdict.as_bytes());
+        is_reported.then_some(()).ok_or(format!("{output:?}"))
+    })
+    .await;
+}
+
 /// Sends a request to the control socket and closes the sending half only if `is_cut`; returns the answer.
 fn exchange(cluster: &TestCluster, request: &str, is_cut: bool) -> String {
     let mut stream = UnixStream::connect(&cluster.sockets()[0]).unwrap();

@@ -19,7 +19,9 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
 pub fn table(checks: &[HealthCheck], colour: bool) -> String {
     let mut table = TextTable::new(&["CHECK", "OK", "DETAIL"]).wrapped();
     for check in checks {
-        let ok = if check.ok {
+        let ok = if check.is_warning() {
+            TableCell::styled("WARN", TextStyle::Bad)
+        } else if check.ok {
             TableCell::styled("yes", TextStyle::Good)
         } else {
             TableCell::styled("NO", TextStyle::Bad)
@@ -30,9 +32,14 @@ pub fn table(checks: &[HealthCheck], colour: bool) -> String {
 }
 
 fn render(report: &HealthReport, colour: bool) -> String {
+    let warnings = report.checks.iter().filter(|check| check.is_warning()).count() as u64;
+    let verdict = match (report.healthy, warnings) {
+        (false, _) => "not healthy".to_owned(),
+        (true, 0) => "healthy".to_owned(),
+        (true, _) => format!("running, with {}", counted(warnings, "warning", "warnings")),
+    };
     format!(
-        "{}\n{}{}, {}, data {} ms old\n",
-        if report.healthy { "healthy" } else { "not healthy" },
+        "{verdict}\n{}{}, {}, data {} ms old\n",
         table(&report.checks, colour),
         counted(report.resource_count, "resource", "resources"),
         counted(report.subscriber_count, "watch", "watches"),
