@@ -5,6 +5,7 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
+mod audience;
 mod body;
 mod engine_login;
 mod error;
@@ -18,6 +19,7 @@ mod push;
 mod registry;
 mod reply;
 mod route;
+mod state;
 #[cfg(test)]
 mod tests;
 mod uploads;

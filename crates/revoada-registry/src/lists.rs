@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use crate::limits::PAGE_NAMES_MAX;
 use crate::manifest::OCI_INDEX;
-use crate::registry::RegistryState;
 use crate::reply::{RegistryAnswer, set_header};
 use crate::route::RegistryCall;
+use crate::state::RegistryState;
 use crate::{RegistryCode, RegistryError};
 
 const FILTERS_APPLIED: HeaderName = HeaderName::from_static("oci-filters-applied");

@@ -19,11 +19,12 @@ use revoada_store::access::users::TOKEN_PREFIX;
 use revoada_store::access::{AuthenticatedCaller, CallerApi, Credential};
 use serde_json::json;
 
+use crate::audience::RegistryAudience;
 use crate::engine_login::ENGINE_TOKEN_PREFIX;
 use crate::mirror::{MirroredRepository, UpstreamCredentials};
-use crate::registry::{RegistryAudience, RegistryState};
 use crate::reply::{RegistryAnswer, set_header};
 use crate::route::{RegistryCall, RegistryRoute, TOKEN_PATH};
+use crate::state::RegistryState;
 use crate::{RegistryCode, RegistryError};
 
 /// The user name that `revoada login` writes. Its password is never one of an upstream registry.

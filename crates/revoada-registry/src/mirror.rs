@@ -33,7 +33,9 @@ use self::client::UpstreamClient;
 use self::logins::LoginHasher;
 use self::recent::RecentValues;
 use crate::RegistryError;
-use crate::registry::RegistryClock;
+
+/// The time, in milliseconds since 1970.
+pub type RegistryClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// A repository of a declared upstream registry.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,10 +11,11 @@ use axum::response::{IntoResponse as _, Response};
 use futures::TryStreamExt as _;
 use revoada_content::{BlobInfo, BlobStream, ImageDigest, ImageReference};
 
+use crate::audience::RegistryAudience;
 use crate::mirror::{MirroredBlob, MirroredRepository, UpstreamCredentials};
-use crate::registry::{RegistryAudience, RegistryState};
 use crate::reply::{CONTENT_DIGEST, RegistryAnswer, reply, set_header};
 use crate::route::{RegistryCall, RepositoryRoute, image_name};
+use crate::state::RegistryState;
 use crate::{RegistryCode, RegistryError};
 
 /// The media type of every blob.

@@ -20,9 +20,9 @@ use crate::body::PacedBody;
 use crate::limits::{LOOKUPS_AT_ONCE_MAX, MANIFEST_TURN_WAIT_MAX};
 use crate::manifest::{self, MANIFEST_BYTES_MAX, ManifestPart, ParsedManifest};
 use crate::pull::{unknown_blob, unknown_manifest};
-use crate::registry::RegistryState;
 use crate::reply::{CONTENT_DIGEST, RegistryAnswer, reply, set_header};
 use crate::route::{RegistryCall, RepositoryRoute, image_name};
+use crate::state::RegistryState;
 use crate::{RegistryCode, RegistryError, login};
 
 const OCI_SUBJECT: HeaderName = HeaderName::from_static("oci-subject");

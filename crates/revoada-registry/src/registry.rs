@@ -13,6 +13,7 @@ use revoada_store::access::AccessControl;
 use revoada_store::audit::AuditTrail;
 use tokio::sync::Semaphore;
 
+use crate::audience::{RegistryAudience, ServedTags, UntrustedWork};
 use crate::body::PacedBody;
 use crate::engine_login::EngineLogins;
 use crate::limits::MANIFEST_PUSHES_MAX;
@@ -20,12 +21,9 @@ use crate::mirror::{MirroredRepository, RegistryMirror};
 use crate::pull::PulledRepository;
 use crate::reply::{RegistryAnswer, add_common_headers};
 use crate::route::{RegistryCall, RegistryRoute, RepositoryRoute};
+use crate::state::RegistryState;
 use crate::uploads::OpenUploads;
-use crate::work::{ServedTags, UntrustedWork};
 use crate::{RegistryCode, RegistryError, login};
-
-/// The time, in milliseconds since 1970.
-pub type RegistryClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// The parts of a node that its registry uses.
 pub struct RegistrySettings {
@@ -40,27 +38,6 @@ pub struct RegistrySettings {
 /// The registry of one node. Cloning it is cheap.
 #[derive(Clone)]
 pub struct ImageRegistry(Arc<RegistryState>);
-
-/// The state that all requests share.
-pub(crate) struct RegistryState {
-    pub content: ContentService,
-    pub access: AccessControl,
-    pub audit: AuditTrail,
-    pub engine_logins: EngineLogins,
-    pub mirror: RegistryMirror,
-    pub uploads: OpenUploads,
-    pub manifest_turns: Semaphore,
-    pub served_tags: ServedTags,
-}
-
-/// The sender of a request.
-#[derive(Clone, Copy)]
-pub(crate) enum RegistryAudience<'a> {
-    /// A client on this node's loopback, at this address.
-    Local(&'a Arc<str>),
-    /// An untrusted node.
-    Work(UntrustedWork<'a>),
-}
 
 impl ImageRegistry {
     /// Makes the registry.
@@ -172,11 +149,6 @@ impl RegistryState {
             }
             (_, route) => Box::pin(self.write(client, call, name, route, body)).await,
         }
-    }
-
-    /// Returns true if a name belongs to the cluster's own repositories.
-    pub fn is_own(&self, name: &str) -> bool {
-        matches!(self.mirror.resolve(name, None), Ok(None))
     }
 }
 
