@@ -9,12 +9,17 @@ use super::TidyFinding;
 use crate::source::{self, SourceFile};
 
 /// The crates that have no circles, and must not get one.
-const CHECKED: [&str; 6] = [
+const CHECKED: [&str; 11] = [
     "revoada-agent",
+    "revoada-bridges",
+    "revoada-content",
+    "revoada-faces",
     "revoada-host",
+    "revoada-jobspec",
     "revoada-kubernetes",
     "revoada-net",
     "revoada-node",
+    "revoada-registry",
     "revoada-supervise",
 ];
 
