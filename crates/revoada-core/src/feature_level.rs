@@ -29,6 +29,9 @@ impl FeatureLevel {
     /// The level of a cluster that was bootstrapped before there were levels.
     pub const FIRST: Self = Self(0);
     /// The highest level that this version reads and writes.
+    ///
+    /// A level above [`Self::CONTENT`] can be raised after a rollout. Before adding one, make `upgrade finish` change the
+    /// rollout's record by compare-and-swap: it only reads the record, so a rollback can begin between check and raise.
     pub const NEWEST: Self = Self(6);
     /// The level from which machines can join, and nodes can be removed.
     pub const JOINS: Self = Self(2);
