@@ -142,7 +142,7 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
     let peers = side_by_side(
         &mut report,
         |report| real_peers(report, plan),
-        |report| suites::compile(report, &target),
+        |report| suites::compile(report, &target, length),
     )?;
     let release = match plan.needs_release() {
         true => release_build(&mut report, &target)?,

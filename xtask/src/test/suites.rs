@@ -31,6 +31,9 @@ const SIMULATION_TARGETS: [&str; 3] = ["bootstrap", "joins", "seeds"];
 /// The argument with which openraft validates its state at every access, which `Cargo.toml` disables.
 const VALIDATE_RAFT: &str = "--config=profile.dev.package.validit.debug-assertions=true";
 
+/// The script that compiles unit tests without optimization.
+const RUSTC_WRAPPER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/test/rustc-wrapper.sh");
+
 /// Number of tests of real processes that run at the same time. They mostly wait, but many clusters on two cores would
 /// measure each other.
 const TESTS_AT_A_TIME: &str = "3";
@@ -67,11 +70,15 @@ pub struct CargoSuites {
 }
 
 /// Compiles all tests, so that no later step waits for cargo's lock while another one compiles.
-pub fn compile(report: &mut TestRunReport, target: &Path) -> Result<()> {
+pub fn compile(report: &mut TestRunReport, target: &Path, length: TestRunLength) -> Result<()> {
     step(report, "compiling", || {
         let arguments = ["test", "--locked", "--workspace", "--tests", "--no-run"];
-        let status = cargo::command(target, &arguments).status();
-        Ok(passed(status.context("cargo test does not start")?.success()))
+        let mut command = cargo::command(target, &arguments);
+        // Cargo does not record the wrapper, so the later steps find this build fresh. Long tests repay the optimization.
+        if length == TestRunLength::Usual && std::env::var_os("RUSTC_WRAPPER").is_none() {
+            command.env("RUSTC_WRAPPER", RUSTC_WRAPPER);
+        }
+        Ok(passed(command.status().context("cargo test does not start")?.success()))
     })
 }
 
@@ -208,4 +215,25 @@ fn suite(report: &mut TestRunReport, name: &str, mut command: Command) -> Result
     }
     report.outcomes.extend(outcomes);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unit_tests_lose_their_optimization() {
+        for (arguments, added) in [
+            ("a/src/lib.rs -C opt-level=1 --test", " -C opt-level=0"),
+            ("a/src/lib.rs -C opt-level=1", ""),
+            ("a/tests/seeds.rs -C opt-level=1 --test", ""),
+        ] {
+            let output = Command::new(RUSTC_WRAPPER)
+                .arg("echo")
+                .args(arguments.split(' '))
+                .output()
+                .unwrap();
+            assert_eq!(String::from_utf8_lossy(&output.stdout), format!("{arguments}{added}\n"));
+        }
+    }
 }
