@@ -86,6 +86,8 @@ pub fn is_root() -> bool {
 fn apt(verb: &[&str], packages: &[&str]) -> bool {
     let status = Command::new("apt-get")
         .args(["-y", "-q", "--no-install-recommends"])
+        // A fresh machine is often busy with its own updates.
+        .args(["-o", "DPkg::Lock::Timeout=300"])
         .args(verb)
         .args(packages)
         .env("DEBIAN_FRONTEND", "noninteractive")
