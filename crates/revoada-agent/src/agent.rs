@@ -14,6 +14,7 @@ use revoada_core::fencing::{BootTime, FenceTiming};
 use revoada_core::jobs::{
     Allocation, AllocationState, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, NodeFingerprint, WorkId,
 };
+use revoada_net::byte_stream::ByteStream;
 use revoada_net::task;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -315,7 +316,7 @@ impl NodeAgent {
     }
 
     /// Connects to a port inside an allocation's network, for a peer.
-    pub(crate) async fn connect(&self, id: WorkId, port: u16) -> io::Result<Box<dyn crate::duplex::ByteStream>> {
+    pub(crate) async fn connect(&self, id: WorkId, port: u16) -> io::Result<Box<dyn ByteStream>> {
         let allocation = self.allocation(id).ok_or(io::ErrorKind::NotFound)?;
         self.shared.containers.connect(&allocation, port).await
     }

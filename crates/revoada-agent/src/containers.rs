@@ -40,6 +40,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_core::jobs::{AllocatedPort, DriverHealth, NodeAssignment, StringMap, WorkId};
 use revoada_net::backoff::Backoff;
+use revoada_net::byte_stream::ByteStream;
 use revoada_net::task;
 use rustix::fs::Mode;
 use rustix::io::Errno;
@@ -53,7 +54,6 @@ use self::pulls::ImagePulls;
 use crate::driver::{
     CommandLine, ContainerControl, RunningTask, TaskDriver, TaskLaunch, TaskProgress, TaskSetupError, TaskUsage,
 };
-use crate::duplex::ByteStream;
 use crate::settings::AgentSettings;
 use crate::task::{AllocationContext, TaskContext};
 

@@ -7,16 +7,11 @@ use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use revoada_net::task;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Size of one read, and of the buffer in each direction.
 const CHUNK_BYTES: usize = 32 << 10;
-
-/// A connection of any kind.
-pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// Returns a body with everything that `reader` gives.
 pub fn body_of(reader: Box<dyn AsyncRead + Send + Unpin>) -> Body {

@@ -9,16 +9,15 @@ use hyper::body::Incoming;
 use hyper::{Request, Response};
 use revoada_core::error::ErrorChain;
 use revoada_core::host_port::{HostAndPort, without_brackets};
+use revoada_net::byte_stream::ByteStream;
+use revoada_net::http_client::{self, SentBody};
 use revoada_net::outbound_url::{self, OutboundHostError};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
-use revoada_net::{dial, http_client, task};
+use revoada_net::{dial, handshake, task};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
-
-use crate::duplex::ByteStream;
 
 /// The most headers that a job file adds to a request.
 pub(crate) const HEADERS_MAX: usize = 100;
@@ -62,16 +61,17 @@ pub(crate) async fn send(
     let failed = |error: hyper::Error| io::Error::other(ErrorChain(&error).to_string());
     let socket = connect(host, port, allows_loopback).await?;
     let stream: Box<dyn ByteStream> = match trust {
-        Some(trust) => Box::new(secure(socket, host, trust).await?),
+        Some(trust) => secure(socket, host, trust).await?,
         None => Box::new(socket),
     };
     let end = CancellationToken::new();
     let guard = end.clone().drop_guard();
     let mut sender = http_client::open(stream, end.cancelled_owned()).await.map_err(failed)?;
+    let request = request.map(SentBody::new);
     Ok((sender.send_request(request).await.map_err(failed)?, guard))
 }
 
-async fn secure(socket: TcpStream, host: &str, trust: ServerTrust) -> io::Result<TlsStream<TcpStream>> {
+async fn secure(socket: TcpStream, host: &str, trust: ServerTrust) -> io::Result<Box<dyn ByteStream>> {
     let settings = ClientTls {
         shown: None,
         trust,
@@ -80,7 +80,7 @@ async fn secure(socket: TcpStream, host: &str, trust: ServerTrust) -> io::Result
     let config = task::spawn_blocking(move || settings.config(&[b"http/1.1"])).await?;
     let config = config.map_err(|error| io::Error::other(ErrorChain(&error).to_string()))?;
     let name = ServerName::try_from(without_brackets(host).to_owned()).map_err(io::Error::other)?;
-    TlsConnector::from(config).connect(name, socket).await
+    handshake::connect(&TlsConnector::from(config), name, socket).await
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use hyper::{Method, StatusCode};
 use revoada_core::jobs::{NodeFingerprint, TaskState, WorkId};
+use revoada_net::byte_stream::ByteStream;
 use revoada_net::task;
 use serde_json::{Map, Value, json};
 
@@ -29,7 +30,7 @@ use self::request::{ClientAnswer, ClientQuery, ClientRefusal, json_answer, json_
 use crate::NodeAgent;
 use crate::checks::{CheckResult, CheckStatus};
 use crate::driver::RunningTask;
-use crate::duplex::{ByteStream, stream_of};
+use crate::duplex::stream_of;
 use crate::task::AllocationContext;
 
 /// The agent, as the routes see it. The methods are those of [`NodeAgent`].

@@ -7,6 +7,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Method, StatusCode};
 use revoada_core::Digest;
 use revoada_core::resource::ResourceFormat;
+use revoada_net::http_client::SentBody;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use revoada_store::admin::kubernetes::{
@@ -21,7 +22,7 @@ use revoada_store::admin::{
 use serde::Serialize;
 
 use super::error::ClientError;
-use super::http::{BufferedAnswer, Client, OutgoingRequest, whole};
+use super::http::{BufferedAnswer, Client, OutgoingRequest};
 use super::message::{
     AppliedDocuments, ApplyDocuments, CREATE_REVISION_HEADER, ChainHeads, DeleteResource, DeletedResource, Done,
     GetResource, GotResource, ListResources, ListedKinds, ListedResources, Members, REVISION_HEADER, RecoverRequest,
@@ -405,7 +406,7 @@ impl Client {
     pub(crate) fn post_json(&self, path: String, body: &impl Serialize) -> Result<OutgoingRequest, ClientError> {
         let body = serde_json::to_vec(body).map_err(|error| ClientError::Request(error.into()))?;
         Ok(OutgoingRequest {
-            body: whole(body.into()),
+            body: SentBody::whole(body.into()),
             content_type: Some("application/json"),
             ..self.change(Method::POST, path)
         })

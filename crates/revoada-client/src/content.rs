@@ -12,6 +12,7 @@ use futures::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::{Method, StatusCode};
+use revoada_net::http_client::SentBody;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -145,7 +146,7 @@ impl Client {
             Some((chunk?.map(Frame::data).map_err(Cause::from), (chunks, reports)))
         });
         let request = OutgoingRequest {
-            body: StreamBody::new(frames.fuse().boxed()).boxed_unsync(),
+            body: SentBody::new(StreamBody::new(frames.fuse().boxed())),
             content_type: Some("application/octet-stream"),
             timeout: YEAR,
             ..self.change(Method::POST, path.build())

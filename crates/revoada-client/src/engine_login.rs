@@ -4,12 +4,12 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use hyper::{Method, Request, header};
-use revoada_net::http_client;
+use revoada_net::http_client::{self, SentBody};
 use serde::Deserialize;
 use tokio::net::TcpStream;
 
 use super::error::ClientError;
-use super::http::{Client, empty};
+use super::http::Client;
 
 const ENGINE_LOGIN_PATH: &str = "/v1/content/registry/login";
 /// The longest wait for a registry's proof.
@@ -52,7 +52,9 @@ impl EngineLogin {
     async fn is_proved_on(&self, stream: TcpStream, port: u16) -> bool {
         let asking = async {
             let request = Request::get(format!("/revoada/proof/{}", self.challenge));
-            let request = request.header(header::HOST, format!("localhost:{port}")).body(empty());
+            let request = request
+                .header(header::HOST, format!("localhost:{port}"))
+                .body(SentBody::empty());
             http_client::exchange(stream, request.ok()?, PROOF_BYTES_MAX).await.ok()
         };
         asking.await.is_some_and(|answer| *answer.body() == self.proof)

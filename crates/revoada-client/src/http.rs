@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, RANGE};
 use hyper::{Method, Request, Response, StatusCode};
-use revoada_net::http_client::{self, AnswerHead, HttpFailure, KeptConnections};
+use revoada_net::http_client::{self, AnswerHead, HttpFailure, KeptConnections, SentBody};
 use serde::de::DeserializeOwned;
 use tokio::time::error::Elapsed;
 
@@ -49,9 +48,6 @@ impl Default for ClientOptions {
     }
 }
 
-/// A body that is sent: bytes, or a stream.
-pub(super) type SentBody = UnsyncBoxBody<Bytes, Cause>;
-
 /// A client of one node. Cloning it is cheap, and all clones share their connections.
 #[derive(Clone)]
 pub struct Client {
@@ -63,7 +59,7 @@ pub struct Client {
 struct HttpClientState {
     transport: EndpointTransport,
     options: ClientOptions,
-    connections: KeptConnections<SentBody>,
+    connections: KeptConnections,
 }
 
 /// An answer that was read to its end.
@@ -142,7 +138,7 @@ impl Client {
             path: path.into(),
             content_type: None,
             first_byte: 0,
-            body: empty(),
+            body: SentBody::empty(),
             mutation: false,
             timeout: self.shared.options.answer_timeout,
         }
@@ -193,7 +189,7 @@ impl Client {
     }
 
     /// Sends a request and waits for the head of the answer, whatever its status.
-    pub(super) async fn send(&self, request: OutgoingRequest) -> Result<AnswerHead<SentBody>, ClientError> {
+    pub(super) async fn send(&self, request: OutgoingRequest) -> Result<AnswerHead, ClientError> {
         let OutgoingRequest {
             method,
             path,
@@ -239,7 +235,7 @@ impl Client {
     /// Reads the rest of an answer, and keeps its connection for the next request.
     pub(super) async fn whole(
         &self,
-        answered: AnswerHead<SentBody>,
+        answered: AnswerHead,
         mutation: bool,
         timeout: Duration,
     ) -> Result<BufferedAnswer, ClientError> {
@@ -335,19 +331,9 @@ impl Client {
 
 /// The same request again, for one whose body is empty.
 fn copy_without_body(request: &Request<SentBody>) -> Request<SentBody> {
-    let mut copy = Request::new(empty());
+    let mut copy = Request::new(SentBody::empty());
     copy.method_mut().clone_from(request.method());
     copy.uri_mut().clone_from(request.uri());
     copy.headers_mut().clone_from(request.headers());
     copy
-}
-
-/// A body of nothing.
-pub(super) fn empty() -> SentBody {
-    whole(Bytes::new())
-}
-
-/// A body of bytes.
-pub(super) fn whole(bytes: Bytes) -> SentBody {
-    Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }

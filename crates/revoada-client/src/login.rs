@@ -8,14 +8,14 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::Request;
 use hyper::header::WWW_AUTHENTICATE;
 use revoada_core::Digest;
-use revoada_net::http_client;
+use revoada_net::http_client::{self, SentBody};
 use revoada_net::ssh::SshSigner;
 use revoada_net::tls::{self, CertificateFiles, ServerTrust};
 use revoada_store::access::login::{LOGIN_PATH, LoginInfo};
 
 use super::endpoint::Endpoint;
 use super::error::ClientError;
-use super::http::{Client, ClientOptions, empty};
+use super::http::{Client, ClientOptions};
 use super::transport::NodeStream;
 
 /// The largest answer to a greeting, in bytes.
@@ -100,10 +100,10 @@ impl NodeGreeting {
             sha256: tls::fingerprint(der),
         });
         let chain = chain.collect();
-        let request = Request::get(LOGIN_PATH).body(empty());
+        let request = Request::get(LOGIN_PATH).body(SentBody::empty());
         let mut request = request.map_err(|error| ClientError::Request(error.into()))?;
         client.sign(request.headers_mut())?;
-        let answer = Box::pin(http_client::exchange(stream, request, GREETING_BYTES_MAX));
+        let answer = http_client::exchange(stream, request, GREETING_BYTES_MAX);
         let answer = tokio::time::timeout(options.answer_timeout, answer).await;
         let answer = answer.map_err(|late| client.no_answer(false, late))?;
         let answer = answer.map_err(|error| client.no_answer(false, error))?;

@@ -13,11 +13,12 @@ use hyper::upgrade::Upgraded;
 use hyper::{Method, StatusCode};
 use hyper_util::rt::TokioIo;
 use revoada_core::error::ErrorKind;
+use revoada_net::http_client::SentBody;
 use serde_json::Value;
 
 use super::error::ClientError;
 use super::failure::{Failure, FailureBody};
-use super::http::{BufferedAnswer, Client, OutgoingRequest, whole};
+use super::http::{BufferedAnswer, Client, OutgoingRequest};
 use super::path::PathBuilder;
 use super::upgrade::upgrade_with;
 
@@ -139,7 +140,7 @@ impl Client {
         OutgoingRequest {
             method: request.method.clone(),
             content_type: (!request.body.is_empty()).then_some("application/json"),
-            body: whole(request.body.clone()),
+            body: SentBody::whole(request.body.clone()),
             mutation: request.mutation,
             ..self.read(request.path.clone().build())
         }

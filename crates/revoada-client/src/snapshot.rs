@@ -13,6 +13,7 @@ use http_body_util::BodyExt as _;
 use hyper::Method;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::CONTENT_LENGTH;
+use revoada_net::http_client::SentBody;
 
 use revoada_net::task;
 
@@ -113,7 +114,7 @@ impl Client {
             all_sent: Arc::clone(&all_sent),
         };
         let request = OutgoingRequest {
-            body: upload.boxed_unsync(),
+            body: SentBody::new(upload),
             content_type: Some("application/octet-stream"),
             timeout: self.options().long_answer_timeout,
             ..self.change(Method::POST, path)

@@ -5,10 +5,10 @@ use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, HeaderValue};
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use revoada_net::http_client;
+use revoada_net::http_client::{self, SentBody};
 
 use super::error::ClientError;
-use super::http::{Client, SentBody, empty};
+use super::http::Client;
 
 /// The largest refusal of an upgrade that is read, in bytes.
 const REFUSAL_BYTES_MAX: usize = 64 * 1024;
@@ -36,7 +36,7 @@ pub(super) async fn upgrade_with(
 ) -> Result<TokioIo<Upgraded>, ClientError> {
     let mut stream = client.transport().connect().await?;
     let signature = client.transport().sign(&mut stream).await?;
-    let mut sender = http_client::open::<_, SentBody>(stream, std::future::pending())
+    let mut sender = http_client::open(stream, std::future::pending())
         .await
         .map_err(|error| ClientError::Connect {
             endpoint: client.endpoint().to_string(),
@@ -45,7 +45,7 @@ pub(super) async fn upgrade_with(
     let mut request = Request::builder()
         .method(Method::GET)
         .uri(path)
-        .body(empty())
+        .body(SentBody::empty())
         .map_err(|error| ClientError::Request(error.into()))?;
     client.sign(request.headers_mut())?;
     if let Some(signature) = signature {

@@ -23,7 +23,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_mesh::transport::{FramedStream, NodeConnection, NodeProtocol, NodeTransport};
-use revoada_net::http_client::{Http2Settings, open_http2};
+use revoada_net::byte_stream::ByteStream;
+use revoada_net::http_client::{Http2Settings, SentBody, open_http2};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -75,7 +76,7 @@ pub enum WorkLane {
     Extensions,
 }
 
-type SharedSender = Arc<tokio::sync::Mutex<Option<SendRequest<Body>>>>;
+type SharedSender = Arc<tokio::sync::Mutex<Option<SendRequest<SentBody>>>>;
 
 /// The connections of one node.
 pub struct WorkLinks {
@@ -123,7 +124,7 @@ impl WorkLinks {
         let mut sender = self.sender(to, lane).await.map_err(WorkLinkError::NotSent)?;
         *request.uri_mut() = reroot(request.uri(), "", "http://node");
         *request.version_mut() = Version::HTTP_2;
-        match sender.try_send_request(request).await {
+        match sender.try_send_request(request.map(SentBody::new)).await {
             Ok(response) => {
                 let mut response = response.map(Body::new);
                 *response.version_mut() = Version::default();
@@ -136,7 +137,7 @@ impl WorkLinks {
         }
     }
 
-    async fn sender(&self, to: NodeId, lane: WorkLane) -> io::Result<SendRequest<Body>> {
+    async fn sender(&self, to: NodeId, lane: WorkLane) -> io::Result<SendRequest<SentBody>> {
         let shared = self.senders.lock().entry((to, lane)).or_default().clone();
         // Callers do not queue up behind one failing attempt after the other.
         let mut slot = tokio::time::timeout(2 * CONNECT_WAIT_MAX, shared.lock()).await?;
@@ -169,6 +170,8 @@ impl WorkLinks {
             let answer = handler(peer, request.map(Body::new));
             async move { Ok::<_, Infallible>(answer.await) }
         });
+        // The same type of stream as the client has, so that both share the compiled framing of HTTP/2.
+        let stream: Box<dyn ByteStream> = Box::new(self.bytes_of(Box::new(frames), Box::pin(std::future::pending())));
         let served = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(4 * PING_AFTER)
@@ -177,10 +180,7 @@ impl WorkLinks {
             .max_pending_accept_reset_streams(streams_max as usize)
             .initial_stream_window_size(STREAM_WINDOW_BYTES / divisor)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES / divisor)
-            .serve_connection(
-                TokioIo::new(self.bytes_of(Box::new(frames), Box::pin(std::future::pending()))),
-                service,
-            );
+            .serve_connection(TokioIo::new(stream), service);
         if let Err(error) = served.await {
             tracing::debug!(peer = %peer.short(), %error, "a connection for jobs failed");
         }

@@ -10,14 +10,14 @@ use std::time::SystemTime;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Limited};
 use hyper::client::conn::http1::SendRequest;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
 use rcgen::KeyPair;
 use revoada_core::limits;
-use revoada_net::http_client::{self, HttpCause, HttpFailure, KeptConnections};
-use revoada_net::{task, tls};
+use revoada_net::http_client::{self, HttpCause, HttpFailure, KeptConnections, SentBody};
+use revoada_net::{handshake, task, tls};
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -67,7 +67,7 @@ impl KubernetesClientError {
 pub(super) struct KubernetesClient {
     servers: watch::Receiver<ApiServerAddresses>,
     tls: TlsConnector,
-    connections: KeptConnections<Full<Bytes>>,
+    connections: KeptConnections,
 }
 
 impl KubernetesClient {
@@ -153,7 +153,9 @@ impl KubernetesClient {
             .header(HOST, "kubernetes")
             .header(ACCEPT, JSON)
             .header(CONTENT_TYPE, kind)
-            .body(Full::from(body.map(Value::to_string).unwrap_or_default()))
+            .body(SentBody::whole(Bytes::from(
+                body.map(Value::to_string).unwrap_or_default(),
+            )))
             .map_err(|error| silent(&error))?;
         let asked = async {
             let sent = self.connections.send(request, |_| None, || self.connect()).await;
@@ -179,12 +181,12 @@ impl KubernetesClient {
         })
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, HttpFailure> {
+    async fn connect(&self) -> Result<SendRequest<SentBody>, HttpFailure> {
         let opened = async {
             let mut servers = self.servers.clone();
             let found = proxy::connect(&mut servers, 0).await;
             let (stream, address) = found.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
-            let stream = self.tls.connect(ServerName::from(address.ip()), stream).await?;
+            let stream = handshake::connect(&self.tls, ServerName::from(address.ip()), stream).await?;
             // It ends when the server is no longer listed, because a failed machine closes no connections.
             let end = async move { ApiServerAddresses::end_of(&mut servers, address).await };
             Ok::<_, HttpCause>(http_client::open(stream, end).await?)

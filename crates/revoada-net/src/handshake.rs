@@ -2,19 +2,34 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use crate::byte_stream::ByteStream;
 
 /// Time until the same refusal of the same host is logged again.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The most refusals that one log reports within that time.
 const LOGGED_MAX: usize = 64;
+
+/// Completes the handshake with a server. The future and the stream are boxed, so that only this crate compiles them.
+pub fn connect(
+    connector: &TlsConnector,
+    name: ServerName<'static>,
+    stream: TcpStream,
+) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+    let connecting = connector.connect(name, stream);
+    Box::pin(async move { Ok(Box::new(connecting.await?) as Box<dyn ByteStream>) })
+}
 
 /// Completes the handshake with a client. If it fails or takes longer than `limit`, that is logged, and affects this client only.
 pub async fn accept(

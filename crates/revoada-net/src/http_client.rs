@@ -5,24 +5,30 @@
 //! otherwise it counts as not sent. So does a request that the server refused to read to its end. Everything
 //! else may have happened. Rejected: a client library with a pool, which retries by its own rules and does not say what
 //! it did. Only the Kubernetes bridge has such a pool, below the library `kube`.
+//!
+//! Streams, bodies and the futures that drive a connection are boxed, so that only this crate compiles hyper's client.
 
 use std::error::Error;
 use std::future::Future;
 use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Limited};
-use hyper::body::{Body, Incoming};
+use futures::future::BoxFuture;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::client::conn::http2;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::byte_stream::ByteStream;
 use crate::task;
 
 /// The longest time that a kept connection may take until it is ready. One whose server does not read is given up.
@@ -68,31 +74,88 @@ impl HttpFailure {
     }
 }
 
+/// The body of a request: bytes, or a stream.
+#[derive(Debug)]
+pub struct SentBody(UnsyncBoxBody<Bytes, HttpCause>);
+
+impl SentBody {
+    /// Wraps a body of any type.
+    pub fn new<B>(body: B) -> Self
+    where
+        B: Body<Data = Bytes, Error: Into<HttpCause>> + Send + 'static,
+    {
+        Self(body.map_err(Into::<HttpCause>::into).boxed_unsync())
+    }
+
+    /// Returns a body of these bytes.
+    pub fn whole(bytes: Bytes) -> Self {
+        Self::new(Full::new(bytes))
+    }
+
+    /// Returns an empty body.
+    pub fn empty() -> Self {
+        Self::whole(Bytes::new())
+    }
+}
+
+impl Body for SentBody {
+    type Data = Bytes;
+    type Error = HttpCause;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, HttpCause>>> {
+        Pin::new(&mut self.0).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.size_hint()
+    }
+}
+
 /// Sends one request on a stream and reads the whole answer, of at most `bytes_max` bytes. The connection ends with it.
 ///
 /// # Errors
 /// The connection failed, or the answer is longer.
-pub async fn exchange<S, B>(stream: S, request: Request<B>, bytes_max: usize) -> Result<Response<Bytes>, HttpCause>
+pub fn exchange<B>(
+    stream: impl ByteStream + 'static,
+    request: Request<B>,
+    bytes_max: usize,
+) -> BoxFuture<'static, Result<Response<Bytes>, HttpCause>>
 where
-    S: AsyncRead + AsyncWrite + Unpin + Send,
-    B: Body<Data: Send, Error: Into<HttpCause>> + 'static,
+    B: Body<Data = Bytes, Error: Into<HttpCause>> + Send + 'static,
 {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let answer = async {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, bytes_max).collect().await?.to_bytes();
-        Ok(Response::from_parts(head, body))
-    };
-    let mut answer = std::pin::pin!(answer);
-    // The connection ends when the sender is dropped, or with the answer.
-    tokio::select! {
-        biased;
-        answer = answer.as_mut() => answer,
-        ended = connection => {
-            ended?;
-            answer.await
+    exchange_boxed(Box::new(stream), request.map(SentBody::new), bytes_max)
+}
+
+fn exchange_boxed(
+    stream: Box<dyn ByteStream>,
+    request: Request<SentBody>,
+    bytes_max: usize,
+) -> BoxFuture<'static, Result<Response<Bytes>, HttpCause>> {
+    Box::pin(async move {
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        let answer = async {
+            let (head, body) = sender.send_request(request).await?.into_parts();
+            let body = Limited::new(body, bytes_max).collect().await?.to_bytes();
+            Ok::<_, HttpCause>(Response::from_parts(head, body))
+        };
+        let mut answer = std::pin::pin!(answer);
+        // The connection ends when the sender is dropped, or with the answer.
+        tokio::select! {
+            biased;
+            answer = answer.as_mut() => answer,
+            ended = connection => {
+                ended?;
+                answer.await
+            }
         }
-    }
+    })
 }
 
 /// Starts HTTP/1.1 on a stream. A task drives the connection until its sender is dropped, until `end`, or until an
@@ -100,19 +163,27 @@ where
 ///
 /// # Errors
 /// The handshake failed.
-pub async fn open<S, B>(stream: S, end: impl Future<Output = ()> + Send + 'static) -> hyper::Result<SendRequest<B>>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    B: Body<Data: Send, Error: Into<HttpCause>> + Send + 'static,
-{
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    task::spawn(async move {
-        tokio::select! {
-            ended = connection.with_upgrades() => log_end(ended),
-            () = end => {}
-        }
-    });
-    Ok(sender)
+pub fn open(
+    stream: impl ByteStream + 'static,
+    end: impl Future<Output = ()> + Send + 'static,
+) -> BoxFuture<'static, hyper::Result<SendRequest<SentBody>>> {
+    open_boxed(Box::new(stream), Box::pin(end))
+}
+
+fn open_boxed(
+    stream: Box<dyn ByteStream>,
+    end: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, hyper::Result<SendRequest<SentBody>>> {
+    Box::pin(async move {
+        let (sender, connection) = http1::handshake::<_, SentBody>(TokioIo::new(stream)).await?;
+        task::spawn(async move {
+            tokio::select! {
+                ended = connection.with_upgrades() => log_end(ended),
+                () = end => {}
+            }
+        });
+        Ok(sender)
+    })
 }
 
 /// The settings of an HTTP/2 connection.
@@ -130,21 +201,29 @@ pub struct Http2Settings {
 ///
 /// # Errors
 /// The handshake failed.
-pub async fn open_http2<S, B>(stream: S, settings: Http2Settings) -> hyper::Result<http2::SendRequest<B>>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    B: Body<Data: Send, Error: Into<HttpCause>> + Unpin + Send + 'static,
-{
-    let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-        .timer(TokioTimer::new())
-        .keep_alive_interval(settings.ping)
-        .keep_alive_timeout(settings.ping)
-        .initial_stream_window_size(settings.stream_window_bytes)
-        .initial_connection_window_size(settings.connection_window_bytes)
-        .handshake(TokioIo::new(stream))
-        .await?;
-    task::spawn(async move { log_end(connection.await) });
-    Ok(sender)
+pub fn open_http2(
+    stream: impl ByteStream + 'static,
+    settings: Http2Settings,
+) -> BoxFuture<'static, hyper::Result<http2::SendRequest<SentBody>>> {
+    open_http2_boxed(Box::new(stream), settings)
+}
+
+fn open_http2_boxed(
+    stream: Box<dyn ByteStream>,
+    settings: Http2Settings,
+) -> BoxFuture<'static, hyper::Result<http2::SendRequest<SentBody>>> {
+    Box::pin(async move {
+        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .keep_alive_interval(settings.ping)
+            .keep_alive_timeout(settings.ping)
+            .initial_stream_window_size(settings.stream_window_bytes)
+            .initial_connection_window_size(settings.connection_window_bytes)
+            .handshake::<_, SentBody>(TokioIo::new(stream))
+            .await?;
+        task::spawn(async move { log_end(connection.await) });
+        Ok(sender)
+    })
 }
 
 /// Logs the error of a connection. A waiting caller receives it too, so this only helps with idle connections.
@@ -156,23 +235,23 @@ fn log_end(ended: hyper::Result<()>) {
 
 /// The head of an answer. Its body comes over the same connection.
 #[derive(Debug)]
-pub struct AnswerHead<B> {
+pub struct AnswerHead {
     /// The answer, whose body is not read yet.
     pub response: Response<Incoming>,
     /// The connection, which can be kept once the body was read.
-    pub connection: SendRequest<B>,
+    pub connection: SendRequest<SentBody>,
     /// The end of the time for the answer.
     pub deadline: Instant,
 }
 
 /// Idle connections to one server.
 #[derive(Debug)]
-pub struct KeptConnections<B> {
-    idle: Mutex<Vec<SendRequest<B>>>,
+pub struct KeptConnections {
+    idle: Mutex<Vec<SendRequest<SentBody>>>,
     most: usize,
 }
 
-impl<B: Body + 'static> KeptConnections<B> {
+impl KeptConnections {
     /// Keeps at most `most` idle connections.
     pub const fn new(most: usize) -> Self {
         Self {
@@ -187,13 +266,13 @@ impl<B: Body + 'static> KeptConnections<B> {
     /// The error of `connect`, or that of the request.
     pub async fn send<E, C>(
         &self,
-        request: Request<B>,
-        repeat: impl Fn(&Request<B>) -> Option<Request<B>>,
+        request: Request<SentBody>,
+        repeat: impl Fn(&Request<SentBody>) -> Option<Request<SentBody>>,
         connect: impl Fn() -> C,
-    ) -> Result<(Response<Incoming>, SendRequest<B>), E>
+    ) -> Result<(Response<Incoming>, SendRequest<SentBody>), E>
     where
         E: From<HttpFailure>,
-        C: Future<Output = Result<SendRequest<B>, E>>,
+        C: Future<Output = Result<SendRequest<SentBody>, E>>,
     {
         let head = self.send_within(request, NO_LIMIT, repeat, connect).await?;
         Ok((head.response, head.connection))
@@ -209,14 +288,14 @@ impl<B: Body + 'static> KeptConnections<B> {
     /// time is over.
     pub async fn send_within<E, C>(
         &self,
-        request: Request<B>,
+        request: Request<SentBody>,
         within: Duration,
-        repeat: impl Fn(&Request<B>) -> Option<Request<B>>,
+        repeat: impl Fn(&Request<SentBody>) -> Option<Request<SentBody>>,
         connect: impl Fn() -> C,
-    ) -> Result<AnswerHead<B>, E>
+    ) -> Result<AnswerHead, E>
     where
         E: From<HttpFailure>,
-        C: Future<Output = Result<SendRequest<B>, E>>,
+        C: Future<Output = Result<SendRequest<SentBody>, E>>,
     {
         let connect = || {
             let connecting = connect();
@@ -232,14 +311,14 @@ impl<B: Body + 'static> KeptConnections<B> {
     /// Those of [`Self::send_within`].
     pub async fn send_authorized<E, C>(
         &self,
-        mut request: Request<B>,
+        mut request: Request<SentBody>,
         within: Duration,
-        repeat: impl Fn(&Request<B>) -> Option<Request<B>>,
+        repeat: impl Fn(&Request<SentBody>) -> Option<Request<SentBody>>,
         connect: impl Fn() -> C,
-    ) -> Result<AnswerHead<B>, E>
+    ) -> Result<AnswerHead, E>
     where
         E: From<HttpFailure>,
-        C: Future<Output = Result<(SendRequest<B>, Option<HeaderValue>), E>>,
+        C: Future<Output = Result<(SendRequest<SentBody>, Option<HeaderValue>), E>>,
     {
         loop {
             let kept = self.take().await;
@@ -278,7 +357,7 @@ impl<B: Body + 'static> KeptConnections<B> {
     }
 
     /// Keeps a connection for the next request, once the answer on it was read.
-    pub fn keep(&self, connection: SendRequest<B>) {
+    pub fn keep(&self, connection: SendRequest<SentBody>) {
         let mut idle = self.idle.lock();
         if !connection.is_closed() && idle.len() < self.most {
             idle.push(connection);
@@ -286,7 +365,7 @@ impl<B: Body + 'static> KeptConnections<B> {
     }
 
     /// Takes a kept connection that is open and ready.
-    async fn take(&self) -> Option<SendRequest<B>> {
+    async fn take(&self) -> Option<SendRequest<SentBody>> {
         loop {
             let mut connection = self.idle.lock().pop()?;
             if matches!(timeout(READY_MAX, connection.ready()).await, Ok(Ok(()))) {
@@ -300,13 +379,12 @@ impl<B: Body + 'static> KeptConnections<B> {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use http_body_util::Empty;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
     use super::*;
 
-    fn request() -> Request<Empty<Bytes>> {
-        Request::builder().uri("/").body(Empty::new()).unwrap()
+    fn request() -> Request<SentBody> {
+        Request::builder().uri("/").body(SentBody::empty()).unwrap()
     }
 
     /// Opens a stream to a server that closes it after one answer.

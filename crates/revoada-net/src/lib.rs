@@ -4,6 +4,7 @@
 //! a helper beside each caller. Twelve ways to write a file differed in what a power loss left of it.
 
 pub mod backoff;
+pub mod byte_stream;
 pub mod dial;
 pub mod durable_file;
 pub mod file_stamp;

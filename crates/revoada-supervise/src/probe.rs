@@ -8,6 +8,7 @@ use http_body_util::Empty;
 use hyper::header::HOST;
 use hyper::{Request, StatusCode};
 use revoada_core::limits;
+use revoada_net::handshake;
 use revoada_net::http_client::exchange;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -64,7 +65,7 @@ impl ReadinessProbe {
             None => exchange(stream, request, limits::PROGRAM_ANSWER_BYTES_MAX).await,
             Some(tls) => {
                 let name = ServerName::from(self.address.ip());
-                let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;
+                let stream = handshake::connect(&TlsConnector::from(tls.clone()), name, stream).await;
                 let stream = stream.map_err(|error| failed(&error))?;
                 exchange(stream, request, limits::PROGRAM_ANSWER_BYTES_MAX).await
             }

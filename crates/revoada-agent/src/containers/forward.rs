@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use revoada_core::jobs::WorkId;
+use revoada_net::byte_stream::ByteStream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -19,7 +20,7 @@ use tokio::task::JoinSet;
 use super::ContainerDrivers;
 use super::holder::HolderRequest;
 use super::names::GroupDirectory;
-use crate::duplex::{self, ByteStream};
+use crate::duplex;
 
 /// The most connections from one allocation at a time. Further ones wait in the listener's queue.
 const CONNECTIONS_MAX: usize = 1_024;

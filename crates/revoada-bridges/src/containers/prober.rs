@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::Empty;
 use hyper::Request;
-use hyper::body::Bytes;
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::host_port::{HostAndPort, without_brackets};
@@ -245,7 +243,7 @@ async fn get(host: &str, port: u16, path: &str, headers: &[(String, String)]) ->
     }
     let request = request
         .header("user-agent", "revoada-probe")
-        .body(Empty::<Bytes>::new())
+        .body(http_client::SentBody::empty())
         .ok()?;
     let answer = sender.send_request(request).await.ok()?;
     Some((200..400).contains(&answer.status().as_u16()))

@@ -10,9 +10,9 @@ use hyper::client::conn::http2;
 use hyper::header::HeaderValue;
 use hyper::{Request, Response, Uri};
 use revoada_core::host_port::HostAndPort;
-use revoada_net::dial;
-use revoada_net::http_client::{Http2Settings, open_http2};
+use revoada_net::http_client::{Http2Settings, SentBody, open_http2};
 use revoada_net::tls::{ClientTls, TlsError};
+use revoada_net::{dial, handshake};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
@@ -115,7 +115,7 @@ impl EtcdAddress {
             return EtcdChannel::over(stream, &format!("http://{self}")).await;
         };
         let name = ServerName::try_from(self.host.clone())?;
-        let stream = tls.connect(name, stream).await?;
+        let stream = handshake::connect(tls, name, stream).await?;
         EtcdChannel::over(stream, &format!("https://{self}")).await
     }
 }
@@ -128,7 +128,7 @@ pub(super) fn connector(tls: &ClientTls) -> Result<TlsConnector, TlsError> {
 /// A connection, which many calls share.
 #[derive(Clone)]
 pub struct EtcdChannel {
-    sender: http2::SendRequest<Body>,
+    sender: http2::SendRequest<SentBody>,
     origin: Uri,
     /// Token of the user, after a login.
     pub(super) token: Option<HeaderValue>,
@@ -185,7 +185,7 @@ impl Service<Request<Body>> for EtcdChannel {
         if let Some(token) = &self.token {
             request.headers_mut().insert("token", token.clone());
         }
-        let sent = self.sender.try_send_request(request);
+        let sent = self.sender.try_send_request(request.map(SentBody::new));
         Box::pin(async move {
             sent.await.map_err(|mut failed| match failed.take_message() {
                 Some(_) => NotSent.into(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderValue};
@@ -16,9 +16,9 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::host_port::{HostAndPort, without_brackets};
-use revoada_net::dial;
-use revoada_net::http_client::{self, HttpCause, HttpFailure, KeptConnections};
+use revoada_net::http_client::{self, HttpCause, HttpFailure, KeptConnections, SentBody};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsError, TlsRules};
+use revoada_net::{dial, handshake};
 use rustls::pki_types::ServerName;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -73,7 +73,7 @@ pub(super) struct NomadHttpClient {
     host: String,
     port: u16,
     tls: Option<TlsConnector>,
-    connections: KeptConnections<Full<Bytes>>,
+    connections: KeptConnections,
     permits: Arc<Semaphore>,
     token_file: Option<PathBuf>,
     token: Mutex<Option<HeaderValue>>,
@@ -168,7 +168,7 @@ impl NomadHttpClient {
         permit.ok_or_else(|| self.not_sent(format!("all {HTTP_CONNECTIONS_MAX} connections are in use")))
     }
 
-    async fn send(&self, call: &NomadRequest) -> Result<(Response<Incoming>, SendRequest<Full<Bytes>>), HttpError> {
+    async fn send(&self, call: &NomadRequest) -> Result<(Response<Incoming>, SendRequest<SentBody>), HttpError> {
         let request = self.request(call)?;
         // A call is never made twice: most of them change something.
         let sent = self.connections.send(request, |_| None, || self.connect()).await;
@@ -178,7 +178,7 @@ impl NomadHttpClient {
         })
     }
 
-    fn request(&self, call: &NomadRequest) -> Result<Request<Full<Bytes>>, HttpError> {
+    fn request(&self, call: &NomadRequest) -> Result<Request<SentBody>, HttpError> {
         let mut request = Request::builder()
             .method(call.method.clone())
             .uri(&*call.target)
@@ -187,24 +187,24 @@ impl NomadHttpClient {
         if let Some(token) = &call.token {
             request = request.header("X-Nomad-Token", token.clone());
         }
-        let request = request.body(Full::new(call.body.clone()));
+        let request = request.body(SentBody::whole(call.body.clone()));
         request.map_err(|error| self.not_sent(error.to_string()))
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, HttpFailure> {
+    async fn connect(&self) -> Result<SendRequest<SentBody>, HttpFailure> {
         let opened = timeout(NOMAD_CONNECT_MAX, self.open()).await;
         let late = |_| Err(format!("the connection timed out after {} s", NOMAD_CONNECT_MAX.as_secs()).into());
         opened.unwrap_or_else(late).map_err(HttpFailure::NotSent)
     }
 
-    async fn open(&self) -> Result<SendRequest<Full<Bytes>>, HttpCause> {
+    async fn open(&self) -> Result<SendRequest<SentBody>, HttpCause> {
         let stream = dial::connect_to((&*self.host, self.port)).await?;
         stream.set_nodelay(true)?;
         Ok(match &self.tls {
             None => http_client::open(stream, std::future::pending()).await?,
             Some(tls) => {
                 let name = ServerName::try_from(self.host.clone())?;
-                http_client::open(tls.connect(name, stream).await?, std::future::pending()).await?
+                http_client::open(handshake::connect(tls, name, stream).await?, std::future::pending()).await?
             }
         })
     }

@@ -14,11 +14,11 @@ use revoada_core::error::ErrorChain;
 use revoada_core::host_port::HostAndPort;
 use revoada_core::roster::RosterMember;
 use revoada_core::{FeatureLevel, limits};
-use revoada_net::{dial, http_client};
+use revoada_net::byte_stream::ByteStream;
+use revoada_net::{dial, handshake, http_client};
 use rustls::pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
@@ -316,7 +316,7 @@ async fn ask<Q: Serialize + Sync, A: DeserializeOwned>(
         .body(Full::new(body.into()))
         .map_err(|error| failed(&error))?;
     if !secure {
-        return exchange(tcp, request).await.map_err(|what| what.at(url));
+        return exchange(Box::new(tcp), request).await.map_err(|what| what.at(url));
     }
     let config = tls
         .client
@@ -324,7 +324,7 @@ async fn ask<Q: Serialize + Sync, A: DeserializeOwned>(
         .ok_or_else(|| failed(&"this member has no peer certificates"))?;
     let host = HostAndPort::split(authority).map_or(authority, HostAndPort::bare_host);
     let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
-    let stream = TlsConnector::from(config).connect(name, tcp).await;
+    let stream = handshake::connect(&TlsConnector::from(config), name, tcp).await;
     let stream = stream.map_err(|error| failed(&error))?;
     exchange(stream, request).await.map_err(|what| what.at(url))
 }
@@ -338,11 +338,10 @@ impl AskError {
     }
 }
 
-async fn exchange<S, A>(stream: S, request: Request<Full<bytes::Bytes>>) -> Result<A, AskError>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send,
-    A: DeserializeOwned,
-{
+async fn exchange<A: DeserializeOwned>(
+    stream: Box<dyn ByteStream>,
+    request: Request<Full<bytes::Bytes>>,
+) -> Result<A, AskError> {
     let answer = http_client::exchange(stream, request, limits::INTRODUCTION_BYTES_MAX).await;
     let answer = answer.map_err(|error| AskError::Unreachable(ErrorChain(&*error).to_string()))?;
     let (status, body) = (answer.status(), answer.into_body());

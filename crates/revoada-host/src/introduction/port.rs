@@ -15,7 +15,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::StatusCode;
 use axum::middleware::from_fn;
@@ -34,13 +33,11 @@ use revoada_net::listener::{HandshakePlace, HandshakePlaces, StreamListener, acc
 use revoada_net::task::{self, SpawnBoxed};
 use rustls::server::Acceptor;
 use rustls::{ClientConfig, ServerConfig};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tower::ServiceExt as _;
 
 use super::messages::{
     FOUND, InitialMemberMessage, IntroductionRefusal, IntroductionRefusalKind, JOIN, JoinRequest, JoinResponse,
@@ -369,10 +366,10 @@ impl PeerPortListener {
         match (tokio::time::timeout(limit, caller(&tcp)).await, self.acceptor) {
             // If the queue is full, the other node connects again.
             (Ok(Ok(PeerPortClient::Node)), _) => drop(self.nodes.try_send((tcp, address))),
-            (Ok(Ok(PeerPortClient::InTheClear)), None) => introduce(tcp, self.router).await,
+            (Ok(Ok(PeerPortClient::InTheClear)), None) => serve_once(Box::new(tcp), self.router).await,
             (Ok(Ok(PeerPortClient::OverTls)), Some(acceptor)) => {
                 if let Some(tls) = handshake::accept(&acceptor, tcp, address, HANDSHAKE_MAX).await {
-                    introduce(tls, self.router).await;
+                    serve_once(Box::new(tls), self.router).await;
                 }
             }
             (Ok(Ok(PeerPortClient::OverTls)), None) => refuse("the URL of this port has no TLS"),
@@ -383,13 +380,6 @@ impl PeerPortListener {
             _ => tracing::debug!(%address, "a connection closed or timed out before its first message"),
         }
     }
-}
-
-async fn introduce<I>(io: I, router: Router)
-where
-    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    serve_once(io, move |request| router.clone().oneshot(request.map(Body::new))).await;
 }
 
 /// Inspects the first bytes of a connection without consuming them.

@@ -14,15 +14,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{Request, StatusCode, Version};
 use axum::response::Response;
 use futures::future::BoxFuture;
 use hyper::body::{Frame, Incoming, SizeHint};
+use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use revoada_core::limits;
+use revoada_net::byte_stream::ByteStream;
 use revoada_net::listener::{ConnectionActivity, ConnectionPlace};
 use rustix::net::{Shutdown, shutdown};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -31,11 +34,12 @@ use tokio::sync::Notify;
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::task_tracker::TaskTrackerToken;
+use tower::ServiceExt as _;
 
 /// The first bytes of a connection of HTTP/2 (RFC 9113 §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Returns an HTTP server with the limits of all listeners.
+/// Returns an HTTP server with the limits of all API listeners.
 fn server() -> auto::Builder<TokioExecutor> {
     let mut server = auto::Builder::new(TokioExecutor::new());
     // The header's time is taken by `RequestStream`.
@@ -55,11 +59,6 @@ fn server() -> auto::Builder<TokioExecutor> {
         .keep_alive_timeout(ping);
     server
 }
-
-/// The stream of a connection, of any kind.
-trait ConnectionStream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<I: AsyncRead + AsyncWrite + Unpin + Send> ConnectionStream for I {}
 
 /// The service of one connection.
 type ConnectionService = Box<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Result<Response, Infallible>> + Send>;
@@ -102,7 +101,7 @@ where
 
 /// As [`serve`]. HTTP is compiled once for all kinds of streams and services.
 async fn serve_any(
-    io: Box<dyn ConnectionStream>,
+    io: Box<dyn ByteStream>,
     local: Option<(Option<OwnedFd>, TaskTrackerToken)>,
     place: ConnectionPlace,
     service: ConnectionService,
@@ -163,17 +162,16 @@ async fn serve_any(
 }
 
 /// Answers one request of HTTP/1.1, and closes the connection.
-pub(crate) async fn serve_once<I, S, F>(io: I, service: S)
-where
-    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: Fn(Request<Incoming>) -> F + Send + 'static,
-    F: Future<Output = Result<Response, Infallible>> + Send + 'static,
-{
-    let mut server = server().http1_only();
-    let header = Duration::from_millis(limits::HEADER_MS_MAX);
-    server.http1().keep_alive(false).header_read_timeout(header);
-    if let Err(error) = server.serve_connection(TokioIo::new(io), service_fn(service)).await {
-        tracing::debug!(error, "an HTTP connection failed");
+pub(crate) async fn serve_once(io: Box<dyn ByteStream>, router: Router) {
+    let service = move |request: Request<Incoming>| router.clone().oneshot(request.map(Body::new));
+    // Not `server()`, which would compile HTTP/2 once more.
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .keep_alive(false)
+        .header_read_timeout(Duration::from_millis(limits::HEADER_MS_MAX))
+        .serve_connection(TokioIo::new(io), service_fn(service));
+    if let Err(error) = connection.await {
+        tracing::debug!(error = &error as &dyn std::error::Error, "an HTTP connection failed");
     }
 }
 

@@ -8,23 +8,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper::header::{CONTENT_LENGTH, HOST, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
 use revoada_core::error::ErrorChain;
 use revoada_core::host_port::HostAndPort;
+use revoada_net::byte_stream::ByteStream;
 use revoada_net::http_body::{BodyError, read_within};
+use revoada_net::http_client::{self, SentBody};
 use revoada_net::outbound_url::{OutboundHostError, absolute_url, leads_to_loopback, resolve};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsRules};
-use revoada_net::{dial, http_client, task};
+use revoada_net::{dial, handshake, task};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tokio_util::either::Either;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::failure::UpstreamError;
@@ -144,7 +145,7 @@ impl UpstreamConnector {
     ) -> Result<UpstreamAnswer, UpstreamError> {
         let request = Request::builder().method(method).uri(&url.target);
         let request = request.header(HOST, &url.authority).header(USER_AGENT, "revoada");
-        let request = request.body(Empty::new());
+        let request = request.body(SentBody::empty());
         let mut request = request.map_err(|_| UpstreamError::Unusable("its URL is not valid".to_owned()))?;
         request.headers_mut().extend(headers);
         let tls = if url.has_tls { Some(self.tls().await?) } else { None };
@@ -187,7 +188,7 @@ async fn open(
     tls: Option<TlsConnector>,
     allows_loopback: bool,
     end: CancellationToken,
-) -> Result<(SendRequest<Empty<Bytes>>, bool), UpstreamError> {
+) -> Result<(SendRequest<SentBody>, bool), UpstreamError> {
     let (host, port) = url.host_and_port();
     let unreachable = |error: io::Error| UpstreamError::Down(format!("cannot connect to {}: {error}", url.authority));
     let found = resolve(host, port, allows_loopback)
@@ -200,14 +201,14 @@ async fn open(
         })?;
     let socket = dial::connect(found).await.map_err(unreachable)?;
     let is_local = leads_to_loopback(socket.peer_addr().map_err(unreachable)?.ip());
-    let stream = match tls {
+    let stream: Box<dyn ByteStream> = match tls {
         Some(tls) => {
             let name = ServerName::try_from(host.to_owned());
             let name = name.map_err(|_| UpstreamError::Unusable(format!("{host} is not a host name")))?;
-            let secured = tls.connect(name, socket).await;
-            Either::Left(secured.map_err(|error| handshake_failed(&url.authority, &error))?)
+            let secured = handshake::connect(&tls, name, socket).await;
+            secured.map_err(|error| handshake_failed(&url.authority, &error))?
         }
-        None => Either::Right(socket),
+        None => Box::new(socket),
     };
     let sender = http_client::open(stream, end.cancelled_owned()).await;
     Ok((sender.map_err(|error| UpstreamError::down(&error))?, is_local))

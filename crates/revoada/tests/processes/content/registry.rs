@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use http_body_util::{BodyExt as _, Empty};
+use http_body_util::BodyExt as _;
 use hyper::Request;
 use revoada_content::ImageDigest;
 use revoada_net::http_client;
@@ -275,7 +275,7 @@ async fn no_request_gets_an_older_manifest(requests: u64, pushes_min: u64) {
             let newest = count(&pushed);
             let request = Request::get("/v2/shop/manifests/1").header("host", "localhost");
             let answer = connection
-                .send_request(request.body(Empty::<Bytes>::new()).unwrap())
+                .send_request(request.body(http_client::SentBody::empty()).unwrap())
                 .await;
             let (head, body) = answer.unwrap().into_parts();
             let body = body.collect().await.unwrap().to_bytes();
