@@ -3,6 +3,8 @@
 //! Tags, manifests, links and files are records that lead to the record of a blob, which names the two nodes that keep it. The
 //! leader restores lost copies and deletes records that nothing needs; each node then deletes its own bytes. Rejected: counts
 //! of references in the records, which work that is declared elsewhere could not keep right.
+//!
+//! Large operations return boxed futures, because each crate that awaits an `async fn` compiles it again.
 
 mod blobs;
 mod collector;
@@ -32,6 +34,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::FeatureLevel;
@@ -162,13 +165,15 @@ impl ContentService {
 
     /// Returns a record of a user of this service. Those named `repository/REPOSITORY\0…` are deleted with the last manifest of
     /// that repository.
-    pub async fn record(&self, name: &str) -> Result<Option<SharedRecord>, ContentError> {
-        let query = RangeQuery::of(KeyRange::One(keys::side(name)));
-        let entry = self.reader().await?.range(query).await?.pop();
-        Ok(entry.map(|entry| SharedRecord {
-            value: entry.version.value,
-            revision: entry.version.mod_revision,
-        }))
+    pub fn record<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<SharedRecord>, ContentError>> {
+        Box::pin(async move {
+            let query = RangeQuery::of(KeyRange::One(keys::side(name)));
+            let entry = self.reader().await?.range(query).await?.pop();
+            Ok(entry.map(|entry| SharedRecord {
+                value: entry.version.value,
+                revision: entry.version.mod_revision,
+            }))
+        })
     }
 
     /// Replaces or deletes such a record if its revision is `expected`, which is 0 for none. Returns false if it is another.
@@ -189,10 +194,12 @@ impl ContentService {
     }
 
     /// Commits a change. Returns false if one of its records has changed since it was read.
-    async fn apply(&self, change: ContentChange) -> Result<bool, ContentError> {
-        self.require_level().await?;
-        let (_, answer) = self.0.settings.keyspace.txn(change.into_txn()).await?;
-        Ok(answer.succeeded)
+    fn apply(&self, change: ContentChange) -> BoxFuture<'_, Result<bool, ContentError>> {
+        Box::pin(async move {
+            self.require_level().await?;
+            let (_, answer) = self.0.settings.keyspace.txn(change.into_txn()).await?;
+            Ok(answer.succeeded)
+        })
     }
 
     fn peers(&self) -> &dyn ContentPeers {

@@ -7,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
 
@@ -32,25 +33,28 @@ pub async fn connect_to(host: impl ToSocketAddrs) -> io::Result<TcpStream> {
 ///
 /// # Errors
 /// No address accepts the connection. The message names the one that failed last.
-pub async fn connect(mut addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let is_ipv6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
-    if let Some(other) = addresses.iter().position(|address| address.is_ipv6() != is_ipv6) {
-        addresses.swap(1, other);
-    }
-    let mut waiting = addresses.into_iter().take(ADDRESSES_MAX);
-    let mut attempts = FuturesUnordered::new();
-    let mut failure = io::Error::other("the host has no address");
-    loop {
-        attempts.extend(waiting.next().map(attempt));
-        tokio::select! {
-            ended = attempts.next() => match ended {
-                Some(Ok(stream)) => return Ok(stream),
-                Some(Err(error)) => failure = error,
-                None => return Err(failure),
-            },
-            () = tokio::time::sleep(HEAD_START), if waiting.len() > 0 => {}
+pub fn connect(mut addresses: Vec<SocketAddr>) -> BoxFuture<'static, io::Result<TcpStream>> {
+    // Boxed, so that only this crate compiles it.
+    Box::pin(async move {
+        let is_ipv6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
+        if let Some(other) = addresses.iter().position(|address| address.is_ipv6() != is_ipv6) {
+            addresses.swap(1, other);
         }
-    }
+        let mut waiting = addresses.into_iter().take(ADDRESSES_MAX);
+        let mut attempts = FuturesUnordered::new();
+        let mut failure = io::Error::other("the host has no address");
+        loop {
+            attempts.extend(waiting.next().map(attempt));
+            tokio::select! {
+                ended = attempts.next() => match ended {
+                    Some(Ok(stream)) => return Ok(stream),
+                    Some(Err(error)) => failure = error,
+                    None => return Err(failure),
+                },
+                () = tokio::time::sleep(HEAD_START), if waiting.len() > 0 => {}
+            }
+        }
+    })
 }
 
 async fn attempt(address: SocketAddr) -> io::Result<TcpStream> {

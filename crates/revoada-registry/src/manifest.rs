@@ -161,7 +161,7 @@ impl ParsedManifest {
             own.map(|part| part.digest).collect()
         };
         Ok(ManifestRecord {
-            blob: Box::pin(content.commit(writer, expected)).await?,
+            blob: content.commit(writer, expected).await?,
             media_type: self.media_type.to_owned(),
             blobs: digests(&self.blobs),
             manifests: digests(&self.manifests),

@@ -176,7 +176,7 @@ impl RegistryState {
         };
         let bytes = match call.method() == Method::HEAD || range.is_empty() {
             true => None,
-            false => Some(Box::pin(self.content.read(blob, range.clone())).await?),
+            false => Some(self.content.read(blob, range.clone()).await?),
         };
         let mut response = bytes_reply(blob.digest, media_type, Some(range.end - range.start), bytes);
         if let WantedBytes::Part(_) = wanted {

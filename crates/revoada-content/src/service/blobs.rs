@@ -7,6 +7,7 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+use futures::future::BoxFuture;
 use revoada_attest::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, RangeQuery};
@@ -21,43 +22,57 @@ use crate::{BlobInfo, BlobStream, BlobWriter, ContentAddress, ContentError, Imag
 
 impl ContentService {
     /// Begins a blob of at most the declared size.
-    pub async fn writer(&self) -> Result<BlobWriter, ContentError> {
-        self.require_level().await?;
-        self.0.store.writer(self.strategy().blob_bytes_max()).await
+    pub fn writer(&self) -> BoxFuture<'_, Result<BlobWriter, ContentError>> {
+        Box::pin(async move {
+            self.require_level().await?;
+            self.0.store.writer(self.strategy().blob_bytes_max()).await
+        })
     }
 
     /// Ends a blob, and returns when two nodes have it and it is recorded. It stays for at least an hour without a reference.
-    pub async fn commit(&self, writer: BlobWriter, expected: Option<ImageDigest>) -> Result<BlobInfo, ContentError> {
-        let (blob, _hold) = writer.finish(expected).await?;
-        let former = self.record_blob(blob, None).await?;
-        self.0.orphans.lock().remove(&blob.address);
-        let me = self.peers().me();
-        let recorded = former.clone().unwrap_or_else(|| vec![me]);
-        // The holders come first, because they need no transfer.
-        let mut preferred: Vec<NodeId> = recorded.iter().copied().chain([me]).collect();
-        preferred.retain(|node| self.peers().is_alive(node));
-        let mut holders = Vec::new();
-        let copied = Box::pin(self.add_copies(blob, &mut holders, &[me], &preferred)).await;
-        if let Err(error) = copied {
-            if former.is_none() {
-                self.forget_new_blob(blob.address).await;
+    pub fn commit(
+        &self,
+        writer: BlobWriter,
+        expected: Option<ImageDigest>,
+    ) -> BoxFuture<'_, Result<BlobInfo, ContentError>> {
+        Box::pin(async move {
+            let (blob, _hold) = writer.finish(expected).await?;
+            let former = self.record_blob(blob, None).await?;
+            self.0.orphans.lock().remove(&blob.address);
+            let me = self.peers().me();
+            let recorded = former.clone().unwrap_or_else(|| vec![me]);
+            // The holders come first, because they need no transfer.
+            let mut preferred: Vec<NodeId> = recorded.iter().copied().chain([me]).collect();
+            preferred.retain(|node| self.peers().is_alive(node));
+            let mut holders = Vec::new();
+            let copied = Box::pin(self.add_copies(blob, &mut holders, &[me], &preferred)).await;
+            if let Err(error) = copied {
+                if former.is_none() {
+                    self.forget_new_blob(blob.address).await;
+                }
+                return Err(error);
             }
-            return Err(error);
-        }
-        if holders != recorded {
-            self.record_blob(blob, Some(&holders)).await?;
-        }
-        Ok(blob)
+            if holders != recorded {
+                self.record_blob(blob, Some(&holders)).await?;
+            }
+            Ok(blob)
+        })
     }
 
     /// Streams a part of a recorded blob, from whichever nodes have it.
-    pub async fn read(&self, blob: &BlobInfo, range: Range<u64>) -> Result<BlobStream, ContentError> {
-        let holders = match self.holders(blob.address).await {
-            Ok(holders) => holders,
-            Err(_) if self.0.store.has(&blob.address) => Vec::new(),
-            Err(error) => return Err(error),
-        };
-        self.0.exchange.read(source_of(*blob, holders), range).await
+    pub fn read<'a>(
+        &'a self,
+        blob: &'a BlobInfo,
+        range: Range<u64>,
+    ) -> BoxFuture<'a, Result<BlobStream, ContentError>> {
+        Box::pin(async move {
+            let holders = match self.holders(blob.address).await {
+                Ok(holders) => holders,
+                Err(_) if self.0.store.has(&blob.address) => Vec::new(),
+                Err(error) => return Err(error),
+            };
+            self.0.exchange.read(source_of(*blob, holders), range).await
+        })
     }
 
     /// Returns true if this node or a holder confirms a complete copy. A push has to upload any other blob again.

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyRange, RangeQuery, TxnOp};
 
@@ -22,48 +23,56 @@ use crate::{BlobInfo, ContentError, ImageDigest, ImageReference, ManifestRecord}
 
 impl ContentService {
     /// Makes a recorded blob a part of a repository.
-    pub async fn link(&self, repository: &str, blob: &BlobInfo) -> Result<(), ContentError> {
-        validate_name(repository)?;
-        for _ in 0..CHANGE_ATTEMPTS_MAX {
-            let wanted = [
-                keys::link(repository, blob.digest),
-                keys::blob(blob.address),
-                keys::clock(),
-            ];
-            let [link, stored, clock] = self.reader().await?.get(wanted).await?;
-            let recorded = stored.blob().ok_or_else(|| no_blob(blob.address))?.blob;
-            let mut change = ContentChange::default();
-            change.refer_to(&stored);
-            change.put(&link, RecordLife::of_push(&clock), RecordBody::Link(recorded));
-            if self.apply(change).await? {
-                return Ok(());
+    pub fn link<'a>(&'a self, repository: &'a str, blob: &'a BlobInfo) -> BoxFuture<'a, Result<(), ContentError>> {
+        Box::pin(async move {
+            validate_name(repository)?;
+            for _ in 0..CHANGE_ATTEMPTS_MAX {
+                let wanted = [
+                    keys::link(repository, blob.digest),
+                    keys::blob(blob.address),
+                    keys::clock(),
+                ];
+                let [link, stored, clock] = self.reader().await?.get(wanted).await?;
+                let recorded = stored.blob().ok_or_else(|| no_blob(blob.address))?.blob;
+                let mut change = ContentChange::default();
+                change.refer_to(&stored);
+                change.put(&link, RecordLife::of_push(&clock), RecordBody::Link(recorded));
+                if self.apply(change).await? {
+                    return Ok(());
+                }
             }
-        }
-        Err(contended())
+            Err(contended())
+        })
     }
 
     /// Returns a blob of a repository. An unreferenced one that was found stays for at least an hour, so that a push can refer
     /// to it; only that costs a write. One that an image has stays as long as that image.
-    pub async fn linked(&self, repository: &str, digest: ImageDigest) -> Result<Option<BlobInfo>, ContentError> {
-        for _ in 0..CHANGE_ATTEMPTS_MAX {
-            let wanted = [keys::link(repository, digest), keys::clock()];
-            let [link, clock] = self.reader().await?.get(wanted).await?;
-            let (Some(blob), Some(unused_since_ms)) = (link.link(), link.life.unused_since_ms) else {
-                return Ok(link.link());
-            };
-            let end_ms = unused_since_ms.saturating_add(self.retention_ms());
-            if end_ms.max(link.life.kept_until_ms.unwrap_or(0)) >= clock.latest_time_ms() + PUSH_GRACE_MS {
-                return Ok(Some(blob));
+    pub fn linked<'a>(
+        &'a self,
+        repository: &'a str,
+        digest: ImageDigest,
+    ) -> BoxFuture<'a, Result<Option<BlobInfo>, ContentError>> {
+        Box::pin(async move {
+            for _ in 0..CHANGE_ATTEMPTS_MAX {
+                let wanted = [keys::link(repository, digest), keys::clock()];
+                let [link, clock] = self.reader().await?.get(wanted).await?;
+                let (Some(blob), Some(unused_since_ms)) = (link.link(), link.life.unused_since_ms) else {
+                    return Ok(link.link());
+                };
+                let end_ms = unused_since_ms.saturating_add(self.retention_ms());
+                if end_ms.max(link.life.kept_until_ms.unwrap_or(0)) >= clock.latest_time_ms() + PUSH_GRACE_MS {
+                    return Ok(Some(blob));
+                }
+                let mut change = ContentChange::default();
+                change.put(&link, RecordLife::of_push(&clock), RecordBody::Link(blob));
+                match self.apply(change).await {
+                    Ok(false) => {}
+                    // A pull does not need the write, and the manifest of a push is checked in any case.
+                    Ok(true) | Err(_) => return Ok(Some(blob)),
+                }
             }
-            let mut change = ContentChange::default();
-            change.put(&link, RecordLife::of_push(&clock), RecordBody::Link(blob));
-            match self.apply(change).await {
-                Ok(false) => {}
-                // A pull does not need the write, and the manifest of a push is checked in any case.
-                Ok(true) | Err(_) => return Ok(Some(blob)),
-            }
-        }
-        Err(contended())
+            Err(contended())
+        })
     }
 
     /// Takes a blob out of a repository. Returns false if it was not there.

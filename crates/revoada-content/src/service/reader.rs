@@ -7,6 +7,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use revoada_core::FeatureLevel;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::keyspace::{KeyEntry, KeyRange, KeyspaceView, OpResult, RangeQuery, Txn, TxnOp, space};
@@ -70,10 +71,12 @@ pub(super) struct RecordReader<'a> {
 }
 
 impl ContentService {
-    pub(super) async fn reader(&self) -> Result<RecordReader<'_>, ContentError> {
-        let view = self.own_view().await?;
-        self.0.was_left_out.store(view.is_none(), Ordering::Relaxed);
-        Ok(RecordReader { service: self, view })
+    pub(super) fn reader(&self) -> BoxFuture<'_, Result<RecordReader<'_>, ContentError>> {
+        Box::pin(async move {
+            let view = self.own_view().await?;
+            self.0.was_left_out.store(view.is_none(), Ordering::Relaxed);
+            Ok(RecordReader { service: self, view })
+        })
     }
 
     /// Returns a linearizable view; none on a node that does not replicate, whose read would fail only after seconds.
@@ -123,14 +126,16 @@ impl ContentService {
 
 impl RecordReader<'_> {
     /// Returns the entries of each range, all at one revision.
-    pub async fn ranges(&self, queries: Vec<RangeQuery>) -> Result<Vec<Vec<KeyEntry>>, ContentError> {
-        if let Some(view) = &self.view {
-            return read_view(view, &queries);
-        }
-        match self.service.read_at_leader(&queries).await {
-            Some(records) => Ok(records.ranges),
-            None => self.service.read_through_log(queries).await,
-        }
+    pub fn ranges(&self, queries: Vec<RangeQuery>) -> BoxFuture<'_, Result<Vec<Vec<KeyEntry>>, ContentError>> {
+        Box::pin(async move {
+            if let Some(view) = &self.view {
+                return read_view(view, &queries);
+            }
+            match self.service.read_at_leader(&queries).await {
+                Some(records) => Ok(records.ranges),
+                None => self.service.read_through_log(queries).await,
+            }
+        })
     }
 
     pub async fn range(&self, query: RangeQuery) -> Result<Vec<KeyEntry>, ContentError> {

@@ -143,7 +143,7 @@ impl RepositoryWrite<'_> {
         // The client decides how long a body takes, and may have lost the permission meanwhile.
         login::require(self.caller, AccessVerb::Create, self.name).await?;
         let content = &self.registry.content;
-        let blob = Box::pin(content.commit(writer, Some(digest))).await?;
+        let blob = content.commit(writer, Some(digest)).await?;
         content.link(self.name, &blob).await?;
         Ok(self.created("blobs", digest))
     }
