@@ -264,7 +264,7 @@ impl TaskRunner {
                 _ = changes.changed() => continue,
                 () = sleep_until_ms(Some(next_ms)) => continue,
             };
-            match report.map(|report| serde_json::from_str(&report)) {
+            match report.map(|report| serde_json::from_slice(report.as_bytes())) {
                 Some(Ok(SupervisorReport::Ended(run))) => return Some(run),
                 Some(Ok(SupervisorReport::Running(run, template_env))) => {
                     monitor.run = Some(run.clone());

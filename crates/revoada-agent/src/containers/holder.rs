@@ -74,7 +74,7 @@ impl HolderRequest {
                 socket,
                 rest: tokio::io::BufReader::new(stream),
             };
-            let result: Result<String, String> = serde_json::from_str(&answer.line().await?)?;
+            let result: Result<String, String> = serde_json::from_slice(answer.line().await?.as_bytes())?;
             answer.text = result.map_err(io::Error::other)?;
             Ok(answer)
         };
@@ -93,7 +93,7 @@ impl HolderAnswer {
 
     /// Waits for the next list of listening ports.
     pub async fn ports(&mut self) -> io::Result<Vec<u16>> {
-        Ok(serde_json::from_str(&self.line().await?)?)
+        Ok(serde_json::from_slice(self.line().await?.as_bytes())?)
     }
 
     /// Returns the socket that came with it, for a runtime.
@@ -187,7 +187,7 @@ impl NetworkHolder {
         stream.set_read_timeout(Some(REQUEST_TIME))?;
         let mut line = String::new();
         BufReader::new((&stream).take(LINE_BYTES_MAX)).read_line(&mut line)?;
-        let request = serde_json::from_str(&line)?;
+        let request = serde_json::from_slice(line.as_bytes())?;
         let (result, socket) = match self.execute(&request) {
             Ok((text, socket)) => (Ok(text), socket),
             Err(error) => (Err(error.to_string()), None),
