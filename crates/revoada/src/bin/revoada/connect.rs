@@ -390,28 +390,13 @@ impl CommandContext {
 
     /// Calls some node. A request that was not sent is repeated at another node; one that was sent never is.
     pub async fn call<T>(&self, call: impl AsyncFn(&Client) -> Result<T, ClientError>) -> Result<T, CliError> {
-        let mut attempt = 1;
-        let began = Instant::now();
+        let mut attempts = CallAttempts::new(self);
         loop {
-            let RespondingNode { client, status } = self.find().await?;
-            match call(&client).await {
+            let client = attempts.next_client().await?;
+            let outcome = call(client).await;
+            match outcome {
                 Ok(answer) => return Ok(answer),
-                Err(error) if attempt < ATTEMPTS && is_elsewhere_possible(&error) => attempt += 1,
-                // Another node of the machine is about to serve its systemd. Nothing was changed by what was refused so.
-                Err(error)
-                    if error.kind() == ErrorKind::Unavailable
-                        && !reaches_resources(&status)
-                        && began.elapsed() < NEXT_NODE_LIMIT =>
-                {
-                    tokio::time::sleep(STAGGER).await;
-                }
-                Err(error) if error.kind() == ErrorKind::Unavailable && !is_working(&status) => {
-                    return Err(CliError::from(error).hint(WITHOUT_QUORUM));
-                }
-                Err(error) if is_refused_read(&error) && self.lacks_data(&client, &status) => {
-                    return Err(CliError::from(error).hint(replicas_hint(&status)));
-                }
-                Err(error) => return Err(error.into()),
+                Err(error) => attempts.record_failure(error),
             }
         }
     }
@@ -446,6 +431,53 @@ impl CommandContext {
         let candidate = candidates.find(|one| self.endpoint.is_none() && one.endpoint.to_string() == endpoint);
         let name = of_machine().or(candidate.map(|one| one.name)).unwrap_or(endpoint);
         status.backend.is_none() && status.cluster.state != QuorumState::Forming && !replicates(status, &name)
+    }
+}
+
+/// The retries of [`CommandContext::call`]. They are separate, because that function is compiled for each of its callers.
+struct CallAttempts<'a> {
+    context: &'a CommandContext,
+    attempt: usize,
+    began: Instant,
+    last_node: Option<RespondingNode>,
+    last_error: Option<ClientError>,
+}
+
+impl<'a> CallAttempts<'a> {
+    fn new(context: &'a CommandContext) -> Self {
+        Self {
+            context,
+            attempt: 1,
+            began: Instant::now(),
+            last_node: None,
+            last_error: None,
+        }
+    }
+
+    fn record_failure(&mut self, error: ClientError) {
+        self.last_error = Some(error);
+    }
+
+    /// Returns the client for the next attempt, or the error of the last one if that is final.
+    async fn next_client(&mut self) -> Result<&Client, CliError> {
+        if let Some((node, error)) = self.last_node.take().zip(self.last_error.take()) {
+            let RespondingNode { client, status } = node;
+            let is_unavailable = error.kind() == ErrorKind::Unavailable;
+            if self.attempt < ATTEMPTS && is_elsewhere_possible(&error) {
+                self.attempt += 1;
+            } else if is_unavailable && !reaches_resources(&status) && self.began.elapsed() < NEXT_NODE_LIMIT {
+                // Another node of the machine is about to serve its systemd. Nothing was changed by what was refused so.
+                tokio::time::sleep(STAGGER).await;
+            } else if is_unavailable && !is_working(&status) {
+                return Err(CliError::from(error).hint(WITHOUT_QUORUM));
+            } else if is_refused_read(&error) && self.context.lacks_data(&client, &status) {
+                return Err(CliError::from(error).hint(replicas_hint(&status)));
+            } else {
+                return Err(error.into());
+            }
+        }
+        let node = self.context.find().await?;
+        Ok(&self.last_node.insert(node).client)
     }
 }
 
