@@ -132,7 +132,11 @@ impl FormattedOutput {
 
     /// Writes one JSON document on one line.
     pub fn json(&self, value: &impl Serialize) -> Result<(), CliError> {
-        let mut text = serde_json::to_vec(value).map_err(|error| unwritable(&error))?;
+        self.json_line(serde_json::to_vec(value))
+    }
+
+    fn json_line(&self, json: serde_json::Result<Vec<u8>>) -> Result<(), CliError> {
+        let mut text = json.map_err(|error| unwritable(&error))?;
         text.push(b'\n');
         self.bytes(&text)
     }
@@ -147,14 +151,21 @@ impl FormattedOutput {
     pub fn streamed_value(&self, value: &impl Serialize, table: impl FnOnce() -> String) -> Result<(), CliError> {
         match self.format(OutputFormat::Table) {
             OutputFormat::Table | OutputFormat::Wide => self.text(&table()),
-            OutputFormat::Json => self.json(value),
+            format => self.json_as(format, serde_json::to_vec(value)),
+        }
+    }
+
+    /// Writes a serialized result in `format`. YAML is converted from the JSON text, because `to_value` would compile a
+    /// second serializer for each type.
+    fn json_as(&self, format: OutputFormat, json: serde_json::Result<Vec<u8>>) -> Result<(), CliError> {
+        match format {
+            OutputFormat::Json => self.json_line(json),
             OutputFormat::Yaml => {
-                let value = serde_json::to_value(value).map_err(|error| unwritable(&error))?;
+                let value = json.and_then(|json| serde_json::from_slice::<Value>(&json));
+                let value = value.map_err(|error| unwritable(&error))?;
                 self.bytes(&document(&value, ResourceFormat::Yaml)?)
             }
-            other @ (OutputFormat::Hcl | OutputFormat::Name | OutputFormat::Unit | OutputFormat::Job) => {
-                Err(self.unsupported(other))
-            }
+            other => Err(self.unsupported(other)),
         }
     }
 
