@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 #[cfg(feature = "etcd")]
 use revoada_bridges::etcd::{EtcdBackend, EtcdConfig};
 #[cfg(feature = "kubernetes")]
@@ -88,7 +89,16 @@ pub async fn open_declared(
     face: &FaceSpec,
     place: &BackendPlace,
 ) -> Result<OpenedBackend, BackendFailure> {
-    open(spec, face, place, false).await
+    open_boxed(spec, face, place).await
+}
+
+/// Boxes the future, or else each crate that awaits it would compile the opening of all backends again.
+fn open_boxed<'a>(
+    spec: &'a BackendSpec,
+    face: &'a FaceSpec,
+    place: &'a BackendPlace,
+) -> BoxFuture<'a, Result<OpenedBackend, BackendFailure>> {
+    Box::pin(open(spec, face, place, false))
 }
 
 /// The same; with `waits`, it waits for another node that serves the machine.
