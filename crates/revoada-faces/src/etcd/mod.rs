@@ -22,6 +22,7 @@ mod certificate;
 mod cluster;
 mod compaction;
 mod database;
+mod dispatch;
 mod election;
 mod gateway;
 mod health;

@@ -13,21 +13,15 @@ use bytes::Bytes;
 use futures::TryFutureExt as _;
 use futures::future::{Either, MapOk};
 use revoada_core::limits::ETCD_ANSWER_BYTES_MAX;
-use revoada_etcd_api::etcdserverpb::auth_server::AuthServer;
-use revoada_etcd_api::etcdserverpb::cluster_server::ClusterServer;
 use revoada_etcd_api::etcdserverpb::kv_server::KvServer;
 use revoada_etcd_api::etcdserverpb::lease_server::LeaseServer;
-use revoada_etcd_api::etcdserverpb::maintenance_server::MaintenanceServer;
-use revoada_etcd_api::healthpb::health_server::HealthServer;
-use revoada_etcd_api::v3electionpb::election_server::ElectionServer;
-use revoada_etcd_api::v3lockpb::lock_server::LockServer;
 use tonic::body::Body;
 use tonic::service::{LayerExt as _, Routes};
 use tower::Service;
 
 use super::call_layer::{EtcdCallLayer, EtcdCallService};
 use super::watch::WatchService;
-use super::{EtcdFace, gateway, http};
+use super::{EtcdFace, dispatch, gateway, http};
 
 /// Path prefix of the KV calls.
 const KV: &str = "/etcdserverpb.KV/";
@@ -58,15 +52,9 @@ impl EtcdFace {
             .max_decoding_message_size(face.message_bytes_max())
             .max_encoding_message_size(ETCD_ANSWER_BYTES_MAX);
         let lease = LeaseServer::from_arc(face.clone());
-        let routes = Routes::new(call_layer.named_layer(WatchService(face.clone())))
-            .add_service(call_layer.named_layer(ClusterServer::from_arc(face.clone())))
-            .add_service(call_layer.named_layer(MaintenanceServer::from_arc(face.clone())))
-            .add_service(call_layer.named_layer(AuthServer::from_arc(face.clone())))
-            .add_service(call_layer.named_layer(LockServer::from_arc(face.clone())))
-            .add_service(call_layer.named_layer(ElectionServer::from_arc(face.clone())))
-            .add_service(call_layer.named_layer(HealthServer::from_arc(face.clone())));
+        let routes = Routes::new(call_layer.named_layer(WatchService(face.clone())));
         let gateway_bytes_max = face.options.json_gateway.then(|| face.message_bytes_max());
-        let router = routes.into_axum_router().merge(http::router(face));
+        let router = dispatch::add_services(routes.into_axum_router(), &face).merge(http::router(face));
         let mut service = EtcdApiService {
             kv: tower::Layer::layer(&call_layer, kv),
             lease: tower::Layer::layer(&call_layer, lease),
