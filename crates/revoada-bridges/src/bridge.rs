@@ -139,8 +139,8 @@ pub struct BridgeWriteOptions {
 
 /// Backend for another system.
 pub struct Bridge<P> {
-    peer: P,
-    mirror: KeyspaceBackend<MirrorKeyspace>,
+    peer: Arc<P>,
+    operations: BridgeOperations,
 }
 
 impl<P: BridgePeer> Bridge<P> {
@@ -148,7 +148,12 @@ impl<P: BridgePeer> Bridge<P> {
     pub fn new(peer: P, mirror: Arc<MirrorKeyspace>) -> Self {
         let mirror = KeyspaceBackend::on(peer.name(), peer.capabilities(), mirror);
         let mirror = mirror.with_default_namespace(peer.default_namespace().map(str::to_owned));
-        Self { peer, mirror }
+        let peer = Arc::new(peer);
+        let operations = BridgeOperations {
+            peer: Arc::<P>::clone(&peer),
+            mirror,
+        };
+        Self { peer, operations }
     }
 
     /// Returns the peer.
@@ -158,9 +163,64 @@ impl<P: BridgePeer> Bridge<P> {
 
     /// Returns the mirror, for callers that wait for a change in it.
     pub fn mirror(&self) -> &MirrorKeyspace {
-        self.mirror.keyspace()
+        self.operations.mirror.keyspace()
+    }
+}
+
+#[async_trait]
+impl<P: BridgePeer> StoreBackend for Bridge<P> {
+    fn name(&self) -> &str {
+        self.peer.name()
     }
 
+    fn capabilities(&self) -> Capabilities {
+        self.peer.capabilities()
+    }
+
+    async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
+        self.operations.apply(request).await
+    }
+
+    async fn get(&self, reference: &ResourceRef, options: ReadOptions) -> Result<StoredResource, StoreError> {
+        self.operations.get(reference, options).await
+    }
+
+    async fn list(&self, request: ListRequest) -> Result<ResourcePage, StoreError> {
+        self.operations.list(request).await
+    }
+
+    async fn kinds(&self, read: ReadOptions) -> Result<BTreeSet<KindSelector>, StoreError> {
+        self.operations.kinds(read).await
+    }
+
+    async fn delete(&self, reference: &ResourceRef, if_revision: Option<u64>) -> Result<DeleteResult, StoreError> {
+        self.operations.delete(reference, if_revision).await
+    }
+
+    async fn watch(&self, request: WatchRequest) -> Result<WatchStream, StoreError> {
+        self.operations.watch(request).await
+    }
+
+    async fn snapshot(&self, sink: &mut (dyn io::Write + Send)) -> Result<SnapshotResult, StoreError> {
+        self.operations.snapshot(sink).await
+    }
+
+    async fn restore(&self, source: &mut (dyn io::Read + Send)) -> Result<RestoreResult, StoreError> {
+        self.operations.restore(source).await
+    }
+
+    async fn health(&self) -> BackendHealth {
+        self.operations.health().await
+    }
+}
+
+/// The implementation of a [`Bridge`]. It is not generic, so that it is compiled once for all peers.
+struct BridgeOperations {
+    peer: Arc<dyn BridgePeer>,
+    mirror: KeyspaceBackend<MirrorKeyspace>,
+}
+
+impl BridgeOperations {
     /// Starts to mirror the kind of a resource, and returns the address that the other system uses.
     async fn placed<'a>(&self, given: &'a ResourceRef, stale: bool) -> Result<Cow<'a, ResourceRef>, StoreError> {
         let kind = KindFilter::of(&*given.group, &*given.kind);
@@ -248,16 +308,8 @@ fn expect(reference: &ResourceRef, expected: u64, there: Option<&StoredResource>
     }
 }
 
-#[async_trait]
-impl<P: BridgePeer> StoreBackend for Bridge<P> {
-    fn name(&self) -> &str {
-        self.peer.name()
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.peer.capabilities()
-    }
-
+/// The operations of [`StoreBackend`].
+impl BridgeOperations {
     async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
         let ApplyRequest {
             resources,
@@ -449,7 +501,10 @@ impl<P: BridgePeer> StoreBackend for Bridge<P> {
                 return Err(restored_partly(done, &reference, error));
             }
         }
-        let revision = self.peer.restored(self.mirror(), snapshot.inspection.revision).await?;
+        let revision = self
+            .peer
+            .restored(self.mirror.keyspace(), snapshot.inspection.revision)
+            .await?;
         Ok(RestoreResult { revision, entries })
     }
 

@@ -95,7 +95,7 @@ async fn a_restore_takes_away_together_what_is_alike() {
     let restored = bridge.restore(&mut source);
     let restored = tokio::time::timeout(std::time::Duration::from_secs(30), restored).await;
     restored.expect("none waits for another").unwrap();
-    assert_eq!(bridge.ours().await.unwrap().1.len(), 0);
+    assert_eq!(bridge.operations.ours().await.unwrap().1.len(), 0);
 }
 
 #[tokio::test]
