@@ -172,7 +172,7 @@ impl EtcdFace {
                 .retain(|(member, kind)| *kind != AlarmKind::NoSpace || !members.contains(member));
             Ok(())
         };
-        self.change_record(&self.alarm_record, || Ok(Alarms::default()), end)
+        self.change_record(&self.alarm_record, &|| Ok(Alarms::default()), &end)
             .await?;
         tracing::info!("the keyspace has free space again: disarmed the NOSPACE alarm");
         Ok(())
@@ -206,7 +206,7 @@ impl EtcdFace {
                 alarms.raise(self.member_id, AlarmKind::NoSpace);
                 Ok(())
             };
-            self.change_record(&self.alarm_record, || Ok(Alarms::default()), raise)
+            self.change_record(&self.alarm_record, &|| Ok(Alarms::default()), &raise)
                 .await?;
             tracing::warn!(
                 taken_bytes = caller.taken(),

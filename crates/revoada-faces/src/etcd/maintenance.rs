@@ -130,7 +130,7 @@ impl Maintenance for EtcdFace {
                     alarms.raise(member, kind);
                     Ok(())
                 };
-                self.change_record(&self.alarm_record, first, raise).await?;
+                self.change_record(&self.alarm_record, &first, &raise).await?;
                 vec![alarm::member((member, kind))]
             }
             AlarmAction::Deactivate => {
@@ -138,7 +138,7 @@ impl Maintenance for EtcdFace {
                 let Some(kind) = kind else { return Ok(self.no_alarm()) };
                 let before = self.alarms()?;
                 let after = self
-                    .change_record(&self.alarm_record, first, |alarms: &mut Alarms| {
+                    .change_record(&self.alarm_record, &first, &|alarms: &mut Alarms| {
                         alarms.end(member, kind);
                         Ok(())
                     })
@@ -278,7 +278,7 @@ impl Maintenance for EtcdFace {
                     downgrade.target.clone_from(&target);
                     Ok(())
                 };
-                self.change_record(&self.downgrade_record, || Ok(Downgrade::default()), change)
+                self.change_record(&self.downgrade_record, &|| Ok(Downgrade::default()), &change)
                     .await?;
             }
         }

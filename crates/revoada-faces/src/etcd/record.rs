@@ -21,6 +21,9 @@ use super::{EtcdFace, refusal, refused};
 /// Number of attempts to change a record that others change at the same time.
 pub(super) const TRIES: usize = 16;
 
+/// A change of a record. It is a trait object, so that the retries are compiled once for each record.
+pub(super) type EtcdRecordEdit<'a, T> = &'a (dyn Fn(&mut T) -> Result<(), refusal::EtcdApiError> + Sync);
+
 /// The value of a record.
 #[derive(Debug, Clone)]
 pub struct RecordVersion<T> {
@@ -105,8 +108,8 @@ impl EtcdFace {
     pub(super) async fn change_record<T: Serialize + DeserializeOwned + Clone + PartialEq>(
         &self,
         record: &KeyspaceRecord<T>,
-        first: impl Fn() -> Result<T, Status>,
-        change: impl Fn(&mut T) -> Result<(), refusal::EtcdApiError>,
+        first: &(dyn Fn() -> Result<T, Status> + Sync),
+        change: EtcdRecordEdit<'_, T>,
     ) -> Result<Arc<T>, Status> {
         for _ in 0..TRIES {
             let view = self.view(Consistency::Linearizable).await?;

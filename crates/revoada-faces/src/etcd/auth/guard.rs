@@ -20,14 +20,14 @@ use revoada_core::limits::{ETCD_CATCH_UP_MS_MAX, ETCD_CURRENT_STATE_LOOK_MS};
 use revoada_net::backoff::Backoff;
 use revoada_store::{Consistency, KeyspaceError, LOGIN_SECRET_BYTES, LoginSecret};
 use tokio::time::MissedTickBehavior;
-use tonic::metadata::MetadataValue;
-use tonic::{Request, Status};
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Extensions, Request, Status};
 
 use super::token::TokenRenewal;
 use super::users::{AuthStore, NeededPermission};
 use super::{token, users};
 use crate::etcd::alarm::{self, Alarms};
-use crate::etcd::record::{KeyspaceRecord, RecordVersion, TRIES};
+use crate::etcd::record::{EtcdRecordEdit, KeyspaceRecord, RecordVersion, TRIES};
 use crate::etcd::{CertificateName, EtcdFace, refusal, refused};
 
 /// Maximum number of checks of this node's state between two attempts to read the present one.
@@ -58,7 +58,10 @@ pub struct NodeOperator;
 impl EtcdCredentials {
     /// Reads the credentials of a request.
     pub fn of<T>(request: &Request<T>) -> Self {
-        let metadata = request.metadata();
+        Self::from_parts(request.metadata(), request.extensions())
+    }
+
+    fn from_parts(metadata: &MetadataMap, extensions: &Extensions) -> Self {
         // Most clients send `token`, some send `authorization`, with or without `Bearer` (etcd: `AuthInfoFromCtx`).
         let given = metadata.get("token").or_else(|| metadata.get("authorization"));
         let token = |given: &MetadataValue<_>| {
@@ -67,8 +70,8 @@ impl EtcdCredentials {
         };
         Self {
             token: given.map(token),
-            certificate: request.extensions().get::<CertificateName>().map(|name| name.0.clone()),
-            operator: request.extensions().get::<NodeOperator>().is_some(),
+            certificate: extensions.get::<CertificateName>().map(|name| name.0.clone()),
+            operator: extensions.get::<NodeOperator>().is_some(),
         }
     }
 }
@@ -340,10 +343,7 @@ impl EtcdFace {
     }
 
     /// Changes users and roles; retries if another change came first.
-    pub(super) async fn change_users(
-        &self,
-        change: impl Fn(&mut AuthStore) -> Result<(), refusal::EtcdApiError>,
-    ) -> Result<(), Status> {
+    pub(super) async fn change_users(&self, change: EtcdRecordEdit<'_, AuthStore>) -> Result<(), Status> {
         let counted = |users: &mut AuthStore| {
             let before = users.clone();
             change(users)?;
@@ -353,7 +353,7 @@ impl EtcdFace {
             Ok(())
         };
         let first = || Ok(AuthStore::nobody(Some(self.new_secret()?)));
-        self.change_record(&self.user_record, first, counted).await.map(drop)
+        self.change_record(&self.user_record, &first, &counted).await.map(drop)
     }
 
     /// Generates a secret that signs login tokens.

@@ -100,11 +100,11 @@ impl EtcdFace {
     async fn administer<T, A>(
         &self,
         request: &Request<T>,
-        change: impl Fn(&mut AuthStore) -> Result<(), refusal::EtcdApiError>,
+        change: impl Fn(&mut AuthStore) -> Result<(), refusal::EtcdApiError> + Sync,
         answer: impl FnOnce(Option<pb::ResponseHeader>) -> A,
     ) -> Result<Response<A>, Status> {
         self.caller(request).await?.may_administer()?;
-        self.change_users(change).await?;
+        self.change_users(&change).await?;
         Ok(Response::new(answer(self.header_now())))
     }
 }
