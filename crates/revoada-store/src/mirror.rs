@@ -132,6 +132,15 @@ impl MirrorKeyspace {
         resources: &[Resource],
         listed: impl Fn(&ResourceRef) -> bool,
     ) -> Result<Revision, KeyspaceError> {
+        self.replace_listed(at, resources, &listed)
+    }
+
+    fn replace_listed(
+        &self,
+        at: Revision,
+        resources: &[Resource],
+        listed: &dyn Fn(&ResourceRef) -> bool,
+    ) -> Result<Revision, KeyspaceError> {
         let mut observed: Vec<ObservedKey> = resources
             .iter()
             .map(|resource| ObservedKey {

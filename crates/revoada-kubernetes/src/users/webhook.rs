@@ -196,7 +196,7 @@ async fn authorize(host: &KubernetesHost, spec: &Value) -> Result<(), StoreError
     let user = user.unwrap_or_default();
     if request.is_stream() {
         // The node that forwards the connection may have seen a revocation already, and would not close it for that again.
-        let newest = timeout(limits::KUBERNETES_REVIEW_MAX, Box::pin(credentials.access().newest())).await;
+        let newest = timeout(limits::KUBERNETES_REVIEW_MAX, credentials.access().newest()).await;
         if !matches!(newest, Ok(Ok(_))) {
             return Err(StoreError::unavailable("this API server's node cannot reach a quorum"));
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_core::keyspace::{
     Compare, CompareRelation, CompareTarget, KeyRange, KeyspaceView, OpResult, Revision, Txn, TxnOp, space,
@@ -134,25 +135,28 @@ impl AccessControl {
     }
 
     /// Returns a state that holds every change that was acknowledged before the call.
-    pub async fn newest(&self) -> Result<Arc<AccessState>, KeyspaceError> {
-        let (began, known) = (Instant::now(), self.at_hand());
-        let view = self.own_view().await?;
-        let was_fetched = view.is_none();
-        let records = match view {
-            Some(view) => (AccessGeneration::of(&view) != known.generation).then(|| AccessRecords::of(&view)),
-            None => self.fetch(known.generation).await?,
-        };
-        let state = match records {
-            Some(records) => self.adopt(records, Some(&known)),
-            None => known,
-        };
-        let mut confirmations = self.0.confirmations.lock();
-        *confirmations = Confirmations {
-            succeeded: confirmations.succeeded.max(Some(began)),
-            failed: None,
-            was_fetched,
-        };
-        Ok(state)
+    pub fn newest(&self) -> BoxFuture<'_, Result<Arc<AccessState>, KeyspaceError>> {
+        // Boxed, so that it is compiled here and not in each crate that awaits it.
+        Box::pin(async move {
+            let (began, known) = (Instant::now(), self.at_hand());
+            let view = self.own_view().await?;
+            let was_fetched = view.is_none();
+            let records = match view {
+                Some(view) => (AccessGeneration::of(&view) != known.generation).then(|| AccessRecords::of(&view)),
+                None => self.fetch(known.generation).await?,
+            };
+            let state = match records {
+                Some(records) => self.adopt(records, Some(&known)),
+                None => known,
+            };
+            let mut confirmations = self.0.confirmations.lock();
+            *confirmations = Confirmations {
+                succeeded: confirmations.succeeded.max(Some(began)),
+                failed: None,
+                was_fetched,
+            };
+            Ok(state)
+        })
     }
 
     /// Returns a linearizable view; none on a node that does not replicate, whose read would fail only after seconds.

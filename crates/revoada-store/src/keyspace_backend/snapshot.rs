@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::keyspace::{
     EntryNumbers, FIRST_REVISION, KeyEntry, KeyRange, KeyspaceOperation, KeyspaceRestore, KeyspaceView, LeaseId,
@@ -47,51 +47,54 @@ pub struct SnapshotSection {
 ///
 /// # Errors
 /// `Unavailable` when the sink fails; `Invalid` when a section is too large or appears twice.
-pub async fn write_snapshot(
-    view: &KeyspaceView,
-    backend: &str,
+pub fn write_snapshot<'a>(
+    view: &'a KeyspaceView,
+    backend: &'a str,
     extras: SnapshotExtras,
     multiple: Option<usize>,
-    sink: &mut (dyn io::Write + Send),
-) -> Result<SnapshotInspection, StoreError> {
-    let header = SnapshotHeader {
-        revision: view.revision(),
-        declaration: extras.declaration,
-        created_by: format!("revoada {}, {backend}", env!("CARGO_PKG_VERSION")),
-    };
-    let mut writer = SnapshotWriter::new(sink, header).map_err(unwritten)?;
-    if extras.contents.contains(&SnapshotContent::Resources) {
-        write_resources(&mut writer, view).await?;
-    }
-    write_contents(&mut writer, &extras.contents)?;
-    for section in &extras.sections {
-        // The extras are of another moment: a lease that ended since the view would leave its keys without one, and a
-        // restore would keep them for ever.
-        let content = match section.name == section::LEASES {
-            true => SnapshotExtras::leases_of(view),
-            false => section.content.clone(),
+    sink: &'a mut (dyn io::Write + Send),
+) -> BoxFuture<'a, Result<SnapshotInspection, StoreError>> {
+    // Boxed, so that it is compiled here and not in each crate that awaits it.
+    Box::pin(async move {
+        let header = SnapshotHeader {
+            revision: view.revision(),
+            declaration: extras.declaration,
+            created_by: format!("revoada {}, {backend}", env!("CARGO_PKG_VERSION")),
         };
-        writer.section(&section.name, &content).map_err(unwritten)?;
-    }
-    let spaces = spaces_of(&extras.contents);
-    if !spaces.is_empty() {
-        writer
-            .section(section::SPACES, &spaces::encode(&spaces)?)
-            .map_err(unwritten)?;
-        let mut parts = spaces::SnapshotKeyParts::of(view, spaces, extras.login_secret);
-        let mut number = 0;
-        while let Some(part) = parts.next_part()? {
-            let name = format!("{}{number}", section::KEYS);
-            writer.section(&name, &part).map_err(unwritten)?;
-            number += 1;
-            give_way().await;
+        let mut writer = SnapshotWriter::new(sink, header).map_err(unwritten)?;
+        if extras.contents.contains(&SnapshotContent::Resources) {
+            write_resources(&mut writer, view).await?;
         }
-    }
-    if let Some(multiple) = multiple {
-        writer.pad(multiple).map_err(unwritten)?;
-    }
-    let (_, inspection) = writer.finish().map_err(unwritten)?;
-    Ok(inspection)
+        write_contents(&mut writer, &extras.contents)?;
+        for section in &extras.sections {
+            // The extras are of another moment: a lease that ended since the view would leave its keys without one, and a
+            // restore would keep them for ever.
+            let content = match section.name == section::LEASES {
+                true => SnapshotExtras::leases_of(view),
+                false => section.content.clone(),
+            };
+            writer.section(&section.name, &content).map_err(unwritten)?;
+        }
+        let spaces = spaces_of(&extras.contents);
+        if !spaces.is_empty() {
+            writer
+                .section(section::SPACES, &spaces::encode(&spaces)?)
+                .map_err(unwritten)?;
+            let mut parts = spaces::SnapshotKeyParts::of(view, spaces, extras.login_secret);
+            let mut number = 0;
+            while let Some(part) = parts.next_part()? {
+                let name = format!("{}{number}", section::KEYS);
+                writer.section(&name, &part).map_err(unwritten)?;
+                number += 1;
+                give_way().await;
+            }
+        }
+        if let Some(multiple) = multiple {
+            writer.pad(multiple).map_err(unwritten)?;
+        }
+        let (_, inspection) = writer.finish().map_err(unwritten)?;
+        Ok(inspection)
+    })
 }
 
 /// Writes the resources of a view, page by page.
@@ -280,73 +283,76 @@ pub struct WholeSnapshot {
 ///
 /// # Errors
 /// `Invalid`: it is cut short, changed, or of a newer format; `Unavailable`: the source failed.
-pub async fn read_snapshot(source: &mut (dyn io::Read + Send)) -> Result<WholeSnapshot, StoreError> {
-    let mut reader = SnapshotReader::open(source).map_err(unread)?;
-    let mut entries = Vec::new();
-    let mut sections: Vec<SnapshotSection> = Vec::new();
-    let (mut keys, mut numbers) = (Vec::new(), Vec::new());
-    while let Some(item) = reader.next_item().map_err(unread)? {
-        match item {
-            SnapshotItem::Entry(entry) => match parsed(entry) {
-                Ok(resource) => entries.push((key(&resource.reference), stored::encode(&resource))),
-                // A file that is cut short or damaged is reported as such, before any error in its content.
-                Err(complaint) => {
-                    reader.finish().map_err(unread)?;
-                    return Err(complaint);
-                }
-            },
-            SnapshotItem::Section { name, content } if name.starts_with(section::KEYS) => keys.push(content),
-            SnapshotItem::Section { name, content } if name.starts_with(section::NUMBERS) => numbers.push(content),
-            SnapshotItem::Section { name, content } => sections.push(SnapshotSection { name, content }),
+pub fn read_snapshot(source: &mut (dyn io::Read + Send)) -> BoxFuture<'_, Result<WholeSnapshot, StoreError>> {
+    // Boxed, so that it is compiled here and not in each crate that awaits it.
+    Box::pin(async move {
+        let mut reader = SnapshotReader::open(source).map_err(unread)?;
+        let mut entries = Vec::new();
+        let mut sections: Vec<SnapshotSection> = Vec::new();
+        let (mut keys, mut numbers) = (Vec::new(), Vec::new());
+        while let Some(item) = reader.next_item().map_err(unread)? {
+            match item {
+                SnapshotItem::Entry(entry) => match parsed(entry) {
+                    Ok(resource) => entries.push((key(&resource.reference), stored::encode(&resource))),
+                    // A file that is cut short or damaged is reported as such, before any error in its content.
+                    Err(complaint) => {
+                        reader.finish().map_err(unread)?;
+                        return Err(complaint);
+                    }
+                },
+                SnapshotItem::Section { name, content } if name.starts_with(section::KEYS) => keys.push(content),
+                SnapshotItem::Section { name, content } if name.starts_with(section::NUMBERS) => numbers.push(content),
+                SnapshotItem::Section { name, content } => sections.push(SnapshotSection { name, content }),
+            }
+            if entries.len() % SCAN_ENTRIES_MAX == 0 {
+                give_way().await;
+            }
         }
-        if entries.len() % SCAN_ENTRIES_MAX == 0 {
-            give_way().await;
+        let inspection = reader.finish().map_err(unread)?;
+        let content = |name: &str| {
+            let section = sections.iter().find(|section| section.name == name);
+            section.map(|section| section.content.clone())
+        };
+        let spaces = content(section::SPACES)
+            .map(|spaces| spaces::decode(&spaces))
+            .transpose()?;
+        let contents = match content(section::CONTENTS) {
+            Some(named) => read_contents(&named)?,
+            None => unnamed_contents(&spaces.unwrap_or_default()),
+        };
+        let granted = content(section::LEASES)
+            .map(|leases| spaces::decode_leases(&leases))
+            .transpose()?;
+        let leases = spaces::read_parts(&keys, granted.unwrap_or_default(), &mut entries)?;
+        let bootstraps = !numbers.is_empty();
+        let mut numbers = spaces::read_numbers(&numbers)?;
+        if bootstraps {
+            check_count(entries.len(), numbers.len())?;
+            if entries.is_empty() {
+                // A keyspace that is not new refuses every restore with numbers, also if they belong to no entry.
+                numbers.push(EntryNumbers {
+                    create_revision: FIRST_REVISION,
+                    mod_revision: FIRST_REVISION,
+                    version: 1,
+                });
+            }
         }
-    }
-    let inspection = reader.finish().map_err(unread)?;
-    let content = |name: &str| {
-        let section = sections.iter().find(|section| section.name == name);
-        section.map(|section| section.content.clone())
-    };
-    let spaces = content(section::SPACES)
-        .map(|spaces| spaces::decode(&spaces))
-        .transpose()?;
-    let contents = match content(section::CONTENTS) {
-        Some(named) => read_contents(&named)?,
-        None => unnamed_contents(&spaces.unwrap_or_default()),
-    };
-    let granted = content(section::LEASES)
-        .map(|leases| spaces::decode_leases(&leases))
-        .transpose()?;
-    let leases = spaces::read_parts(&keys, granted.unwrap_or_default(), &mut entries)?;
-    let bootstraps = !numbers.is_empty();
-    let mut numbers = spaces::read_numbers(&numbers)?;
-    if bootstraps {
-        check_count(entries.len(), numbers.len())?;
-        if entries.is_empty() {
-            // A keyspace that is not new refuses every restore with numbers, also if they belong to no entry.
-            numbers.push(EntryNumbers {
-                create_revision: FIRST_REVISION,
-                mod_revision: FIRST_REVISION,
-                version: 1,
-            });
-        }
-    }
-    let (prefix, also) = prefixes_of(&contents);
-    let restore = KeyspaceRestore {
-        numbers,
-        prefix,
-        also,
-        revision: inspection.revision.max(FIRST_REVISION),
-        entries,
-        leases,
-        ..KeyspaceRestore::default()
-    };
-    Ok(WholeSnapshot {
-        inspection,
-        contents,
-        restore,
-        sections,
+        let (prefix, also) = prefixes_of(&contents);
+        let restore = KeyspaceRestore {
+            numbers,
+            prefix,
+            also,
+            revision: inspection.revision.max(FIRST_REVISION),
+            entries,
+            leases,
+            ..KeyspaceRestore::default()
+        };
+        Ok(WholeSnapshot {
+            inspection,
+            contents,
+            restore,
+            sections,
+        })
     })
 }
 
@@ -474,12 +480,50 @@ pub(super) async fn restore<K: Keyspace + ?Sized>(
 ) -> Result<RestoreResult, StoreError> {
     let WholeSnapshot {
         inspection,
-        mut contents,
+        contents,
         mut restore,
         ..
     } = read_snapshot(source).await?;
+    narrow_restore(&mut restore, contents, &keyspace.snapshot_extras().contents)?;
+    for (key, value) in &mut restore.entries {
+        if key == space::ETCD_USERS {
+            *value = login_secret::replace(value, keyspace.new_login_secret()?.as_ref())?.into();
+        }
+    }
+    // A node that does not replicate has no such view.
+    let before = keyspace.view(Consistency::Linearizable).await;
+    let emptied = before.map_or_else(|_| Vec::new(), |before| emptied_leases(&before, &restore));
+    let outcome = keyspace.execute(KeyspaceOperation::Restore(restore)).await?;
+    for some in emptied.chunks(REVOCATIONS_IN_FLIGHT) {
+        let mut revocations = Vec::new();
+        for &id in some {
+            revocations.push(keyspace.execute(KeyspaceOperation::LeaseRevoke { id }));
+        }
+        let results = join_all(revocations).await;
+        for (id, result) in some.iter().zip(results) {
+            if let Err(error) = result {
+                report_unrevoked(*id, &error);
+            }
+        }
+    }
+    match outcome.answer {
+        OperationAnswer::Restored { .. } => Ok(RestoreResult {
+            revision: outcome.revision,
+            entries: inspection.entries,
+        }),
+        other => Err(StoreError::outcome_unknown(format_args!(
+            "a restore got the response to another operation: {other:?}"
+        ))),
+    }
+}
+
+/// Limits a restore to those of the snapshot's `contents` that the backend stores (`kept`).
+fn narrow_restore(
+    restore: &mut KeyspaceRestore,
+    mut contents: Vec<SnapshotContent>,
+    kept: &[SnapshotContent],
+) -> Result<(), StoreError> {
     let held = contents.clone();
-    let kept = keyspace.snapshot_extras().contents;
     contents.retain(|content| kept.contains(content));
     if contents.is_empty() {
         return Err(StoreError::invalid(format_args!(
@@ -500,33 +544,13 @@ pub(super) async fn restore<K: Keyspace + ?Sized>(
     if !contents.contains(&SnapshotContent::EtcdKeys) {
         restore.leases.clear();
     }
-    for (key, value) in &mut restore.entries {
-        if key == space::ETCD_USERS {
-            *value = login_secret::replace(value, keyspace.new_login_secret()?.as_ref())?.into();
-        }
-    }
-    // A node that does not replicate has no such view.
-    let before = keyspace.view(Consistency::Linearizable).await;
-    let emptied = before.map_or_else(|_| Vec::new(), |before| emptied_leases(&before, &restore));
-    let outcome = keyspace.execute(KeyspaceOperation::Restore(restore)).await?;
-    let revoke = async |id| match keyspace.execute(KeyspaceOperation::LeaseRevoke { id }).await {
-        // It has ended meanwhile.
-        Ok(_) | Err(KeyspaceError::Refused(_)) => {}
-        Err(error) => {
-            tracing::warn!(id, error = %ErrorChain(&error), "cannot revoke a lease whose keys a restore has deleted")
-        }
-    };
-    for some in emptied.chunks(REVOCATIONS_IN_FLIGHT) {
-        join_all(some.iter().map(|id| revoke(*id))).await;
-    }
-    match outcome.answer {
-        OperationAnswer::Restored { .. } => Ok(RestoreResult {
-            revision: outcome.revision,
-            entries: inspection.entries,
-        }),
-        other => Err(StoreError::outcome_unknown(format_args!(
-            "a restore got the response to another operation: {other:?}"
-        ))),
+    Ok(())
+}
+
+fn report_unrevoked(id: LeaseId, error: &KeyspaceError) {
+    // A refusal means that the lease has ended meanwhile.
+    if !matches!(error, KeyspaceError::Refused(_)) {
+        tracing::warn!(id, error = %ErrorChain(error), "cannot revoke a lease whose keys a restore has deleted");
     }
 }
 
