@@ -250,7 +250,8 @@ impl HttpsKeeper {
             (state.https_authority().cloned(), members)
         });
         let replaces = committed.as_ref().map_or(0, |record| record.index);
-        let present = committed.and_then(|record| serde_json::from_str::<StoredHttpsAuthority>(&record.text).ok());
+        let present =
+            committed.and_then(|record| serde_json::from_slice::<StoredHttpsAuthority>(record.text.as_bytes()).ok());
         let holders = present
             .as_ref()
             .map(|present| present.key.holders())
