@@ -63,7 +63,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("revoada-jobspec", &["revoada-core"]),
     ("revoada-agent", &["revoada-supervise", "revoada-net", "revoada-core"]),
-    ("revoada-nomad", &["revoada-jobspec", "revoada-store", "revoada-core"]),
+    (
+        "revoada-nomad",
+        &["revoada-jobspec", "revoada-store", "revoada-net", "revoada-core"],
+    ),
     (
         "revoada-jobs",
         &[
@@ -97,6 +100,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "revoada-sim",
             "revoada-client",
             "revoada-store",
+            "revoada-net",
             "revoada-core",
             // Only the tests use these two: for keys and blocks, and as the API behind the page.
             "revoada-attest",

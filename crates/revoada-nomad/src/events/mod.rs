@@ -14,6 +14,7 @@ use revoada_core::jobs::{
     Allocation, ClientStatus, DesiredStatus, JobDeployment, JobEvaluation, JobRecord, JobVersion, NamespaceService,
     RecordChange, RecordIndexes, ServiceInstance, WorkNode, WorkState,
 };
+use revoada_net::task;
 use tokio::sync::watch;
 
 pub(crate) use stream::{monitor, stream};
@@ -72,7 +73,7 @@ impl EventBuffer {
     pub fn start(mut states: watch::Receiver<Arc<WorkState>>) -> Self {
         let (kept, buffer) = watch::channel(KeptEvents::default());
         let mut older = Arc::clone(&states.borrow_and_update());
-        tokio::spawn(async move {
+        task::spawn(async move {
             while states.changed().await.is_ok() {
                 let newer = Arc::clone(&states.borrow_and_update());
                 let (index, events) = (newer.index(), events_between(&older, &newer));
