@@ -63,13 +63,23 @@ pub(super) fn applied(there: &Resource) -> Option<Resource> {
 }
 
 /// Returns the JSON patch that restores the owner of the edits in a result of [`applied`]; none for other documents.
-pub(super) fn patch_for_edits(resource: &Resource) -> Option<Vec<u8>> {
+/// `object` is the server's answer to the apply.
+pub(super) fn patch_for_edits(resource: &Resource, object: &Value) -> Option<Vec<u8>> {
     let [record] = resource.content["metadata"]["managedFields"].as_array()?.as_slice() else {
         return None;
     };
-    // Of two records of one manager, the server keeps the last.
+    if record["manager"] != RESTORED_EDITS {
+        return None;
+    }
+    // Of two records of one manager and version, the server keeps the last. A field without an owner is in no snapshot.
+    let mut record = record.clone();
+    for owner in object["metadata"]["managedFields"].as_array().into_iter().flatten() {
+        if owner["manager"] == RESTORED_EDITS && owner["apiVersion"] == record["apiVersion"] {
+            add_fields(&mut record["fieldsV1"], &owner["fieldsV1"]);
+        }
+    }
     let patch = json!([{"op": "add", "path": "/metadata/managedFields/-", "value": record}]);
-    (record["manager"] == RESTORED_EDITS).then(|| patch.to_string().into_bytes())
+    Some(patch.to_string().into_bytes())
 }
 
 /// Extends a record of fields by those of another.

@@ -148,9 +148,14 @@ impl KubePeer {
     }
 
     /// Gives the manual edits in a resource of a snapshot their owner, if it has any, and returns the object's metadata.
-    async fn restore_owner_of_edits(&self, resource: &Resource, path: String) -> Result<Option<Value>, StoreError> {
-        let Some(patch) = patch_for_edits(resource) else {
-            return Ok(None);
+    async fn restore_owner_of_edits(
+        &self,
+        resource: &Resource,
+        path: String,
+        object: Value,
+    ) -> Result<Value, StoreError> {
+        let Some(patch) = patch_for_edits(resource, &object) else {
+            return Ok(object);
         };
         let call = KubeCall::sending(Method::PATCH, path, "application/json-patch+json", patch).accepting(METADATA);
         let answer = self.mirroring.server.call(&call).await.map_err(|error| {
@@ -160,7 +165,7 @@ impl KubePeer {
             );
             StoreError::outcome_unknown_because(what, error)
         })?;
-        Ok(serde_json::from_slice(&answer.body).ok())
+        Ok(serde_json::from_slice(&answer.body).unwrap_or(object))
     }
 
     /// Waits until the kind of a CustomResourceDefinition can be used: its resources usually follow at once.
@@ -324,7 +329,7 @@ impl BridgePeer for KubePeer {
                 revision: unchanged.unwrap_or_else(|| self.mirroring.mirror.revision()),
             });
         }
-        let object = self.restore_owner_of_edits(resource, address).await?.unwrap_or(object);
+        let object = self.restore_owner_of_edits(resource, address, object).await?;
         let version = version_of(&object).ok_or_else(|| {
             StoreError::outcome_unknown(format_args!(
                 "{reference} was sent, but the response has no resourceVersion"

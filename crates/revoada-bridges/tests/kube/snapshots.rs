@@ -159,4 +159,16 @@ async fn edits_with_kubectl_are_restored(server: &Kubernetes) {
         kubectl("get deploy/site -o jsonpath={..image},{.spec.replicas}"),
         "a:1,2"
     );
+
+    // An older snapshot leaves a field that a later edit added, so the next snapshot has to include it.
+    kubectl(r#"patch secret/key -p {"stringData":{"later":"one"}}"#);
+    for _ in 0..2 {
+        let mut newer = Vec::new();
+        server.backend().await.snapshot(&mut newer).await.unwrap();
+        kubectl("delete secret/key");
+        let backend = server.backend().await;
+        backend.restore(&mut newer.as_slice()).await.unwrap();
+        backend.restore(&mut file.as_slice()).await.unwrap();
+        assert_eq!(kubectl("get secret/key -o jsonpath={.data.later}"), "b25l");
+    }
 }
