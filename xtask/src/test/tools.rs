@@ -5,6 +5,8 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::thread;
+use std::time::Duration;
 
 /// A program or the path of a file, and the Debian package that brings it.
 const TOOLS: &[(&str, &str)] = &[
@@ -62,7 +64,7 @@ pub fn install_missing(tools: &[(&str, &str)]) {
         return;
     }
     // A fresh machine has no list of packages yet.
-    if !(apt(&["update"], &[]) && apt(&["install"], &packages)) {
+    if !(update_lists() && apt(&["install"], &packages)) {
         eprintln!(
             "could not install {}; the tests that need them will say so",
             packages.join(", ")
@@ -81,6 +83,14 @@ pub fn is_there(program: &str) -> bool {
 pub fn is_root() -> bool {
     // The owner of a process's folder is its user.
     std::fs::metadata(Path::new("/proc/self")).is_ok_and(|own| std::os::unix::fs::MetadataExt::uid(&own) == 0)
+}
+
+/// Updates the lists of packages, in a few attempts: apt waits for dpkg's lock, but not for that of the lists.
+fn update_lists() -> bool {
+    [0, 5, 15, 40].into_iter().any(|pause_s| {
+        thread::sleep(Duration::from_secs(pause_s));
+        apt(&["update"], &[])
+    })
 }
 
 fn apt(verb: &[&str], packages: &[&str]) -> bool {
