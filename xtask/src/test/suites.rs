@@ -74,7 +74,8 @@ pub fn compile(report: &mut TestRunReport, target: &Path, length: TestRunLength)
     step(report, "compiling", || {
         let arguments = ["test", "--locked", "--workspace", "--tests", "--no-run"];
         let mut command = cargo::command(target, &arguments);
-        // Cargo does not record the wrapper, so the later steps find this build fresh. Long tests repay the optimization.
+        // Cargo does not record the wrapper, so the later steps find this build fresh. Long tests repay the optimization,
+        // but get it only in a folder without a usual run's build.
         if length == TestRunLength::Usual && std::env::var_os("RUSTC_WRAPPER").is_none() {
             command.env("RUSTC_WRAPPER", RUSTC_WRAPPER);
         }
