@@ -13,6 +13,9 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use super::encoding::decode_text;
+use super::format::hcl::HclResource;
+use super::format::json::ParsedPrefix;
+use super::format::yaml::ComparedYaml;
 use super::format::yaml_scalar::YamlRules;
 use super::format::yaml_unambiguous::YamlDifferences;
 use super::format::{hcl, json, native, yaml};
@@ -173,8 +176,8 @@ fn read_one(
             let mut resources = hcl::read(trimmed, usize::MAX, DocumentMeter::unlimited).map_err(moved)?;
             match (resources.pop(), resources.is_empty()) {
                 (None, _) => Err(ManifestRefusal::Empty.into()),
-                (Some((content, _)), true) => Ok(content),
-                (Some((_, range)), false) => Err(moved(ManifestRefusal::SeveralDocuments.at(range.start))),
+                (Some(only), true) => Ok(only.content),
+                (Some(last), false) => Err(moved(ManifestRefusal::SeveralDocuments.at(last.range.start))),
             }
         }
         ResourceFormat::Yaml | ResourceFormat::Native if rules == YamlRules::Stored => yaml::read(trimmed, rules)
@@ -183,7 +186,7 @@ fn read_one(
         ResourceFormat::Yaml | ResourceFormat::Native => {
             let compared =
                 yaml::compare(trimmed, rules, DocumentMeter::new(1, ContentBudget::unlimited())).map_err(moved)?;
-            let (content, differences) = compared.ok_or(ManifestRefusal::Empty)?;
+            let ComparedYaml { content, differences } = compared.ok_or(ManifestRefusal::Empty)?;
             return Ok((content, Some(differences)));
         }
     };
@@ -326,7 +329,10 @@ impl<'a> ManifestInput<'a> {
             let rest = &self.bytes[at..];
             // An envelope that announces more than the limit is not read to its end.
             let within = &rest[..rest.len().min(limits::DOCUMENT_BYTES_MAX)];
-            let (content, length) = native::read_prefix(within).map_err(|fault| {
+            let ParsedPrefix {
+                value: content,
+                end: length,
+            } = native::read_prefix(within).map_err(|fault| {
                 let refusal = match fault.refusal {
                     ManifestRefusal::Truncated if within.len() < rest.len() => {
                         ManifestRefusal::TooLarge { bytes: within.len() }
@@ -368,7 +374,7 @@ impl<'a> ManifestInput<'a> {
         let found = resources
             .into_iter()
             .enumerate()
-            .map(|(index, (content, range))| FoundDocument {
+            .map(|(index, HclResource { content, range })| FoundDocument {
                 content,
                 differences: None,
                 format: ResourceFormat::Hcl,
@@ -400,8 +406,9 @@ impl<'a> ManifestInput<'a> {
             let opens = chunk.trim_start().starts_with(['{', '[']);
             let is_json = format == Some(ResourceFormat::Json) || format.is_none() && opens;
             if !is_json {
-                if let Some((content, differences)) = yaml::compare(chunk, YamlRules::Kubectl, self.meter())
-                    .map_err(|fault| self.error(fault.moved_by(start), start, at_number(number), None))?
+                if let Some(ComparedYaml { content, differences }) =
+                    yaml::compare(chunk, YamlRules::Kubectl, self.meter())
+                        .map_err(|fault| self.error(fault.moved_by(start), start, at_number(number), None))?
                 {
                     let range = start..start + chunk.len();
                     found.push(FoundDocument {
@@ -433,7 +440,8 @@ impl<'a> ManifestInput<'a> {
                     let is_syntax = matches!(fault.refusal, ManifestRefusal::Syntax { .. });
                     if format.is_none()
                         && is_syntax
-                        && let Ok(Some((content, differences))) = yaml::compare(chunk, YamlRules::Kubectl, self.meter())
+                        && let Ok(Some(ComparedYaml { content, differences })) =
+                            yaml::compare(chunk, YamlRules::Kubectl, self.meter())
                     {
                         let range = start..start + chunk.len();
                         found.push(FoundDocument {
@@ -461,7 +469,7 @@ impl<'a> ManifestInput<'a> {
                 return Err((self.too_many().at(at), values.len()));
             }
             let read = json::read_prefix(&chunk[at..], self.meter());
-            let (value, length) = read.map_err(|fault| (fault.moved_by(at), values.len()))?;
+            let ParsedPrefix { value, end: length } = read.map_err(|fault| (fault.moved_by(at), values.len()))?;
             values.push((value, at..at + length));
             at += length;
             at += json::space(&chunk.as_bytes()[at..]);

@@ -57,13 +57,21 @@ impl GroupInstance {
     }
 }
 
+/// The inputs for placing one version of a group.
+pub(super) struct GroupPlacer {
+    /// The nodes as that version sees them.
+    pub ranking: NodeRanking,
+    /// The group's data on nodes.
+    pub data: GroupData,
+}
+
 /// A group during a pass.
 pub(super) struct GroupPass<'a> {
     pub group: &'a TaskGroup,
     pub updates: GroupUpdates,
     /// No instance ever has two allocations at once, because the group is exclusive or has data.
     pub is_alone: bool,
-    placer: Option<(NodeRanking, GroupData)>,
+    placer: Option<GroupPlacer>,
     /// No node takes an allocation that has no conditions of its own.
     fits_nowhere: bool,
     /// The answers of [`needs_new_allocations`], by old version.
@@ -165,7 +173,7 @@ impl JobPass<'_> {
     }
 
     pub fn stop(&mut self, pass: &mut GroupPass<'_>, instance: &mut GroupInstance, allocation: &Allocation, why: &str) {
-        if let Some((ranking, _)) = pass.placer.as_mut().filter(|_| allocation.is_live()) {
+        if let Some(GroupPlacer { ranking, .. }) = pass.placer.as_mut().filter(|_| allocation.is_live()) {
             ranking.count(allocation.node, -1);
             pass.fits_nowhere = false;
         }
@@ -176,14 +184,10 @@ impl JobPass<'_> {
     }
 
     /// Returns the nodes as a version of the group sees them. That version has to have the group.
-    pub fn placer<'a>(
-        &mut self,
-        pass: &'a mut GroupPass<'_>,
-        version: &Arc<JobVersion>,
-    ) -> &'a mut (NodeRanking, GroupData) {
+    pub fn placer<'a>(&mut self, pass: &'a mut GroupPass<'_>, version: &Arc<JobVersion>) -> &'a mut GroupPlacer {
         if pass
             .placer
-            .take_if(|(ranking, _)| ranking.version.version != version.version)
+            .take_if(|placer| placer.ranking.version.version != version.version)
             .is_some()
         {
             pass.fits_nowhere = false;
@@ -193,7 +197,7 @@ impl JobPass<'_> {
             let position = version.job.task_groups.iter().position(|group| group.name == *name);
             let ranking = NodeRanking::new(self.state, version.clone(), position.unwrap_or(0));
             let data = GroupData::new(&version.job, ranking.group());
-            (ranking, data)
+            GroupPlacer { ranking, data }
         })
     }
 
@@ -207,7 +211,7 @@ impl JobPass<'_> {
 
     /// Returns true if the node of a live allocation meets the constraints of the newest version.
     pub fn may_stay(&mut self, pass: &mut GroupPass<'_>, allocation: &Allocation) -> bool {
-        self.placer(pass, &self.version.clone()).0.keeps(allocation.node)
+        self.placer(pass, &self.version.clone()).ranking.keeps(allocation.node)
     }
 
     /// Gives an instance's allocation the newest version. Its node judges it again for that version's deployment.
@@ -280,7 +284,9 @@ impl JobPass<'_> {
             if let Some(old) = running {
                 self.stop(pass, instance, old, UPDATED);
             }
-            self.placer(pass, &order.version).0.promise(&node, &mut self.promised);
+            self.placer(pass, &order.version)
+                .ranking
+                .promise(&node, &mut self.promised);
             self.queue(name, Some(ResourceAmount::default()));
             return PlacementResult::Queued;
         }
@@ -310,7 +316,7 @@ impl JobPass<'_> {
         previous: Option<&Allocation>,
     ) -> Result<NodeChoice, PlacementResult> {
         self.placer(pass, &order.version);
-        let (name, Some((ranking, data))) = (&pass.group.name, &mut pass.placer) else {
+        let (name, Some(GroupPlacer { ranking, data })) = (&pass.group.name, &mut pass.placer) else {
             return Err(PlacementResult::Queued);
         };
         let pin = order
@@ -427,7 +433,7 @@ impl JobPass<'_> {
     ) -> Arc<Allocation> {
         let is_newest = order.version.version == self.version.version;
         let deployment = is_newest.then(|| self.join_deployment(&pass.group.name)).flatten();
-        let (ranking, data) = self.placer(pass, &order.version);
+        let GroupPlacer { ranking, data } = self.placer(pass, &order.version);
         ranking.count(node.id, 1);
         let (id, group, now_ns) = (self.state.draw(), ranking.group(), self.state.now_ns());
         let failed = previous.filter(|_| order.is_attempt);

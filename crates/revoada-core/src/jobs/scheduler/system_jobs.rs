@@ -19,7 +19,7 @@ impl JobPass<'_> {
         for instance in instances.values_mut() {
             self.update_on_node(&mut pass, instance);
         }
-        let mut nodes = self.placer(&mut pass, &self.version.clone()).0.feasible_nodes();
+        let mut nodes = self.placer(&mut pass, &self.version.clone()).ranking.feasible_nodes();
         if group.count == 0 {
             nodes.clear();
         } else if nodes.is_empty() && instances.values().all(|instance| instance.main.is_none()) {
@@ -87,7 +87,7 @@ impl JobPass<'_> {
             replaced: None,
         };
         let name = pass.group.name.clone();
-        let (ranking, _) = self.placer(pass, &self.version.clone());
+        let ranking = &mut self.placer(pass, &self.version.clone()).ranking;
         ranking.explain(
             self.state,
             &query,

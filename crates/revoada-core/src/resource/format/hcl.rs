@@ -34,12 +34,20 @@ use crate::limits;
 pub(crate) const WHOLE: &str = "document";
 const BLOCK: &str = "resource";
 
+/// One resource of an HCL file.
+pub(crate) struct HclResource {
+    /// The parsed resource.
+    pub content: Value,
+    /// Its bytes in the text.
+    pub range: Range<usize>,
+}
+
 /// Parses all resources of a file, each with its range in the text; `meter` makes the meter for each.
 pub(crate) fn read(
     text: &str,
     resources_max: usize,
     meter: impl Fn() -> DocumentMeter,
-) -> Result<Vec<(Value, Range<usize>)>, ManifestFault> {
+) -> Result<Vec<HclResource>, ManifestFault> {
     let mut reader = HclReader {
         meter: meter(),
         text,
@@ -62,7 +70,10 @@ pub(crate) fn read(
             if resources.len() == resources_max {
                 return Err(ManifestRefusal::TooManyResources { max: resources_max }.at(start));
             }
-            resources.push((resource, start..reader.at));
+            resources.push(HclResource {
+                content: resource,
+                range: start..reader.at,
+            });
             reader.meter = meter();
             reader.end_of_line()?;
             continue;
@@ -73,7 +84,10 @@ pub(crate) fn read(
     }
     match attributes_at {
         None => Ok(resources),
-        Some(_) if resources.is_empty() => Ok(vec![(whole(attributes)?, 0..text.len())]),
+        Some(_) if resources.is_empty() => Ok(vec![HclResource {
+            content: whole(attributes)?,
+            range: 0..text.len(),
+        }]),
         Some(at) => {
             Err(syntax("the file mixes attributes and resource blocks; move the attributes into a block").at(at))
         }

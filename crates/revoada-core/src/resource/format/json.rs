@@ -13,8 +13,16 @@ use super::super::refusal::{ManifestFault, ManifestRefusal};
 use super::super::{ResourceFormat, content};
 use crate::limits;
 
+/// The first value of an input that may have more.
+pub(crate) struct ParsedPrefix {
+    /// The parsed value.
+    pub value: Value,
+    /// The offset of the first byte after it.
+    pub end: usize,
+}
+
 /// Parses one value at the beginning of `text`, and returns it with the offset after it.
-pub(crate) fn read_prefix(text: &str, meter: DocumentMeter) -> Result<(Value, usize), ManifestFault> {
+pub(crate) fn read_prefix(text: &str, meter: DocumentMeter) -> Result<ParsedPrefix, ManifestFault> {
     let mut reader = JsonReader {
         meter,
         text,
@@ -23,12 +31,12 @@ pub(crate) fn read_prefix(text: &str, meter: DocumentMeter) -> Result<(Value, us
     };
     reader.space();
     let value = reader.value(0)?;
-    Ok((value, reader.at))
+    Ok(ParsedPrefix { value, end: reader.at })
 }
 
 /// Parses a single value.
 pub(crate) fn read(text: &str) -> Result<Value, ManifestFault> {
-    let (value, end) = read_prefix(text, DocumentMeter::unlimited())?;
+    let ParsedPrefix { value, end } = read_prefix(text, DocumentMeter::unlimited())?;
     let end = end + space(&text.as_bytes()[end..]);
     if end < text.len() {
         return Err(ManifestRefusal::TrailingBytes.at(end));

@@ -23,6 +23,7 @@ use serde_json::{Map, Number, Value};
 use super::super::number::{self, Decimal};
 use super::super::refusal::{ManifestFault, ManifestRefusal};
 use super::super::{ResourceFormat, content};
+use super::json::ParsedPrefix;
 use crate::limits;
 
 /// The first bytes of every envelope.
@@ -34,7 +35,7 @@ const TAG_NEGATIVE_BIGNUM: u64 = 3;
 const TAG_DECIMAL: u64 = 4;
 
 /// Parses one envelope at the beginning of `bytes`, and returns its content with the offset after it.
-pub(crate) fn read_prefix(bytes: &[u8]) -> Result<(Value, usize), ManifestFault> {
+pub(crate) fn read_prefix(bytes: &[u8]) -> Result<ParsedPrefix, ManifestFault> {
     if !bytes.starts_with(MAGIC) {
         let cut_short = MAGIC.starts_with(bytes);
         return Err(if cut_short {
@@ -50,12 +51,15 @@ pub(crate) fn read_prefix(bytes: &[u8]) -> Result<(Value, usize), ManifestFault>
         return Err(ManifestRefusal::NewerEnvelope { version }.into());
     }
     let value = value(&mut decoder, 0).map_err(moved)?;
-    Ok((value, MAGIC.len() + decoder.position()))
+    Ok(ParsedPrefix {
+        value,
+        end: MAGIC.len() + decoder.position(),
+    })
 }
 
 /// Parses a single envelope.
 pub(crate) fn read(bytes: &[u8]) -> Result<Value, ManifestFault> {
-    let (value, end) = read_prefix(bytes)?;
+    let ParsedPrefix { value, end } = read_prefix(bytes)?;
     if end < bytes.len() {
         return Err(ManifestRefusal::TrailingBytes.at(end));
     }

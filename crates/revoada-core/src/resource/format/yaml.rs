@@ -30,7 +30,15 @@ use crate::limits;
 /// Parses a single document; returns none if the text has only comments and white space.
 pub(crate) fn read(text: &str, rules: YamlRules) -> Result<Option<Value>, ManifestFault> {
     let reader = YamlReader::new(text, rules, None, DocumentMeter::unlimited());
-    read_noting(reader).map(|read| read.map(|(value, _)| value))
+    read_noting(reader).map(|read| read.map(|read| read.content))
+}
+
+/// A document that was read by one set of rules and compared with the other.
+pub(crate) struct ComparedYaml {
+    /// The parsed document.
+    pub content: Value,
+    /// The places that the other rules read differently.
+    pub differences: YamlDifferences,
 }
 
 /// Parses a single document, and finds what the other rules read differently in it.
@@ -38,11 +46,11 @@ pub(crate) fn compare(
     text: &str,
     rules: YamlRules,
     meter: DocumentMeter,
-) -> Result<Option<(Value, YamlDifferences)>, ManifestFault> {
+) -> Result<Option<ComparedYaml>, ManifestFault> {
     read_noting(YamlReader::new(text, rules, Some(YamlDifferences::default()), meter))
 }
 
-fn read_noting(mut reader: YamlReader<'_>) -> Result<Option<(Value, YamlDifferences)>, ManifestFault> {
+fn read_noting(mut reader: YamlReader<'_>) -> Result<Option<ComparedYaml>, ManifestFault> {
     loop {
         match reader.next()? {
             (Event::StreamEnd, _) => return Ok(None),
@@ -61,7 +69,12 @@ fn read_noting(mut reader: YamlReader<'_>) -> Result<Option<(Value, YamlDifferen
     let value = reader.node(event, span, 0)?.value;
     loop {
         match reader.next()? {
-            (Event::StreamEnd, _) => return Ok(Some((value, reader.differences.unwrap_or_default()))),
+            (Event::StreamEnd, _) => {
+                return Ok(Some(ComparedYaml {
+                    content: value,
+                    differences: reader.differences.unwrap_or_default(),
+                }));
+            }
             (Event::DocumentStart(..), span) => return Err(ManifestRefusal::SeveralDocuments.at(offset(&span))),
             _ => {}
         }

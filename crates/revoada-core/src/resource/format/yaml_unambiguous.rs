@@ -68,7 +68,7 @@ impl YamlDifferences {
 /// Returns the text of a stored document as both rules read it; none if it has that already.
 pub(crate) fn printed(text: &str) -> Result<Option<Bytes>, ManifestFault> {
     let read = compare(text, YamlRules::Stored, DocumentMeter::unlimited())?;
-    Ok(read.and_then(|(content, differences)| differences.resolve(text, &content)))
+    Ok(read.and_then(|read| read.differences.resolve(text, &read.content)))
 }
 
 fn spelled(value: &Value) -> String {
