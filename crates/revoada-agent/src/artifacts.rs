@@ -24,7 +24,7 @@ use self::limits::{ARTIFACT_TIME_MAX, DOWNLOAD_BYTES_MAX};
 use self::source::{ArtifactChecksum, ArtifactSource};
 use self::unpack::ArtifactWriter;
 use crate::clock::since_epoch;
-use crate::confined::ConfinedFolder;
+use crate::confined::{ConfinedFolder, ConfinedSubfolder};
 use crate::driver::TaskSetupError;
 use crate::task::TaskContext;
 
@@ -111,7 +111,7 @@ impl ArtifactDestination {
             None => (self.path.as_path(), None),
         };
         // An archive has links, and the container driver relies on no task making any in the folder of another.
-        let (opened, place) = ConfinedFolder::open(&self.allocation)?.make_folder(folder)?;
+        let ConfinedSubfolder { opened, path: place } = ConfinedFolder::open(&self.allocation)?.make_folder(folder)?;
         if !place.starts_with(&self.task) && !place.starts_with("alloc") {
             return Err(ArtifactError::refused(
                 "the destination is outside the task's folder; use one such as local/, or ../alloc/ to share it",

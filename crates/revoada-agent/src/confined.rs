@@ -27,6 +27,14 @@ const FILE: OFlags = OFlags::NOFOLLOW
     .union(OFlags::NOCTTY)
     .union(OFlags::CLOEXEC);
 
+/// A folder inside a [`ConfinedFolder`].
+pub(crate) struct ConfinedSubfolder {
+    /// The open folder, which confines paths to itself.
+    pub opened: ConfinedFolder,
+    /// Its path without links, relative to the outer folder.
+    pub path: PathBuf,
+}
+
 /// A folder that no path leaves. Paths are relative to it, also those that begin with `/`.
 ///
 /// A path that leads out, by `..` or by a link, fails with [`io::ErrorKind::PermissionDenied`].
@@ -77,11 +85,14 @@ impl ConfinedFolder {
         self.walk(path, true)
     }
 
-    /// Creates a folder and those above it, unless they exist, and confines paths to it. Also returns its path without links.
-    pub fn make_folder(&self, path: &Path) -> io::Result<(Self, PathBuf)> {
+    /// Creates a folder and those above it, unless they exist, and confines paths to it.
+    pub fn make_folder(&self, path: &Path) -> io::Result<ConfinedSubfolder> {
         let mut inside = self.place(&path.join("-"))?;
         inside.path.pop();
-        Ok((Self(inside.parent), inside.path))
+        Ok(ConfinedSubfolder {
+            opened: Self(inside.parent),
+            path: inside.path,
+        })
     }
 
     fn walk(&self, path: &Path, for_writing: bool) -> io::Result<ConfinedEntry> {

@@ -50,14 +50,22 @@ pub(crate) async fn connect(host: &str, port: u16, allows_loopback: bool) -> io:
     }
 }
 
-/// Sends a request on a connection of its own, with TLS if there is a `trust`. The connection ends with the guard.
+/// A response on a connection of its own.
+pub(crate) struct OutboundResponse {
+    /// The response, whose body is still to be read.
+    pub response: Response<Incoming>,
+    /// Closes the connection when it is dropped.
+    pub connection: DropGuard,
+}
+
+/// Sends a request on a connection of its own, with TLS if there is a `trust`.
 pub(crate) async fn send(
     host: &str,
     port: u16,
     allows_loopback: bool,
     trust: Option<ServerTrust>,
     request: Request<Body>,
-) -> io::Result<(Response<Incoming>, DropGuard)> {
+) -> io::Result<OutboundResponse> {
     let failed = |error: hyper::Error| io::Error::other(ErrorChain(&error).to_string());
     let socket = connect(host, port, allows_loopback).await?;
     let stream: Box<dyn ByteStream> = match trust {
@@ -68,7 +76,10 @@ pub(crate) async fn send(
     let guard = end.clone().drop_guard();
     let mut sender = http_client::open(stream, end.cancelled_owned()).await.map_err(failed)?;
     let request = request.map(SentBody::new);
-    Ok((sender.send_request(request).await.map_err(failed)?, guard))
+    Ok(OutboundResponse {
+        response: sender.send_request(request).await.map_err(failed)?,
+        connection: guard,
+    })
 }
 
 async fn secure(socket: TcpStream, host: &str, trust: ServerTrust) -> io::Result<Box<dyn ByteStream>> {
@@ -123,7 +134,7 @@ mod tests {
         });
         let get = |trust| send("127.0.0.1", port, true, Some(trust), Request::new(Body::empty()));
         assert!(get(ServerTrust::System).await.is_err());
-        let (answer, _connection) = get(ServerTrust::Anyone).await.unwrap();
-        assert_eq!(answer.collect().await.unwrap().to_bytes().len(), 1_000_000);
+        let answer = get(ServerTrust::Anyone).await.unwrap();
+        assert_eq!(answer.response.collect().await.unwrap().to_bytes().len(), 1_000_000);
     }
 }

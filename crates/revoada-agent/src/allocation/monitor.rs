@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::board::{AllocationBoard, AllocationEnding};
 use super::events::{self, duration_text, event};
 use super::lifecycle::TaskStopReason;
-use super::preparation::PreparedTask;
+use super::preparation::{DescribedTask, PreparedTask};
 use super::sleep_until_ms;
 use super::task_runner::{StartFailure, TaskRunner};
 use crate::clock::{boot_time_ms, unix_time_ns};
@@ -292,7 +292,7 @@ impl TaskRunner {
                 self.adopt_lease(board, run);
             }
         });
-        let Ok((task, driver)) = self.describe(&template_env) else {
+        let Ok(DescribedTask { task, driver }) = self.describe(&template_env) else {
             return;
         };
         if self.of.read(&|board| board.task(&self.name).started_run != run.number) {

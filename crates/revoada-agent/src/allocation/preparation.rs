@@ -70,28 +70,36 @@ fn is_same_for_templates(old: &NodeAssignment, new: &NodeAssignment) -> bool {
     old.variables == new.variables && old.services == new.services
 }
 
+/// A task and the driver that runs it.
+pub(super) struct DescribedTask {
+    /// The task as its driver sees it.
+    pub task: Arc<TaskContext>,
+    /// The driver that the task names.
+    pub driver: Arc<dyn TaskDriver>,
+}
+
 impl TaskRunner {
     /// Returns the task as its driver sees it, and that driver.
-    pub fn describe(&self, template_env: &StringMap) -> Result<(Arc<TaskContext>, Arc<dyn TaskDriver>), StartFailure> {
+    pub fn describe(&self, template_env: &StringMap) -> Result<DescribedTask, StartFailure> {
         let (context, spec) = (self.of.context(), self.spec(&self.of.board.borrow()).clone());
         let unknown = || StartFailure::fatal("Driver Failure", format!("this node has no driver {:?}", spec.driver));
         let driver = self.of.agent.driver(&spec.driver).ok_or_else(unknown)?;
         let task = self.of.task_context(&context, &spec, template_env);
-        Ok((
-            Arc::new(task.map_err(|reason| StartFailure::fatal("Setup Failure", reason))?),
+        Ok(DescribedTask {
+            task: Arc::new(task.map_err(|reason| StartFailure::fatal("Setup Failure", reason))?),
             driver,
-        ))
+        })
     }
 
     /// Waits for the task's turn, and prepares one start. Dropping the future ends that.
     pub async fn prepare(&self) -> Result<PreparedTask, StartFailure> {
         self.wait_for_delay().await;
         self.wait_for_turn().await;
-        let (task, _) = self.describe(&StringMap::new())?;
+        let task = self.describe(&StringMap::new())?.task;
         self.set_up(&task).await?;
         self.check_ports().await?;
         let template_env = self.first_rendering(&task).await?;
-        let (task, driver) = self.describe(&template_env)?;
+        let DescribedTask { task, driver } = self.describe(&template_env)?;
         let progress = |message: String| self.note("Driver", &message);
         let launch = driver
             .prepare(&task, &progress)
@@ -239,8 +247,8 @@ impl TaskRunner {
     /// Keeps the templates of a running task current, and acts on their changes. One that cannot be rendered any more
     /// keeps its file, and the task runs on. It never returns.
     pub async fn keep_templates(&self, running: &RunningTask) {
-        let described = self.describe(&StringMap::new()).ok();
-        let Some((task, _)) = described.filter(|(task, _)| !task.spec.templates.is_empty()) else {
+        let described = self.describe(&StringMap::new()).ok().map(|described| described.task);
+        let Some(task) = described.filter(|task| !task.spec.templates.is_empty()) else {
             return pending().await;
         };
         self.of.until(&|board| board.is_assigned.is_some()).await;

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::ArtifactError;
 use super::limits::{DOWNLOAD_BYTES_MAX, REDIRECTS_MAX, SILENCE_MAX};
 use super::source::WebAddress;
-use crate::outbound;
+use crate::outbound::{self, OutboundResponse};
 
 /// The size of the writes to the disk.
 const WRITE_BYTES: usize = 256 << 10;
@@ -50,7 +50,10 @@ pub(super) async fn fetch(
                 request,
             )),
         );
-        let (response, _connection) = sent.await.map_err(|_| silent())??;
+        let OutboundResponse {
+            response,
+            connection: _connection,
+        } = sent.await.map_err(|_| silent())??;
         let status = response.status();
         match response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
             Some(location) => address = address.join(&String::from_utf8_lossy(location.as_bytes()))?,

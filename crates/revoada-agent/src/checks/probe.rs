@@ -15,7 +15,7 @@ use revoada_net::tls::ServerTrust;
 
 use super::{CheckStatus, run_script};
 use crate::driver::RunningTask;
-use crate::outbound;
+use crate::outbound::{self, OutboundResponse};
 
 /// The time limit of a check that has none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -136,8 +136,10 @@ impl CheckProbe {
             ServerTrust::System
         };
         let trust = (self.check.protocol == "https").then_some(trust);
-        let (mut response, _connection) =
-            outbound::send(&self.host, self.port, ALLOWS_LOOPBACK, trust, self.request()?).await?;
+        let OutboundResponse {
+            mut response,
+            connection: _connection,
+        } = outbound::send(&self.host, self.port, ALLOWS_LOOPBACK, trust, self.request()?).await?;
         let code = response.status().as_u16();
         if code < 400 {
             return Ok(ProbeOutcome::new(CheckStatus::Success, "nomad: http ok".into(), code));
