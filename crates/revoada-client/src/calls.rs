@@ -80,7 +80,7 @@ impl Client {
 
     /// The chain, as the offline verifier reads it.
     pub async fn chain_export(&self) -> Result<Bytes, ClientError> {
-        Ok(self.bytes(self.read("/v1/chain")).await?.1)
+        Ok(self.bytes(self.read("/v1/chain")).await?.bytes)
     }
 
     /// The chain's heads, by node.
@@ -176,14 +176,14 @@ impl Client {
             .parameter("revision", *revision)
             .flag("stale", *stale)
             .parameter("format", Some(format));
-        let (headers, document) = self.bytes(self.read(path.build())).await?;
+        let answer = self.bytes(self.read(path.build())).await?;
         Ok(GotResource {
             format,
-            document,
-            create_revision: self.number(&headers, CREATE_REVISION_HEADER)?,
-            revision: self.number(&headers, REVISION_HEADER)?,
-            version: self.number(&headers, VERSION_HEADER)?,
-            changed: ChangedBy::of_headers(&headers),
+            document: answer.bytes,
+            create_revision: self.number(&answer.headers, CREATE_REVISION_HEADER)?,
+            revision: self.number(&answer.headers, REVISION_HEADER)?,
+            version: self.number(&answer.headers, VERSION_HEADER)?,
+            changed: ChangedBy::of_headers(&answer.headers),
         })
     }
 
@@ -399,7 +399,7 @@ impl Client {
     }
 
     pub(crate) async fn text(&self, path: &str) -> Result<String, ClientError> {
-        let (_, bytes) = self.bytes(self.read(path)).await?;
+        let bytes = self.bytes(self.read(path)).await?.bytes;
         String::from_utf8(bytes.into()).map_err(|_| self.bad_answer(false, "text that is not UTF-8".to_owned()))
     }
 

@@ -157,20 +157,20 @@ impl Client {
     /// Sends a request and reads its whole answer as JSON.
     pub(super) async fn json<T: DeserializeOwned>(&self, request: OutgoingRequest) -> Result<T, ClientError> {
         let mutation = request.mutation;
-        let (_, bytes) = self.bytes(request).await?;
+        let bytes = self.bytes(request).await?.bytes;
         self.parse(&bytes, mutation)
     }
 
     /// Sends a request and reads its whole answer.
-    pub(super) fn bytes(&self, request: OutgoingRequest) -> BoxFuture<'_, Result<(HeaderMap, Bytes), ClientError>> {
+    pub(super) fn bytes(&self, request: OutgoingRequest) -> BoxFuture<'_, Result<BufferedAnswer, ClientError>> {
         Box::pin(async move {
             let (mutation, timeout) = (request.mutation, request.timeout);
             let answered = self.send(request).await?;
-            let BufferedAnswer { status, headers, bytes } = self.whole(answered, mutation, timeout).await?;
-            if status.is_success() {
-                Ok((headers, bytes))
+            let answer = self.whole(answered, mutation, timeout).await?;
+            if answer.status.is_success() {
+                Ok(answer)
             } else {
-                Err(self.refused(status, &bytes, mutation))
+                Err(self.refused(answer.status, &answer.bytes, mutation))
             }
         })
     }
