@@ -35,6 +35,7 @@ use files::{BlobFolder, BlobPart};
 pub(crate) use chunks::{ChunkLookup, OpenBlob, VerifiedChunk};
 pub(crate) use files::{BlobLayout, StoreTuning};
 pub use writer::BlobWriter;
+pub(crate) use writer::CommittedBlob;
 
 /// The blobs on this node's disk. Cloning it is cheap.
 #[derive(Clone)]

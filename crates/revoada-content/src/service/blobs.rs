@@ -17,6 +17,7 @@ use super::placement::next_holder;
 use super::reader::read_view;
 use super::record::{BlobRecord, ContentChange, RecordBody, RecordLife, RecordSlot};
 use super::{ContentService, contended, keys};
+use crate::store::CommittedBlob;
 use crate::transfer::BlobSource;
 use crate::{BlobInfo, BlobStream, BlobWriter, ContentAddress, ContentError, ImageDigest};
 
@@ -36,7 +37,7 @@ impl ContentService {
         expected: Option<ImageDigest>,
     ) -> BoxFuture<'_, Result<BlobInfo, ContentError>> {
         Box::pin(async move {
-            let (blob, _hold) = writer.finish(expected).await?;
+            let CommittedBlob { blob, hold: _hold } = writer.finish(expected).await?;
             let former = self.record_blob(blob, None).await?;
             self.0.orphans.lock().remove(&blob.address);
             let me = self.peers().me();

@@ -23,7 +23,7 @@ async fn add(store: &BlobStore, bytes: &Bytes) -> BlobInfo {
     for piece in bytes.chunks(100_000) {
         writer.write(bytes.slice_ref(piece)).await.unwrap();
     }
-    writer.finish(Some(ImageDigest::of(bytes))).await.unwrap().0
+    writer.finish(Some(ImageDigest::of(bytes))).await.unwrap().blob
 }
 
 async fn store_with(bytes: &Bytes) -> (TempDir, BlobStore, BlobInfo) {
@@ -190,7 +190,7 @@ async fn a_cancelled_write_takes_all_of_its_bytes_or_none() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
-    let (blob, _hold) = writer.finish(None).await.unwrap();
+    let CommittedBlob { blob, hold: _hold } = writer.finish(None).await.unwrap();
     assert_eq!(blob.address.0, *blake3::hash(&bytes).as_bytes());
 }
 

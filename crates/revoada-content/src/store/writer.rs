@@ -17,6 +17,15 @@ use super::outboard::OutboardBuilder;
 use super::{BlobHold, BlobStore, DiskJob, LocalCopy, limits};
 use crate::{BlobInfo, ContentError, ImageDigest};
 
+/// A blob that is stored durably on this node.
+#[derive(Debug)]
+pub(crate) struct CommittedBlob {
+    /// Its address, digest and size.
+    pub blob: BlobInfo,
+    /// Keeps the copy from being removed.
+    pub hold: BlobHold,
+}
+
 /// A blob that is being written. Dropping it deletes its bytes.
 pub struct BlobWriter {
     pub(super) store: BlobStore,
@@ -98,7 +107,7 @@ impl BlobWriter {
     }
 
     /// Stores the blob durably on this node, unless its digest differs from `expected`.
-    pub(crate) async fn finish(mut self, expected: Option<ImageDigest>) -> Result<(BlobInfo, BlobHold), ContentError> {
+    pub(crate) async fn finish(mut self, expected: Option<ImageDigest>) -> Result<CommittedBlob, ContentError> {
         self.submit().await;
         settle(self.writing.get_mut(), &mut self.failure).await;
         settle(self.syncing.get_mut(), &mut self.failure).await;
@@ -220,7 +229,7 @@ impl BlobDraft {
         store: &BlobStore,
         size_bytes: u64,
         expected: Option<ImageDigest>,
-    ) -> Result<(BlobInfo, BlobHold), ContentError> {
+    ) -> Result<CommittedBlob, ContentError> {
         let digest = ImageDigest::from(self.sha256.clone().finish());
         if let Some(expected) = expected.filter(|expected| *expected != digest) {
             let message = format!("the digest of the {size_bytes} bytes is {digest}, not {expected}; send them again");
@@ -236,7 +245,7 @@ impl BlobDraft {
             digest,
             size_bytes,
         };
-        Ok((blob, hold))
+        Ok(CommittedBlob { blob, hold })
     }
 
     /// Gives the files their names. They replace an earlier copy, which may have damage that nobody has noticed.
