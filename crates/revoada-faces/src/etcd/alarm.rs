@@ -71,7 +71,11 @@ impl Alarms {
     /// Returns the alarms of one kind, or all.
     pub fn shown(&self, kind: Option<AlarmKind>) -> Vec<AlarmMember> {
         let wanted = |raised: &&(u64, AlarmKind)| kind.is_none_or(|kind| raised.1 == kind);
-        self.0.iter().filter(wanted).map(|raised| member(*raised)).collect()
+        self.0
+            .iter()
+            .filter(wanted)
+            .map(|&(id, kind)| member(id, kind))
+            .collect()
     }
 
     /// Returns the alarms as text for a member's status (etcd: the text form of the message).
@@ -82,7 +86,7 @@ impl Alarms {
 }
 
 /// Converts an alarm to the protocol's message.
-pub fn member((member, kind): (u64, AlarmKind)) -> AlarmMember {
+pub fn member(member: u64, kind: AlarmKind) -> AlarmMember {
     let alarm = match kind {
         AlarmKind::NoSpace => AlarmType::Nospace,
         AlarmKind::Corrupt => AlarmType::Corrupt,

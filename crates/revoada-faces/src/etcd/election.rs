@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
 
 use super::auth::{self, EtcdCredentials};
-use super::queue::{QueueHead, created_at, prefix, queue_needs};
+use super::queue::{QueueHead, QueueTurn, created_at, prefix, queue_needs};
 use super::txn::{one, put_size, require_key};
 use super::{EtcdFace, key_value, keys};
 
@@ -99,7 +99,7 @@ impl Election for EtcdFace {
         let credentials = EtcdCredentials::of(&request);
         let CampaignRequest { name, lease, value } = request.into_inner();
         let lease = self.lease_for(&credentials, &name, lease).await?;
-        let (revision, place) = self.queue_up(&credentials, &name, lease, value.clone()).await?;
+        let QueueTurn { revision, place } = self.queue_up(&credentials, &name, lease, value.clone()).await?;
         let leader = LeaderKey {
             name,
             key: place.key,

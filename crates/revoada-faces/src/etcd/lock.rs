@@ -7,6 +7,7 @@ use revoada_etcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, Unloc
 use tonic::{Request, Response, Status};
 
 use super::auth::EtcdCredentials;
+use super::queue::QueueTurn;
 use super::txn::{one, require_key};
 use super::{EtcdFace, auth};
 
@@ -16,7 +17,7 @@ impl Lock for EtcdFace {
         let credentials = EtcdCredentials::of(&request);
         let request = request.into_inner();
         let lease = self.lease_for(&credentials, &request.name, request.lease).await?;
-        let (revision, place) = self.queue_up(&credentials, &request.name, lease, Bytes::new()).await?;
+        let QueueTurn { revision, place } = self.queue_up(&credentials, &request.name, lease, Bytes::new()).await?;
         Ok(Response::new(LockResponse {
             header: self.header(revision),
             key: place.key,

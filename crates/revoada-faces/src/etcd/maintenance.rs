@@ -131,7 +131,7 @@ impl Maintenance for EtcdFace {
                     Ok(())
                 };
                 self.change_record(&self.alarm_record, &first, &raise).await?;
-                vec![alarm::member((member, kind))]
+                vec![alarm::member(member, kind)]
             }
             AlarmAction::Deactivate => {
                 caller.may_administer()?;
@@ -144,7 +144,7 @@ impl Maintenance for EtcdFace {
                     })
                     .await?;
                 let ended = before.shown(None).len() > after.shown(None).len();
-                ended.then(|| alarm::member((member, kind))).into_iter().collect()
+                ended.then(|| alarm::member(member, kind)).into_iter().collect()
             }
         };
         Ok(Response::new(AlarmResponse {

@@ -77,6 +77,14 @@ pub(super) struct QueueHead {
     pub first: Option<KeyEntry>,
 }
 
+/// A place that has become the first of its queue.
+pub(super) struct QueueTurn {
+    /// The revision at which no older place was left.
+    pub revision: Revision,
+    /// The caller's place.
+    pub place: QueuePlace,
+}
+
 impl EtcdFace {
     /// Returns the client's lease, or grants one if the client may enter the queue.
     pub(super) async fn lease_for(
@@ -101,7 +109,7 @@ impl EtcdFace {
         name: &[u8],
         lease: LeaseId,
         value: Bytes,
-    ) -> Result<(Revision, QueuePlace), Status> {
+    ) -> Result<QueueTurn, Status> {
         let place = self.take_place(credentials, name, lease, value).await?;
         let mut gives_up = GivesUp {
             face: self,
@@ -118,7 +126,7 @@ impl EtcdFace {
         if mine != Some(place.created) {
             return Err(refusal::LEASE_NOT_FOUND.into());
         }
-        Ok((revision, place))
+        Ok(QueueTurn { revision, place })
     }
 
     async fn take_place(
