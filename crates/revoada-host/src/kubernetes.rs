@@ -26,9 +26,11 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 #[cfg(not(feature = "kubernetes"))]
-pub(crate) use absent::{NoKubernetes as Kubernetes, NoKubernetes as KubernetesSettings, features, settings, start};
+pub(crate) use absent::{
+    NoKubernetes as Kubernetes, NoKubernetes as KubernetesSettings, features, routes, settings, start,
+};
 #[cfg(feature = "kubernetes")]
-pub(crate) use present::{Kubernetes, KubernetesSettings, features, settings, start};
+pub(crate) use present::{Kubernetes, KubernetesSettings, features, routes, settings, start};
 
 use crate::boot::BootError;
 use crate::config::NodeConfig;

@@ -47,6 +47,10 @@ pub(crate) fn features(_: &ClusterMember, _: &Arc<Fencing>, _: &Arc<OnceLock<Rou
     Arc::default()
 }
 
-pub(crate) fn start(settings: NoKubernetes, _: KubernetesSurroundings<'_>) -> (NoKubernetes, Router) {
+pub(crate) fn start(settings: NoKubernetes, _: KubernetesSurroundings<'_>) -> NoKubernetes {
     match settings.0 {}
+}
+
+pub(crate) fn routes(started: &NoKubernetes) -> Router {
+    match started.0 {}
 }

@@ -67,8 +67,8 @@ pub(crate) fn features(
     Arc::new([Arc::new(kubernetes), Arc::new(FencingFeature(fencing.clone()))])
 }
 
-/// Starts it, and returns its routes for operators.
-pub(crate) fn start(settings: KubernetesSettings, node: KubernetesSurroundings<'_>) -> (Kubernetes, Router) {
+/// Starts Kubernetes on this node.
+pub(crate) fn start(settings: KubernetesSettings, node: KubernetesSurroundings<'_>) -> Kubernetes {
     let etcd = node.etcd;
     let started = Kubernetes::start(
         settings,
@@ -92,6 +92,10 @@ pub(crate) fn start(settings: KubernetesSettings, node: KubernetesSurroundings<'
     );
     // Nobody else sets it.
     drop(node.entrance.0.set(started.user_proxy.clone()));
-    let routes = started.routes.clone();
-    (started, routes)
+    started
+}
+
+/// Returns the Kubernetes routes for operators.
+pub(crate) fn routes(started: &Kubernetes) -> Router {
+    started.routes.clone()
 }

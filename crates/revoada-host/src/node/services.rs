@@ -511,8 +511,8 @@ impl NodeServices {
                     audit,
                     entrance,
                 };
-                let (started, its_routes) = kubernetes::start(settings, surroundings);
-                routes = routes.merge(its_routes);
+                let started = kubernetes::start(settings, surroundings);
+                routes = routes.merge(kubernetes::routes(&started));
                 its_kubernetes = Some(started);
             }
             // For operators, who need no etcd user on the control socket.
