@@ -36,6 +36,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::agents::connected_allocation;
 use self::batch::{ExecutedBatch, ExecutedCommand};
+use self::storage::TakenWorkStorage;
 pub(crate) use self::storage::WorkStorage;
 pub(crate) use self::term::LeadingTerm;
 use self::term::TermState;
@@ -173,7 +174,8 @@ impl TermLoop {
             return Err(StoreError::unavailable("the cluster's feature level is too low"));
         }
         let timing = FenceTiming::of(settings.election_timeout);
-        let (storage, view) = WorkStorage::take(settings.keyspace.clone(), timing.hold, waited_for).await?;
+        let TakenWorkStorage { storage, view } =
+            WorkStorage::take(settings.keyspace.clone(), timing.hold, waited_for).await?;
         let mut seed = [0; 32];
         (settings.entropy)(&mut seed).map_err(|error| StoreError::unavailable_because("no random bytes", error))?;
         let (restored, now_ns) = (storage.restored(&view), settings.now_ns());

@@ -31,6 +31,14 @@ struct JobsLeaderRecord {
     leased_for: Revision,
 }
 
+/// The records after a leader has taken them.
+pub struct TakenWorkStorage {
+    /// Writes the records as that leader.
+    pub storage: WorkStorage,
+    /// The keyspace after the takeover.
+    pub view: KeyspaceView,
+}
+
 /// One leader's access to the records.
 pub struct WorkStorage {
     keyspace: Arc<dyn Keyspace>,
@@ -70,7 +78,7 @@ impl WorkStorage {
         keyspace: Arc<dyn Keyspace>,
         hold: Duration,
         allows_leases: Option<Revision>,
-    ) -> Result<(Self, KeyspaceView), StoreError> {
+    ) -> Result<TakenWorkStorage, StoreError> {
         let before = keyspace.view(Consistency::Linearizable).await?;
         let former = before.get(space::JOBS_LEADER);
         let mut record: JobsLeaderRecord = former
@@ -112,7 +120,7 @@ impl WorkStorage {
             epoch,
             created,
         };
-        Ok((storage, view))
+        Ok(TakenWorkStorage { storage, view })
     }
 
     /// Returns the revision of the last commit in a view; none if the view has no jobs.
@@ -202,9 +210,12 @@ mod tests {
     #[tokio::test]
     async fn a_former_leader_commits_nothing_and_its_longer_leases_count() {
         let keyspace: Arc<dyn Keyspace> = Arc::new(MemoryKeyspace::default());
-        let (first, _) = WorkStorage::take(keyspace.clone(), 2 * HOLD, None).await.unwrap();
+        let first = WorkStorage::take(keyspace.clone(), 2 * HOLD, None)
+            .await
+            .unwrap()
+            .storage;
         assert!(first.commit(change()).await.unwrap());
-        let (second, view) = WorkStorage::take(keyspace, HOLD, None).await.unwrap();
+        let TakenWorkStorage { storage: second, view } = WorkStorage::take(keyspace, HOLD, None).await.unwrap();
         assert!(!first.is_own(&view) && !first.commit(change()).await.unwrap());
         assert!(second.is_own(&view) && second.commit(change()).await.unwrap());
         assert_eq!((second.hold(), second.restored(&view)), (2 * HOLD, None));
@@ -213,7 +224,7 @@ mod tests {
     #[tokio::test]
     async fn a_restore_ends_the_term_and_every_leader_knows_of_it_until_one_has_waited() {
         let keyspace: Arc<dyn Keyspace> = Arc::new(MemoryKeyspace::default());
-        let (first, view) = WorkStorage::take(keyspace.clone(), HOLD, None).await.unwrap();
+        let TakenWorkStorage { storage: first, view } = WorkStorage::take(keyspace.clone(), HOLD, None).await.unwrap();
         let index = |view| WorkStorage::load(&view, [0; 32]).unwrap().index();
         assert_eq!(index(view), 0);
         let restore = KeyspaceRestore {
@@ -225,12 +236,14 @@ mod tests {
         assert!(!first.commit(change()).await.unwrap());
         let mut restored = None;
         for _ in 0..2 {
-            let (next, view) = WorkStorage::take(keyspace.clone(), HOLD, None).await.unwrap();
+            let TakenWorkStorage { storage: next, view } =
+                WorkStorage::take(keyspace.clone(), HOLD, None).await.unwrap();
             restored = next.restored(&view);
             assert!(restored.is_some());
         }
         for waited in [restored, None] {
-            let (next, view) = WorkStorage::take(keyspace.clone(), HOLD, waited).await.unwrap();
+            let TakenWorkStorage { storage: next, view } =
+                WorkStorage::take(keyspace.clone(), HOLD, waited).await.unwrap();
             assert_eq!(next.restored(&view), None);
             assert!(index(view) > INDEXES_PER_REVISION, "earlier indexes do not return");
         }
