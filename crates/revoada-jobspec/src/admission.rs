@@ -145,7 +145,7 @@ pub fn canonical_job(job: Value, target: JobTarget<'_>) -> Result<Value, Invalid
 
 /// As [`canonical_job`], with the warnings about unknown fields.
 fn completed(job: Value, target: JobTarget<'_>) -> Result<(Value, Vec<String>), InvalidJob> {
-    let (mut job, warnings) = decode::decode_job(job)?;
+    let decode::DecodedJob { mut job, warnings } = decode::decode_job(job)?;
     defaults::complete_job(&mut job, target)?;
     Ok((job, warnings))
 }

@@ -16,14 +16,22 @@ const SPAN_NS_MAX: i64 = 10 * 366 * 86_400 * SECOND_NS as i64;
 const SERVER_FIELDS: &str =
     "Stop Status StatusDescription Stable Version SubmitTime CreateIndex ModifyIndex JobModifyIndex";
 
+/// A job whose fields have their exact names and checked types.
+pub(super) struct DecodedJob {
+    /// The fields that the job sets.
+    pub job: Value,
+    /// A warning for each unknown field.
+    pub warnings: Vec<String>,
+}
+
 /// Returns the fields that a job sets, under their exact names and with checked types, and a warning for each unknown one.
-pub(super) fn decode_job(job: Value) -> Result<(Value, Vec<String>), InvalidJob> {
+pub(super) fn decode_job(job: Value) -> Result<DecodedJob, InvalidJob> {
     let mut decoder = JobDecoder::default();
     let job = decoder.block(job, JOB, "Job");
     if decoder.least_bytes > JOB_BYTES_MAX {
         return Err(super::too_large());
     }
-    decoder.findings.finish().map(|warnings| (job, warnings))
+    decoder.findings.finish().map(|warnings| DecodedJob { job, warnings })
 }
 
 #[derive(Default)]
