@@ -185,7 +185,8 @@ impl KubernetesClient {
         let opened = async {
             let mut servers = self.servers.clone();
             let found = proxy::connect(&mut servers, 0).await;
-            let (stream, address) = found.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
+            let proxy::ConnectedApiServer { stream, address } =
+                found.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
             let stream = handshake::connect(&self.tls, ServerName::from(address.ip()), stream).await?;
             // It ends when the server is no longer listed, because a failed machine closes no connections.
             let end = async move { ApiServerAddresses::end_of(&mut servers, address).await };

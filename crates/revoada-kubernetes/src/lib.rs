@@ -255,7 +255,7 @@ impl Kubernetes {
             let why = format!("this node's API server refuses the cluster's users until the node restarts: {error}");
             conditions.fails("user-webhook", &why);
         });
-        let (webhook, webhook_listener) = bound.ok().unzip();
+        let (webhook, webhook_listener) = bound.ok().map(|bound| (bound.webhook, bound.listener)).unzip();
         let host = Arc::new(KubernetesHost {
             credentials,
             webhook,

@@ -91,7 +91,11 @@ pub(super) async fn serve(
 pub(super) async fn pass(mut client: TcpStream, mut servers: watch::Receiver<ApiServerAddresses>, turn: usize) {
     let found = timeout(limits::KUBERNETES_PATIENCE, connect(&mut servers, turn)).await;
     // If there is no server in time, the connection is closed.
-    let Ok(Some((mut server, address))) = found else {
+    let Ok(Some(ConnectedApiServer {
+        stream: mut server,
+        address,
+    })) = found
+    else {
         return;
     };
     // Answers are small and are waited for.
@@ -104,17 +108,28 @@ pub(super) async fn pass(mut client: TcpStream, mut servers: watch::Receiver<Api
     }
 }
 
+/// A connection to an API server that is ready.
+pub(super) struct ConnectedApiServer {
+    /// The connection, without TLS.
+    pub stream: TcpStream,
+    /// The address of the server.
+    pub address: SocketAddr,
+}
+
 /// Connects to a server that is ready, starting with another one for each `turn`. Waits until there is one.
 pub(super) async fn connect(
     servers: &mut watch::Receiver<ApiServerAddresses>,
     turn: usize,
-) -> Option<(TcpStream, SocketAddr)> {
+) -> Option<ConnectedApiServer> {
     loop {
         let ready: Vec<SocketAddr> = servers.borrow_and_update().ready.iter().copied().collect();
         let first = turn.checked_rem(ready.len()).unwrap_or_default();
         for address in ready[first..].iter().chain(&ready[..first]) {
             if let Ok(Ok(server)) = timeout(limits::KUBERNETES_CONNECT_MAX, TcpStream::connect(address)).await {
-                return Some((server, *address));
+                return Some(ConnectedApiServer {
+                    stream: server,
+                    address: *address,
+                });
             }
         }
         tokio::select! {

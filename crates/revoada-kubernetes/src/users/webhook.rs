@@ -47,6 +47,14 @@ const LABEL: &str = "revoada.dev/credential";
 const API_TOKEN: &str = "revoada.dev/api-token";
 const PATH: &str = "/reviews";
 
+/// A webhook whose listener is open but not served yet.
+pub(crate) struct BoundUserWebhook {
+    /// The webhook.
+    pub webhook: UserWebhook,
+    /// Its listener on the loopback address.
+    pub listener: TcpListener,
+}
+
 /// The webhook of a node.
 pub(crate) struct UserWebhook {
     address: SocketAddr,
@@ -61,7 +69,7 @@ pub(crate) struct UserWebhook {
 
 impl UserWebhook {
     /// Opens its listener. `folder` is the absolute one in which the API server runs.
-    pub fn bind(folder: &Path) -> io::Result<(Self, TcpListener)> {
+    pub fn bind(folder: &Path) -> io::Result<BoundUserWebhook> {
         let kubeconfig = folder
             .join(KEYS)
             .join(WEBHOOK_KUBECONFIG)
@@ -79,7 +87,10 @@ impl UserWebhook {
             token_keys: Mutex::default(),
             supplied: Notify::new(),
         };
-        Ok((webhook, TcpListener::from_std(listener)?))
+        Ok(BoundUserWebhook {
+            webhook,
+            listener: TcpListener::from_std(listener)?,
+        })
     }
 
     /// Accepts the tokens that these keys have signed, and no others.
