@@ -60,7 +60,7 @@ struct Ours {
 impl Ours {
     fn open(folder: &Path, one_by_one: bool) -> Result<Self, Error> {
         Ok(Self {
-            engine: LogEngine::open(folder, RaftLogOptions::default())?.0,
+            engine: LogEngine::open(folder, RaftLogOptions::default())?.engine,
             one_by_one,
         })
     }

@@ -149,6 +149,14 @@ pub struct LoadedCheckpoint {
     pub state: ReplicatedState,
 }
 
+/// A folder of checkpoints that was just opened.
+pub struct OpenedCheckpoints {
+    /// The folder.
+    pub checkpoints: CheckpointFolder,
+    /// Its newest checkpoint, if it has one.
+    pub loaded: Option<LoadedCheckpoint>,
+}
+
 /// The folder of a node's checkpoints: the current one, and perhaps one that is being written or received.
 pub struct CheckpointFolder {
     files: Arc<dyn NodeFileSystem>,
@@ -170,7 +178,7 @@ impl CheckpointFolder {
         files: Arc<dyn NodeFileSystem>,
         folder: &Path,
         genesis: Arc<Genesis>,
-    ) -> Result<(Self, Option<LoadedCheckpoint>), CheckpointFileError> {
+    ) -> Result<OpenedCheckpoints, CheckpointFileError> {
         let failed = |verb, path: &Path| {
             let path = path.to_owned();
             move |source| CheckpointFileError::Io { verb, path, source }
@@ -203,7 +211,10 @@ impl CheckpointFolder {
             next: AtomicU64::new(whole.last().map_or(1, |(number, _)| number + 1)),
         };
         let Some((_, newest)) = whole.pop() else {
-            return Ok((checkpoints, None));
+            return Ok(OpenedCheckpoints {
+                checkpoints,
+                loaded: None,
+            });
         };
         let loaded = checkpoints.read(&newest)?;
         for (_, older) in whole {
@@ -216,7 +227,10 @@ impl CheckpointFolder {
             meta: loaded.meta.clone(),
             file: checkpoints.file(newest, false),
         });
-        Ok((checkpoints, Some(loaded)))
+        Ok(OpenedCheckpoints {
+            checkpoints,
+            loaded: Some(loaded),
+        })
     }
 
     /// Returns the current checkpoint.

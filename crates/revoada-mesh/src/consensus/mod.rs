@@ -63,12 +63,12 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::disk_id::{DiskId, PresentedDisk};
 use crate::files::NodeFileSystem;
-use crate::log::{LogEngine, LogOpenError, RaftLogOptions, RecoveredLog};
+use crate::log::{LogEngine, LogOpenError, OpenedRaftLog, RaftLogOptions, RecoveredLog};
 use crate::runtime::{InstantOf, Runtime, Tokio, WatchedValue, elapsed, wait_until};
 use crate::transport::ConnectionHandler;
 use crate::transport::link::LinkCallError;
 use appending::OnTheirWay;
-use checkpoint::CheckpointFolder;
+use checkpoint::{CheckpointFolder, OpenedCheckpoints};
 use checkpoint_schedule::CheckpointKeeper;
 use epochs::EpochGuard;
 use log_store::LogStore;
@@ -244,7 +244,7 @@ impl<R: Runtime> OpenedConsensus<R> {
         let files = config.log.files.clone();
         make_folder(&*files, &log_folder)?;
         make_folder(&*files, &config.folder.join("checkpoints"))?;
-        let (engine, recovered) =
+        let OpenedRaftLog { engine, recovered } =
             LogEngine::open(&log_folder, config.log.clone()).map_err(|source| ConsensusOpenError::Log {
                 path: log_folder.clone(),
                 source,
@@ -258,7 +258,7 @@ impl<R: Runtime> OpenedConsensus<R> {
                     .to_owned(),
             });
         }
-        let (checkpoints, loaded) =
+        let OpenedCheckpoints { checkpoints, loaded } =
             CheckpointFolder::open(files, &config.folder.join("checkpoints"), config.genesis.clone())
                 .map_err(ConsensusOpenError::Checkpoint)?;
         let checkpoints = Arc::new(checkpoints);

@@ -9,7 +9,7 @@ use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
 use revoada_core::genesis::{Genesis, InitialMember};
 use tempfile::TempDir;
 
-use super::checkpoint::CheckpointFolder;
+use super::checkpoint::{CheckpointFolder, OpenedCheckpoints};
 use super::log_store::LogStore;
 use super::machine::ClusterStateMachine;
 use super::types::RaftTypes;
@@ -36,9 +36,9 @@ impl StoreBuilder<RaftTypes<Tokio>, LogStore, ClusterStateMachine, TempDir> for 
             segment_bytes: 1 << 16,
             ..RaftLogOptions::default()
         };
-        let (engine, _) = LogEngine::open(&dir.path().join("log"), options).unwrap();
+        let engine = LogEngine::open(&dir.path().join("log"), options).unwrap().engine;
         let genesis = genesis();
-        let (checkpoints, loaded) = CheckpointFolder::open(
+        let OpenedCheckpoints { checkpoints, loaded } = CheckpointFolder::open(
             Arc::new(crate::files::SystemFiles::default()),
             &dir.path().join("checkpoints"),
             genesis.clone(),

@@ -25,6 +25,15 @@ use super::writer::{ActiveSegment, LogWriter, LogWriterParts};
 use super::{LogBounds, LogEntry, LogStats, RaftLogOptions, RecoveredLog, recovery};
 use crate::files::NodeFileSystem;
 
+/// A log that was just opened.
+#[derive(Debug)]
+pub struct OpenedRaftLog {
+    /// Reads and writes the log.
+    pub engine: LogEngine,
+    /// The content that was found in the folder.
+    pub recovered: RecoveredLog,
+}
+
 /// An open log. Clones share it, and dropping the last one closes it.
 ///
 /// **Order.** Changes take effect, and become durable, in the order of the calls. `done` callbacks run in that order
@@ -65,7 +74,7 @@ struct LogEngineOwner {
 
 impl LogEngine {
     /// Opens the log in `folder` and creates the folder if it is missing. Blocks until all of the log is read.
-    pub fn open(folder: &Path, options: RaftLogOptions) -> Result<(Self, RecoveredLog), LogOpenError> {
+    pub fn open(folder: &Path, options: RaftLogOptions) -> Result<OpenedRaftLog, LogOpenError> {
         make_folder(&*options.files, folder)?;
         let lock = match options.files.is_shared() {
             true => Some(Arc::new(lock_folder(folder)?)),
@@ -150,13 +159,11 @@ impl LogEngine {
             driven,
             lock: Mutex::new(lock),
         };
-        Ok((
-            Self {
-                shared,
-                owner: Arc::new(owner),
-            },
-            recovered,
-        ))
+        let engine = Self {
+            shared,
+            owner: Arc::new(owner),
+        };
+        Ok(OpenedRaftLog { engine, recovered })
     }
 
     /// Appends entries. Returns at once; the entries can be read at once.

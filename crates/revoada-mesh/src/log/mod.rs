@@ -38,7 +38,7 @@ use revoada_core::limits::{LOG_CACHE_BYTES_DEFAULT, LOG_PENDING_BYTES_MAX, LOG_S
 use revoada_store::SyncTimes;
 
 pub use driven::{DrivenLog, LogDriver};
-pub use engine::LogEngine;
+pub use engine::{LogEngine, OpenedRaftLog};
 pub use error::{LogCorruption, LogFailed, LogOpenError, LogRequestRefused};
 pub use faults::{DiskStep, FaultHook, FaultScriptError, FaultVerdict, ScriptedFaults};
 pub use probe::check_disk;

@@ -25,6 +25,14 @@ pub(super) fn bytes_to_send(message: &ChitchatMessage) -> Option<Bytes> {
     (bytes != EMPTY_ACK).then(|| bytes.into())
 }
 
+/// A digest that other nodes wait for.
+pub(super) struct AwaitedDigest {
+    /// The addresses of those nodes.
+    pub waiting: BTreeSet<SocketAddr>,
+    /// The message for them.
+    pub digest: ChitchatMessage,
+}
+
 /// Splits the answers of a node that knows many others.
 #[derive(Debug, Default)]
 pub(super) struct LargeExchanges {
@@ -46,10 +54,13 @@ impl LargeExchanges {
     }
 
     /// Returns the nodes that wait for the digest in a message that was sent, and the message for them.
-    pub(super) fn sent(&mut self, message: ChitchatMessage) -> Option<(BTreeSet<SocketAddr>, ChitchatMessage)> {
+    pub(super) fn sent(&mut self, message: ChitchatMessage) -> Option<AwaitedDigest> {
         self.measure(&message);
         let is_due = !self.waiting.is_empty() && matches!(message, ChitchatMessage::Syn { .. });
-        is_due.then(|| (std::mem::take(&mut self.waiting), without_facts(message)))
+        is_due.then(|| AwaitedDigest {
+            waiting: std::mem::take(&mut self.waiting),
+            digest: without_facts(message),
+        })
     }
 
     fn measure(&mut self, message: &ChitchatMessage) {
@@ -97,7 +108,11 @@ mod tests {
             if let Some(bytes) = bytes_to_send(&message) {
                 self.0.send(to, ChitchatMessage::deserialize(&mut &bytes[..])?).await?;
             }
-            if let Some((waiting, answer)) = self.1.sent(message) {
+            if let Some(AwaitedDigest {
+                waiting,
+                digest: answer,
+            }) = self.1.sent(message)
+            {
                 let bytes = answer.serialize_to_vec();
                 for node in waiting {
                     self.0

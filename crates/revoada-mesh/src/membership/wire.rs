@@ -11,7 +11,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::exchange::{LargeExchanges, bytes_to_send};
+use super::exchange::{AwaitedDigest, LargeExchanges, bytes_to_send};
 use super::routes::GossipRoutes;
 use super::sender::{GossipSender, QUEUE};
 use crate::runtime::Tokio;
@@ -89,7 +89,7 @@ impl Socket for GossipSocket {
         if let Some(bytes) = bytes_to_send(&message) {
             self.sender.send(to, bytes);
         }
-        if let Some((waiting, digest)) = self.exchanges.sent(message) {
+        if let Some(AwaitedDigest { waiting, digest }) = self.exchanges.sent(message) {
             let digest = Bytes::from(digest.serialize_to_vec());
             for node in waiting {
                 self.sender.send(self.routes.present(node), digest.clone());

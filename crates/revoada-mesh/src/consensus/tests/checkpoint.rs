@@ -1,6 +1,6 @@
 use std::fs;
 
-use super::super::checkpoint::{CheckpointFile, LoadedCheckpoint};
+use super::super::checkpoint::{CheckpointFile, LoadedCheckpoint, OpenedCheckpoints};
 use super::*;
 
 fn state(entries: u64) -> ReplicatedState {
@@ -20,7 +20,7 @@ fn meta(index: u64) -> SnapshotMeta {
 }
 
 fn open(folder: &Path) -> (Arc<CheckpointFolder>, Option<LoadedCheckpoint>) {
-    let (checkpoints, loaded) =
+    let OpenedCheckpoints { checkpoints, loaded } =
         CheckpointFolder::open(Arc::new(crate::files::SystemFiles::default()), folder, genesis()).unwrap();
     (Arc::new(checkpoints), loaded)
 }

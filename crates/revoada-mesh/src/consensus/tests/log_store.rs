@@ -20,7 +20,11 @@ fn open(folder: &Path) -> LogStore {
         segment_bytes: 1 << 16,
         ..RaftLogOptions::default()
     };
-    LogStore::new(LogEngine::open(folder, options).unwrap().0, NodeId::from_bytes([0; 32])).unwrap()
+    LogStore::new(
+        LogEngine::open(folder, options).unwrap().engine,
+        NodeId::from_bytes([0; 32]),
+    )
+    .unwrap()
 }
 
 fn reopen(store: LogStore, folder: &Path) -> LogStore {
@@ -174,7 +178,7 @@ async fn the_window_in_memory_is_bounded_and_what_left_it_is_read_from_disk() {
         ..RaftLogOptions::default()
     };
     let mut store = LogStore::new(
-        LogEngine::open(dir.path(), options).unwrap().0,
+        LogEngine::open(dir.path(), options).unwrap().engine,
         NodeId::from_bytes([0; 32]),
     )
     .unwrap();
@@ -245,7 +249,7 @@ async fn cutting_the_log_behind_a_checkpoint_waits_for_no_disk() {
         ..RaftLogOptions::default()
     };
     let mut store = LogStore::new(
-        LogEngine::open(dir.path(), options).unwrap().0,
+        LogEngine::open(dir.path(), options).unwrap().engine,
         NodeId::from_bytes([0; 32]),
     )
     .unwrap();

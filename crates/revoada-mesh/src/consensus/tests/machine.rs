@@ -4,9 +4,10 @@ use revoada_core::roles::RoleNote;
 
 use super::super::types::{CommandBatch, Entry};
 use super::*;
+use crate::consensus::checkpoint::OpenedCheckpoints;
 
 fn machine(folder: &Path) -> ClusterStateMachine {
-    let (checkpoints, loaded) =
+    let OpenedCheckpoints { checkpoints, loaded } =
         CheckpointFolder::open(Arc::new(crate::files::SystemFiles::default()), folder, genesis()).unwrap();
     ClusterStateMachine::new(&genesis(), Arc::new(checkpoints), loaded, nobodys_seats())
 }

@@ -59,7 +59,11 @@ fn entries() -> Vec<(&'static str, Entry)> {
 }
 
 fn open(folder: &Path) -> LogStore {
-    LogStore::new(LogEngine::open(folder, RaftLogOptions::default()).unwrap().0, NODES[0]).unwrap()
+    LogStore::new(
+        LogEngine::open(folder, RaftLogOptions::default()).unwrap().engine,
+        NODES[0],
+    )
+    .unwrap()
 }
 
 #[tokio::test]
@@ -117,14 +121,14 @@ fn a_checkpoint_file_is_pinned() {
     };
     let folder = tempfile::tempdir().unwrap();
     let file = open(folder.path())
-        .0
+        .checkpoints
         .write(meta.clone(), ReplicatedState::new(&genesis()));
     let written = fs::read(file.unwrap().path()).unwrap();
     compare_pinned("checkpoint.txt", |file| {
         let stored = file.written("file", &written);
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("00000000000000000002.checkpoint"), stored).unwrap();
-        let found = open(folder.path()).1.unwrap();
+        let found = open(folder.path()).loaded.unwrap();
         assert_eq!(found.meta, meta);
         assert_eq!(found.state.chain().cluster(), genesis().digest());
     });

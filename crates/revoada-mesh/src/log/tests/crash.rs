@@ -266,7 +266,7 @@ proptest! {
         bytes[bit / 8] ^= 1 << (bit % 8);
         let folder = write_image(&image);
         match LogEngine::open(folder.path(), subject.options.clone()) {
-            Ok((engine, _)) => prop_assert_eq!(Contents::of(&engine), subject.expected()),
+            Ok(OpenedRaftLog { engine, .. }) => prop_assert_eq!(Contents::of(&engine), subject.expected()),
             Err(LogOpenError::Rot(_) | LogOpenError::WrongFormat { .. } | LogOpenError::NewerFormat { .. }) => {}
             Err(other) => prop_assert!(false, "{other}"),
         }
@@ -290,7 +290,7 @@ proptest! {
         bytes.truncate(cut.index(bytes.len()));
         let folder = write_image(&image);
         match LogEngine::open(folder.path(), subject.options.clone()) {
-            Ok((engine, _)) => {
+            Ok(OpenedRaftLog { engine, .. }) => {
                 let found = Contents::of(&engine).entries;
                 let expected: BTreeMap<_, _> = subject.entries.into_iter().take(found.len()).collect();
                 prop_assert_eq!(found, expected);

@@ -300,7 +300,7 @@ fn the_last_handle_may_go_inside_a_callback() {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         match LogEngine::open(folder.path(), RaftLogOptions::default()) {
-            Ok((_, recovered)) => break assert_eq!(recovered.last, Some(0)),
+            Ok(opened) => break assert_eq!(opened.recovered.last, Some(0)),
             Err(LogOpenError::Locked { .. }) if Instant::now() < deadline => std::thread::yield_now(),
             Err(error) => panic!("{error}"),
         }

@@ -83,7 +83,8 @@ fn small() -> RaftLogOptions {
 }
 
 fn open(folder: &Path, options: RaftLogOptions) -> (LogEngine, RecoveredLog) {
-    LogEngine::open(folder, options).unwrap()
+    let opened = LogEngine::open(folder, options).unwrap();
+    (opened.engine, opened.recovered)
 }
 
 /// The segment files, oldest first, without those that were only prepared.
