@@ -27,8 +27,8 @@ use super::shared::{KeeperChannel, KeeperProgress, PodBackendState};
 use super::status::{self, ContainerState, ContainerTermination, ObservedContainer, UnitState, reason_of};
 use super::store;
 use super::translate::{
-    ContainerProbes, ManifestProblems, PlannedUnit, PodPart, PodPlan, RestartPolicy, pod_name, said_by, spec_of,
-    translate, unit_of, used_by,
+    ContainerProbes, ManifestProblems, PlannedUnit, PodPart, PodPlan, RestartPolicy, TranslatedPod, pod_name, said_by,
+    spec_of, translate, unit_of, used_by,
 };
 use crate::limits::{CONTAINERS_CRASH_PAUSE, CONTAINERS_CRASH_PAUSE_MAX, RETRY_PAUSE, RETRY_PAUSE_MAX};
 use crate::systemd::manager::{SystemdClient, UnitOperation};
@@ -166,7 +166,7 @@ impl PodKeeper {
                 .unwrap_or_default();
             let sources = self.shared.sources(&self.pod.namespace, used);
             let setting = Arc::clone(&self.shared.engine.setting);
-            let (plan, findings) = translate(&applied.resource, &applied.uid(), &sources, &setting);
+            let TranslatedPod { plan, findings } = translate(&applied.resource, &applied.uid(), &sources, &setting);
             (self.plan, self.findings) = (Arc::new(plan), findings);
             self.sight = None;
             self.known.said.clear();

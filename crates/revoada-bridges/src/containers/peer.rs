@@ -219,7 +219,7 @@ impl BridgePeer for ContainersPeer {
             ..resource.clone()
         };
         // Missing ConfigMaps and Secrets may be applied later.
-        let (_, findings) = translate(&placed, "", &PodSources::default(), &self.shared.engine.setting);
+        let findings = translate(&placed, "", &PodSources::default(), &self.shared.engine.setting).findings;
         if findings.refused.is_empty() {
             return Ok(());
         }

@@ -20,13 +20,21 @@ pub(super) struct HistoryLandmark {
 /// Reason for a key that is not valid.
 pub(super) const NO_RESOURCE: &str = "its key is not PREFIX/GROUP/KIND/NAMESPACE/NAME";
 
+/// The offset that is added to etcd's revisions, as etcd stores it.
+#[derive(Default)]
+pub(super) struct StoredRevisionOffset {
+    /// Smallest offset to use.
+    pub least: u64,
+    /// Revision at which it was written; 0 if it never was.
+    pub mod_revision: i64,
+}
+
 /// All keys at one revision.
 #[derive(Default)]
 pub(super) struct EtcdContents {
     pub(super) revision: u64,
     pub(super) cluster: u64,
-    /// Smallest offset to use, and the revision at which it was written.
-    pub(super) above: (u64, i64),
+    pub(super) above: StoredRevisionOffset,
     pub(super) resources: Vec<(Resource, KeyValue)>,
     pub(super) unreadable: BTreeMap<Bytes, String>,
     pub(super) landmark: Option<HistoryLandmark>,
@@ -48,7 +56,10 @@ impl EtcdContents {
             let above = std::str::from_utf8(&kv.value)
                 .ok()
                 .and_then(|text| text.trim().parse().ok());
-            self.above = (above.unwrap_or(0), kv.mod_revision);
+            self.above = StoredRevisionOffset {
+                least: above.unwrap_or(0),
+                mod_revision: kv.mod_revision,
+            };
             return;
         }
         let read = match layout.reference(&kv.key) {

@@ -33,7 +33,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 use super::backend::{TooOld, not_too_old};
 use super::client::{EtcdCallError, KeyChange, KeyCondition, is_about_token};
 use super::contents::{EtcdContents, HistoryLandmark, NO_RESOURCE, note_unreadable};
-use super::layout::{EtcdKeyLayout, resource};
+use super::layout::{EtcdKeyLayout, EtcdPrefixRange, resource};
 use super::members::{ConnectedMember, EtcdMemberPool};
 use crate::limits::{
     ETCD_PAGE_KEYS, ETCD_PROGRESS_EVERY, ETCD_RESUME_MAX, ETCD_SILENCE_MAX, RETRY_PAUSE, RETRY_PAUSE_MAX,
@@ -191,7 +191,7 @@ impl EtcdFollower {
         let Some(position) = &self.position else {
             return Ok(false);
         };
-        let (prefix, end) = self.followed.layout.range();
+        let EtcdPrefixRange { prefix, end } = self.followed.layout.range();
         let mut client = member.client.clone();
         let request = match &position.landmark {
             Some(landmark) => pb::RangeRequest {
@@ -239,8 +239,8 @@ impl EtcdFollower {
             if self.position.is_some() && read.revision + least < told {
                 least = told - read.revision;
             }
-            if read.above.0 < least {
-                self.raise(member, read.above.1, least).await?;
+            if read.above.least < least {
+                self.raise(member, read.above.mod_revision, least).await?;
                 continue;
             }
             return self.begin_with(read);
@@ -249,7 +249,7 @@ impl EtcdFollower {
 
     fn begin_with(&mut self, read: EtcdContents) -> Result<(), EtcdFollowError> {
         let followed = &*self.followed;
-        let above = read.above.0;
+        let above = read.above.least;
         let entries: Vec<_> = read
             .resources
             .into_iter()
@@ -284,7 +284,7 @@ impl EtcdFollower {
 
     async fn read(&self, member: &ConnectedMember) -> Result<EtcdContents, EtcdFollowError> {
         let layout = &self.followed.layout;
-        let (prefix, end) = layout.range();
+        let EtcdPrefixRange { prefix, end } = layout.range();
         let mut client = member.client.clone();
         let mut read = EtcdContents::default();
         let (mut from, mut at) = (prefix.clone(), 0);
@@ -327,7 +327,7 @@ impl EtcdFollower {
         let Some(position) = self.position.clone() else {
             return Ok(());
         };
-        let (prefix, end) = self.followed.layout.range();
+        let EtcdPrefixRange { prefix, end } = self.followed.layout.range();
         let (mut ask, requests) = mpsc::channel(4);
         let create = pb::WatchCreateRequest {
             key: prefix.clone(),

@@ -13,6 +13,14 @@ use revoada_etcd_api::mvccpb::KeyValue;
 /// Default prefix.
 pub const PREFIX: &str = "/revoada/";
 
+/// The range of all keys with the prefix.
+pub(super) struct EtcdPrefixRange<'a> {
+    /// The first key.
+    pub prefix: &'a Bytes,
+    /// The first key after the range.
+    pub end: &'a Bytes,
+}
+
 /// Keys below one prefix.
 #[derive(Debug, Clone)]
 pub(super) struct EtcdKeyLayout {
@@ -38,8 +46,11 @@ impl EtcdKeyLayout {
     }
 
     /// Returns the first key and the end of the range.
-    pub(super) fn range(&self) -> (&Bytes, &Bytes) {
-        (&self.prefix, &self.end)
+    pub(super) fn range(&self) -> EtcdPrefixRange<'_> {
+        EtcdPrefixRange {
+            prefix: &self.prefix,
+            end: &self.end,
+        }
     }
 
     /// Returns the key with the offset of the revisions; see [`super::follow`].
@@ -105,7 +116,7 @@ mod tests {
         };
         let key = layout.key(&reference);
         assert_eq!(key, "/revoada/apps/Deployment/web/site");
-        let (start, end) = layout.range();
+        let EtcdPrefixRange { prefix: start, end } = layout.range();
         assert!(*start < key && key < *end);
         for other in [
             "/revoada/",

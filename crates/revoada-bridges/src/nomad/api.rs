@@ -11,9 +11,8 @@ use revoada_core::limits::RESTORE_REVISION_MAX;
 use revoada_store::{Denied, StoreError, Unauthenticated};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use tokio::sync::OwnedSemaphorePermit;
 
-use super::http::{HttpError, NomadHttpClient, NomadRequest, NomadResponse};
+use super::http::{HttpError, NomadHttpClient, NomadRequest, NomadResponse, NomadResponseStream};
 use crate::limits::{NOMAD_CALL_MAX, NOMAD_PLANS_MAX};
 
 /// Part of Nomad's error for a job that is not at the expected index.
@@ -368,18 +367,16 @@ impl NomadClient {
     }
 
     /// Opens the stream of job events, which has one JSON object per line.
-    pub(super) async fn events(
-        &self,
-        namespace: &str,
-    ) -> Result<(hyper::body::Incoming, OwnedSemaphorePermit), NomadApiError> {
+    pub(super) async fn events(&self, namespace: &str) -> Result<NomadResponseStream, NomadApiError> {
         let query = [("namespace", namespace), ("topic", "Job:*")];
         let call = self.request(Method::GET, "/v1/event/stream", &query, None, NOMAD_CALL_MAX);
-        let (response, permit) = self.http.stream(&call).await?;
-        if response.status().is_success() {
-            return Ok((response.into_body(), permit));
+        let stream = self.http.stream(&call).await?;
+        let status = stream.response.status();
+        if status.is_success() {
+            return Ok(stream);
         }
         Err(NomadApiError::Refused {
-            status: response.status(),
+            status,
             text: "the event stream is not available".to_owned(),
         })
     }

@@ -31,6 +31,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::api::{JobListResponse, JobListStub, JobReadResponse, JobSubmission, NomadApiError, NomadClient};
+use super::http::NomadResponseStream;
 use super::job::{self, JobNumbers};
 use crate::limits::{
     HTTP_CONNECTIONS_MAX, NOMAD_EVENT_BYTES_MAX, NOMAD_EVENTS_SILENCE_MAX, NOMAD_LIST_EVERY, NOMAD_OFFSET_STEP,
@@ -482,9 +483,13 @@ impl FollowedNomad {
     async fn follow_events(&self) -> Infallible {
         let mut backoff = Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX);
         loop {
-            if let Ok((events, _permit)) = self.nomad.events(&self.namespace).await {
+            if let Ok(NomadResponseStream {
+                response,
+                permit: _permit,
+            }) = self.nomad.events(&self.namespace).await
+            {
                 self.hinted.store(true, Ordering::Relaxed);
-                if self.events(events).await {
+                if self.events(response.into_body()).await {
                     backoff.reset();
                 }
                 self.hinted.store(false, Ordering::Relaxed);

@@ -68,6 +68,14 @@ pub(super) struct NomadRequest {
     pub(super) within: Duration,
 }
 
+/// A response whose body is still arriving.
+pub(super) struct NomadResponseStream {
+    /// The response.
+    pub response: Response<Incoming>,
+    /// Counts the call as running. It has to be kept as long as the response.
+    pub permit: OwnedSemaphorePermit,
+}
+
 /// Client for one agent.
 pub(super) struct NomadHttpClient {
     host: String,
@@ -147,15 +155,11 @@ impl NomadHttpClient {
         }
     }
 
-    /// Makes a call with a streamed response; `within` limits the time until its head. The permit has to be kept as
-    /// long as the response.
-    pub(super) async fn stream(
-        &self,
-        call: &NomadRequest,
-    ) -> Result<(Response<Incoming>, OwnedSemaphorePermit), HttpError> {
+    /// Makes a call with a streamed response; `within` limits the time until its head.
+    pub(super) async fn stream(&self, call: &NomadRequest) -> Result<NomadResponseStream, HttpError> {
         let permit = self.permit().await?;
         match timeout(call.within, self.send(call)).await {
-            Ok(sent) => sent.map(|(response, _)| (response, permit)),
+            Ok(sent) => sent.map(|(response, _)| NomadResponseStream { response, permit }),
             Err(_) => Err(self.not_answered(format!("timed out after {} s", call.within.as_secs()))),
         }
     }

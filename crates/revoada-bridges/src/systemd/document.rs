@@ -247,13 +247,22 @@ fn drop_in_stem<'a>(name: &'a str, of: &str) -> &'a str {
     stem.filter(|stem| !stem.is_empty()).unwrap_or(name)
 }
 
+/// The name that a drop-in had in older versions.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ShortDropInName<'a> {
+    /// The name without the unit, such as `override`.
+    pub short: &'a str,
+    /// The unit that the drop-in belongs to.
+    pub of: &'a str,
+}
+
 /// Returns the name that a drop-in of a unit file had in older versions, `override`, with its unit; none for any other
 /// resource.
-pub fn short_drop_in_name(resource: &Resource) -> Option<(&str, &str)> {
+pub fn short_drop_in_name(resource: &Resource) -> Option<ShortDropInName<'_>> {
     let of = resource.content["spec"]["of"].as_str()?;
     let ResourceRef { group, kind, name, .. } = &resource.reference;
     let stem = drop_in_stem(name, of);
-    (group == GROUP && kind == DROP_IN && stem != name).then_some((stem, of))
+    (group == GROUP && kind == DROP_IN && stem != name).then_some(ShortDropInName { short: stem, of })
 }
 
 /// Returns the text of the unit, from either form.
@@ -401,13 +410,25 @@ pub fn from_unit_file(path: &str, text: &str) -> Result<Resource, DocumentError>
     Ok(resource)
 }
 
+/// A resource as a unit file or a drop-in.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ExportedUnitFile {
+    /// The path of the file, relative to the folder of units.
+    pub name: String,
+    /// The content of the file.
+    pub text: Bytes,
+}
+
 /// Exports a resource of this bridge as a unit file.
 ///
 /// # Errors
 /// Returns a [`DocumentError`] if it is not a valid unit.
-pub fn to_unit_file(resource: &Resource) -> Result<(String, Bytes), DocumentError> {
+pub fn to_unit_file(resource: &Resource) -> Result<ExportedUnitFile, DocumentError> {
     let wanted = DesiredUnit::of(resource)?;
-    Ok((wanted.file.name, wanted.file.text.into()))
+    Ok(ExportedUnitFile {
+        name: wanted.file.name,
+        text: wanted.file.text.into(),
+    })
 }
 
 #[cfg(test)]
@@ -465,17 +486,29 @@ mod tests {
         assert_eq!(web.reference.to_string(), "Service.systemd.revoada.dev web");
         let document = std::str::from_utf8(&web.document).unwrap();
         assert!(document.contains("  unit: |\n    # Mine.\n"), "{document}");
-        assert_eq!(to_unit_file(&web).unwrap(), ("web.service".to_owned(), text.into()));
+        assert_eq!(
+            to_unit_file(&web).unwrap(),
+            ExportedUnitFile {
+                name: "web.service".to_owned(),
+                text: text.into()
+            }
+        );
         let limits = from_unit_file("ssh.service.d/limits.conf", "[Service]\nTasksMax=9\n").unwrap();
-        assert_eq!(to_unit_file(&limits).unwrap().0, "ssh.service.d/limits.conf");
-        assert_eq!(short_drop_in_name(&limits), Some(("limits", "ssh.service")));
+        assert_eq!(to_unit_file(&limits).unwrap().name, "ssh.service.d/limits.conf");
+        assert_eq!(
+            short_drop_in_name(&limits),
+            Some(ShortDropInName {
+                short: "limits",
+                of: "ssh.service"
+            })
+        );
         let other = from_unit_file("web.service.d/limits.conf", "[Service]\nTasksMax=9\n").unwrap();
         assert_ne!(limits.reference, other.reference);
         // As older versions named it.
         let stored = yaml(
             "apiVersion: systemd.revoada.dev/v1\nkind: DropIn\nmetadata: {name: limits}\nspec: {of: ssh.service, Service: {TasksMax: 9}}\n",
         );
-        assert_eq!(to_unit_file(&stored).unwrap().0, "ssh.service.d/limits.conf");
+        assert_eq!(to_unit_file(&stored).unwrap().name, "ssh.service.d/limits.conf");
         assert_eq!(short_drop_in_name(&stored), None);
         for path in ["web.yaml", "limits.conf", "service", "a.d/limits.conf"] {
             assert!(from_unit_file(path, text).is_err() && !is_unit_file(path), "{path}");

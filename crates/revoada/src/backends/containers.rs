@@ -7,7 +7,7 @@ use revoada_core::declaration::{BackendSpec, ContainerRuntime, FaceSpec};
 use revoada_host::{BackendFailure, BackendPlace, OpenedBackend};
 
 use super::machine::BackendOpener;
-use super::systemd::{bus, of_machine};
+use super::systemd::{ChosenSystemdBus, bus, of_machine};
 use crate::{pods, system};
 
 /// Opens the Pods, or waits for another node that serves them.
@@ -20,7 +20,7 @@ pub async fn open(
     waits: bool,
 ) -> Result<OpenedBackend, BackendFailure> {
     let hostname = hostname.unwrap_or_else(system::hostname);
-    let (bus, what) = bus(false, address);
+    let ChosenSystemdBus { bus, suffix } = bus(false, address);
     let path = std::env::var_os("PATH");
     let config = SupervisedSystemdConfig {
         bus,
@@ -31,7 +31,7 @@ pub async fn open(
         let opening = SupervisedSystemdBackend::open(config.clone());
         Box::pin(async move { Ok(Arc::new(opening.await?)) })
     });
-    let store = Arc::new(of_machine(spec, &what, place, waits, open).await?);
+    let store = Arc::new(of_machine(spec, &suffix, place, waits, open).await?);
     Ok(OpenedBackend {
         routes: pods::routes(Arc::clone(&store)),
         store,

@@ -18,7 +18,7 @@ pub async fn open(
     place: &BackendPlace,
     waits: bool,
 ) -> Result<OpenedBackend, BackendFailure> {
-    let (bus, what) = bus(user, address);
+    let ChosenSystemdBus { bus, suffix } = bus(user, address);
     let config = SystemdConfig {
         auto_reload,
         patient: spec.patient,
@@ -28,7 +28,7 @@ pub async fn open(
         let opening = SystemdDbusBackend::open(config.clone());
         Box::pin(async move { Ok(Arc::new(opening.await?)) })
     });
-    let store = of_machine(spec, &what, place, waits, open).await?;
+    let store = of_machine(spec, &suffix, place, waits, open).await?;
     Ok(OpenedBackend::plain(Arc::new(store)))
 }
 
@@ -38,15 +38,32 @@ pub const fn of_user(declared: Option<bool>, face: &FaceSpec) -> bool {
     matches!(declared, Some(true)) || matches!(face, FaceSpec::Systemd { user_units: true })
 }
 
+/// One systemd of this machine.
+pub struct ChosenSystemdBus {
+    /// Its bus.
+    pub bus: SystemdBus,
+    /// Distinguishes the name of its lock from those of the others.
+    pub suffix: String,
+}
+
 /// Returns the bus of a systemd, and a suffix that distinguishes it from the others of this machine.
-pub fn bus(user: bool, address: Option<&str>) -> (SystemdBus, String) {
+pub fn bus(user: bool, address: Option<&str>) -> ChosenSystemdBus {
     match address {
         Some(address) => {
             let digest = blake3::hash(address.as_bytes()).to_hex();
-            (SystemdBus::At(address.to_owned()), format!("-{}", &digest[..16]))
+            ChosenSystemdBus {
+                bus: SystemdBus::At(address.to_owned()),
+                suffix: format!("-{}", &digest[..16]),
+            }
         }
-        None if user => (SystemdBus::User, "-user".to_owned()),
-        None => (SystemdBus::System, String::new()),
+        None if user => ChosenSystemdBus {
+            bus: SystemdBus::User,
+            suffix: "-user".to_owned(),
+        },
+        None => ChosenSystemdBus {
+            bus: SystemdBus::System,
+            suffix: String::new(),
+        },
     }
 }
 
@@ -101,7 +118,7 @@ mod tests {
         assert!(refused.contains("served by node-1"), "{refused}");
         bridges.close(&place("node-2").folder).await;
         by_another().await.unwrap();
-        let (_, what) = bus(false, Some(&address));
+        let what = bus(false, Some(&address)).suffix;
         std::fs::remove_file(machine::lock_of(&format!("{}{what}", BackendKind::SystemdDbus))).unwrap();
     }
 }

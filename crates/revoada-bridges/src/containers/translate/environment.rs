@@ -63,6 +63,14 @@ enum VariableValue {
     Address,
 }
 
+/// The variables that systemd passes to the container engine.
+pub(super) struct EnvironmentBlocks<'a> {
+    /// The variables in the format of systemd's `EnvironmentFile=`.
+    pub file: String,
+    /// Their names.
+    pub names: Vec<&'a str>,
+}
+
 /// The variables of one container, by name.
 #[derive(Debug, Default)]
 pub(super) struct ContainerEnvironment(BTreeMap<String, VariableValue>);
@@ -324,7 +332,7 @@ impl ContainerEnvironment {
     }
 
     /// Returns the other variables in the format of systemd's `EnvironmentFile=`, and their names.
-    pub(super) fn blocks(&self) -> (String, Vec<&str>) {
+    pub(super) fn blocks(&self) -> EnvironmentBlocks<'_> {
         let mut file = String::new();
         let mut names = Vec::new();
         for (name, text) in self.known().filter(|(name, text)| is_block(name, text.as_bytes())) {
@@ -339,7 +347,7 @@ impl ContainerEnvironment {
             file.push_str("\"\n");
             names.push(name);
         }
-        (file, names)
+        EnvironmentBlocks { file, names }
     }
 
     /// Returns the names of the variables that are the Pod's address.

@@ -94,7 +94,15 @@ pub(crate) fn spec_of(pod: &Resource) -> Result<PodSpec, String> {
     typed.map_err(|error| format!("spec.{}: {}", error.path(), error.inner()))
 }
 
-/// Plans a Pod, and reports errors and warnings. The plan is valid only if nothing is refused and nothing is missing.
+/// The plan of a Pod, and the problems of its manifest.
+pub(crate) struct TranslatedPod {
+    /// The plan, which is valid only if nothing is refused and nothing is missing.
+    pub plan: PodPlan,
+    /// The errors and warnings.
+    pub findings: ManifestProblems,
+}
+
+/// Plans a Pod, and reports errors and warnings.
 ///
 /// `uid` is the Pod's UID, which its variables can refer to.
 pub(crate) fn translate(
@@ -102,14 +110,17 @@ pub(crate) fn translate(
     uid: &str,
     sources: &PodSources,
     setting: &TranslationContext,
-) -> (PodPlan, ManifestProblems) {
+) -> TranslatedPod {
     let mut findings = ManifestProblems::default();
     fields::survey(&pod.content, &mut findings);
     let spec = match spec_of(pod) {
         Ok(spec) => spec,
         Err(wrong) => {
             findings.refused.push(wrong);
-            return (PodPlan::default(), findings);
+            return TranslatedPod {
+                plan: PodPlan::default(),
+                findings,
+            };
         }
     };
     let translation = PodTranslation {
@@ -122,7 +133,7 @@ pub(crate) fn translate(
         infra: pod_name(&pod.reference),
     };
     let plan = translation.plan(&mut findings);
-    (plan, findings)
+    TranslatedPod { plan, findings }
 }
 
 struct PodTranslation<'a> {
@@ -391,11 +402,11 @@ impl PodTranslation<'_> {
         if !lines.is_empty() {
             given.push(format!("--env-file={}", file("", lines)));
         }
-        let (blocks, names) = environment.blocks();
-        if !names.is_empty() {
-            let path = file(".blocks", blocks);
+        let blocks = environment.blocks();
+        if !blocks.names.is_empty() {
+            let path = file(".blocks", blocks.file);
             extra.push(format!("EnvironmentFile={}", path.replace('%', "%%")));
-            given.extend(names.iter().map(|name| format!("--env={name}")));
+            given.extend(blocks.names.iter().map(|name| format!("--env={name}")));
         }
         let addresses: Vec<String> = environment.addresses().into_iter().map(str::to_owned).collect();
         if !addresses.is_empty() {
@@ -444,7 +455,7 @@ impl PodTranslation<'_> {
             own.map(|own| without(own, &["livenessProbe", "readinessProbe", "startupProbe"])),
             volumes,
             environment.lines(),
-            environment.blocks().0,
+            environment.blocks().file,
         ]);
         content_digest(&parts).to_string()
     }

@@ -51,7 +51,7 @@ fn told(manifests: &str, runtime: ContainerRuntime) -> String {
     let setting = setting(runtime);
     let mut told = String::new();
     for pod in resources.iter().filter(|resource| resource.reference.kind == "Pod") {
-        let (plan, findings) = translate(pod, "0b9c", &sources, &setting);
+        let TranslatedPod { plan, findings } = translate(pod, "0b9c", &sources, &setting);
         writeln!(told, "=== {}", pod.reference).unwrap();
         let found = [
             ("refused", &findings.refused),
@@ -148,7 +148,8 @@ fn an_empty_value_counts_as_unset_where_the_api_server_accepts_it() {
     let refused = |content: &Value| {
         let resource = Resource::from_content(content.clone(), ResourceFormat::Json);
         let pod = resource.unwrap().with_default_namespace("default").unwrap();
-        let (plan, findings) = translate(&pod, "", &PodSources::default(), &setting(ContainerRuntime::Podman));
+        let TranslatedPod { plan, findings } =
+            translate(&pod, "", &PodSources::default(), &setting(ContainerRuntime::Podman));
         let mut words = plan.units.iter().flat_map(|unit| unit.text.split([' ', '\n']));
         let empty = words.find(|word| word.starts_with("--") && word.ends_with(['=', ':']));
         [findings.refused, empty.map(str::to_owned).into_iter().collect()].concat()
@@ -179,7 +180,8 @@ fn a_variable_has_up_to_what_linux_passes_on() {
             "kind: Pod\nmetadata: {{name: p}}\nspec:\n  containers: [{{name: a, image: 'a:1', env: [{{name: LONG, value: {value}}}]}}]\n"
         );
         let pod = parse_documents(pod.as_bytes(), None, "the story").unwrap().remove(0);
-        let (plan, findings) = translate(&pod, "", &PodSources::default(), &setting(ContainerRuntime::Podman));
+        let TranslatedPod { plan, findings } =
+            translate(&pod, "", &PodSources::default(), &setting(ContainerRuntime::Podman));
         let is_passed = plan.files.iter().any(|file| file.content.len() > bytes);
         assert_eq!(is_passed, findings.refused.is_empty());
         findings.refused
@@ -192,7 +194,8 @@ fn a_variable_has_up_to_what_linux_passes_on() {
 fn a_probe_may_give_its_container_another_period_to_end() {
     let pod = "kind: Pod\nmetadata: {name: p}\nspec:\n  terminationGracePeriodSeconds: 60\n  containers:\n  - name: a\n    image: a:1\n    startupProbe: {tcpSocket: {port: 1}}\n    livenessProbe: {tcpSocket: {port: 1}, terminationGracePeriodSeconds: 3}\n";
     let pod = parse_documents(pod.as_bytes(), None, "the story").unwrap().remove(0);
-    let (plan, findings) = translate(&pod, "", &PodSources::default(), &setting(ContainerRuntime::Podman));
+    let TranslatedPod { plan, findings } =
+        translate(&pod, "", &PodSources::default(), &setting(ContainerRuntime::Podman));
     assert_eq!(findings, ManifestProblems::default());
     let checks = &plan.units[1].checks;
     let seconds = |check: &Option<ContainerProbe>| {
@@ -209,7 +212,8 @@ fn a_container_is_another_only_if_something_of_its_own_changed() {
         let pod = parse_documents(manifest.as_bytes(), None, "the story")
             .unwrap()
             .remove(0);
-        let (plan, findings) = translate(&pod, "", &PodSources::default(), &setting(ContainerRuntime::Podman));
+        let TranslatedPod { plan, findings } =
+            translate(&pod, "", &PodSources::default(), &setting(ContainerRuntime::Podman));
         assert_eq!(findings.refused, [""; 0]);
         plan.units.into_iter().map(|unit| unit.digest).collect()
     };

@@ -50,6 +50,14 @@ const WITHOUT_QUORUM: &str = "\
     the cluster has no quorum: start the voters that `revoada status` shows as down. Reads with --stale still work; if \
     the cluster has users, only on a node's control socket. If the voters are lost permanently, see `revoada recover --help`";
 
+/// A cluster that `up` made.
+pub struct FoundLocalCluster {
+    /// Its folder.
+    pub folder: LocalClusterFolder,
+    /// The record that is stored there.
+    pub record: LocalClusterRecord,
+}
+
 /// The global flags, which every command receives.
 #[derive(Debug, Clone)]
 pub struct CommandContext {
@@ -237,7 +245,7 @@ impl CommandContext {
     }
 
     /// The cluster that `up` made; for commands that act on processes, which no endpoint can name.
-    pub fn local(&self) -> Result<(LocalClusterFolder, LocalClusterRecord), CliError> {
+    pub fn local(&self) -> Result<FoundLocalCluster, CliError> {
         if self.is_remote() {
             return Err(
                 CliError::invalid("this command acts on the processes that `up` started")
@@ -249,7 +257,7 @@ impl CommandContext {
         }
         let folder = self.folder()?;
         let record = LocalClusterRecord::of(&folder)?;
-        Ok((folder, record))
+        Ok(FoundLocalCluster { folder, record })
     }
 
     /// The nodes that may be talked to, by name; those of a context by URL.
@@ -267,7 +275,7 @@ impl CommandContext {
                 Endpoint::socket(control),
             )]);
         }
-        let (folder, record) = self.local()?;
+        let FoundLocalCluster { folder, record } = self.local()?;
         let nodes = record.nodes.iter();
         Ok(nodes
             .map(|node| CandidateNode::new(&node.name, Endpoint::socket(folder.control(&node.name))))
@@ -293,7 +301,7 @@ impl CommandContext {
                     Endpoint::socket(control)
                 }
                 None => {
-                    let (folder, record) = self.local()?;
+                    let FoundLocalCluster { folder, record } = self.local()?;
                     Endpoint::socket(folder.control(&record.node(name)?.name))
                 }
             },
@@ -338,7 +346,7 @@ impl CommandContext {
             Ok(found) => Ok(found),
             Err(mut failures) => {
                 if self.endpoint.is_some()
-                    && let Some((_, error)) = failures.pop()
+                    && let Some(NodeProbeFailure { error, .. }) = failures.pop()
                 {
                     return Err(error.into());
                 }
@@ -490,8 +498,17 @@ pub fn is_elsewhere_possible(error: &ClientError) -> bool {
     }
 }
 
+/// A node that did not return its status.
+#[derive(Debug)]
+pub struct NodeProbeFailure {
+    /// The name of the node.
+    pub name: String,
+    /// The error of the request.
+    pub error: ClientError,
+}
+
 /// Asks nodes for their status until one answers from inside a working cluster.
-pub async fn probe(candidates: &[CandidateNode]) -> Result<RespondingNode, Vec<(String, ClientError)>> {
+pub async fn probe(candidates: &[CandidateNode]) -> Result<RespondingNode, Vec<NodeProbeFailure>> {
     let ask = async |name: &str, endpoint: &Endpoint| {
         let answer = async {
             let client = Client::new(endpoint.clone(), options())?;
@@ -531,8 +548,8 @@ pub async fn probe(candidates: &[CandidateNode]) -> Result<RespondingNode, Vec<(
                         }
                     }
                     Err(error) => {
-                        failures.push((name, error));
-                        let refused = |(_, error): &&(String, ClientError)| error.kind() == ErrorKind::Unauthenticated;
+                        failures.push(NodeProbeFailure { name, error });
+                        let refused = |failed: &&NodeProbeFailure| failed.error.kind() == ErrorKind::Unauthenticated;
                         if failures.iter().filter(refused).count() >= REFUSALS_MAX {
                             break;
                         }
@@ -553,7 +570,7 @@ pub async fn probe(candidates: &[CandidateNode]) -> Result<RespondingNode, Vec<(
                     mutation: false,
                     after: PROBE_LIMIT,
                 };
-                Some((name, error))
+                Some(NodeProbeFailure { name, error })
             }));
             Err(failures)
         }
@@ -623,22 +640,22 @@ pub fn knows_levels(status: &ClusterStatus) -> bool {
 }
 
 /// The error if no node answers, with the error of each node.
-fn nobody_answers(failures: &[(String, ClientError)]) -> CliError {
+fn nobody_answers(failures: &[NodeProbeFailure]) -> CliError {
     let mut error = CliError::new(ErrorKind::Unavailable, "no node of the cluster is responding")
         .hint("`revoada up` starts the nodes that are not running; their logs are DIR/nodes/NAME/node.log");
     error.failure.causes = failures
         .iter()
-        .map(|(name, failure)| format!("{name}: {}", on_one_line(failure)))
+        .map(|failed| format!("{}: {}", failed.name, on_one_line(&failed.error)))
         .collect();
     error
 }
 
 /// Returns the error if no node of a context serves: a refusal, or a fault on this side, before the silence of others.
-fn context_fails(name: &str, mut failures: Vec<(String, ClientError)>) -> CliError {
-    let is_answer = |(_, error): &(String, ClientError)| error.kind() != ErrorKind::Unavailable;
+fn context_fails(name: &str, mut failures: Vec<NodeProbeFailure>) -> CliError {
+    let is_answer = |failed: &NodeProbeFailure| failed.error.kind() != ErrorKind::Unavailable;
     if let Some(at) = failures.iter().position(is_answer) {
         let hint = format!("the command used the context {name}; `revoada login URL` saves another credential");
-        return CliError::from(failures.swap_remove(at).1).hint(hint);
+        return CliError::from(failures.swap_remove(at).error).hint(hint);
     }
     failures.truncate(FAILURES_SHOWN_MAX);
     let mut error = nobody_answers(&failures);
@@ -674,7 +691,10 @@ mod tests {
 
     #[test]
     fn a_refusal_by_one_node_counts_more_than_the_silence_of_another() {
-        let failed = |kind| ("https://a:1".to_owned(), ClientError::Refused(Failure::new(kind, "no")));
+        let failed = |kind| NodeProbeFailure {
+            name: "https://a:1".to_owned(),
+            error: ClientError::Refused(Failure::new(kind, "no")),
+        };
         let both = vec![failed(ErrorKind::Unavailable), failed(ErrorKind::Unauthenticated)];
         assert_eq!(context_fails("lab", both).code(), 5);
         assert_eq!(context_fails("lab", vec![failed(ErrorKind::Unavailable)]).code(), 3);

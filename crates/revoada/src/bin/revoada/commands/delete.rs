@@ -190,7 +190,7 @@ async fn targets_in_files(
             hint: None,
         });
     }
-    for (position, document) in compose.iter().rev() {
+    for files::ComposeInputFile { position, document } in compose.iter().rev() {
         if !has_jobs {
             return Err(document.unserved());
         }

@@ -8,7 +8,7 @@ use revoada_core::declaration::BackendKind;
 use revoada_core::genesis::Genesis;
 use serde_json::json;
 
-use crate::connect::CommandContext;
+use crate::connect::{CommandContext, FoundLocalCluster};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::LocalClusterFolder;
 use crate::local::lock::UpLock;
@@ -41,7 +41,7 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
         purge(&folder)?;
         return print_result(context, &[], true);
     }
-    let (folder, record) = context.local()?;
+    let FoundLocalCluster { folder, record } = context.local()?;
     let names: Vec<&str> = record.nodes.iter().map(|node| node.name.as_str()).collect();
     let running: Vec<&str> = names
         .iter()

@@ -73,13 +73,22 @@ pub fn name(path: &Path) -> String {
     }
 }
 
+/// A Compose file among the files of a command.
+#[derive(Debug)]
+pub struct ComposeInputFile {
+    /// The number of resources that come before it.
+    pub position: usize,
+    /// Its content.
+    pub document: ComposeDocument,
+}
+
 /// The content of the files of a command.
 #[derive(Debug, Default)]
 pub struct InputDocuments {
     /// The resources, in order.
     pub resources: Vec<Resource>,
     /// The Compose files, each with the number of resources before it.
-    pub compose: Vec<(usize, ComposeDocument)>,
+    pub compose: Vec<ComposeInputFile>,
 }
 
 /// Parses all documents of all files, in order, and those of the files in a folder by their names; none is returned
@@ -103,7 +112,10 @@ pub fn manifests(paths: &[PathBuf], namespace: Option<&str>) -> Result<InputDocu
             let parsed = match manifest(file) {
                 Ok(parsed) => parsed,
                 Err(error) => {
-                    compose.push((resources.len(), compose_document(file).ok_or(error)?));
+                    compose.push(ComposeInputFile {
+                        position: resources.len(),
+                        document: compose_document(file).ok_or(error)?,
+                    });
                     continue;
                 }
             };
@@ -191,7 +203,7 @@ fn manifest(path: &Path) -> Result<Vec<(Resource, bool)>, CliError> {
 /// `b`.
 pub async fn keep_drop_in_names(context: &CommandContext, resources: &mut [Resource]) {
     for resource in resources {
-        let Some((short, of)) = document::short_drop_in_name(resource) else {
+        let Some(document::ShortDropInName { short, of }) = document::short_drop_in_name(resource) else {
             continue;
         };
         let request = GetResource {
@@ -259,7 +271,7 @@ mod tests {
         .unwrap();
         fs::write(dir.path().join("b.yaml"), "services:\n  web: {image: nginx}\n").unwrap();
         let documents = super::manifests(&[dir.path().to_owned()], None).unwrap();
-        assert_eq!((documents.resources.len(), documents.compose[0].0), (1, 1));
+        assert_eq!((documents.resources.len(), documents.compose[0].position), (1, 1));
     }
 
     #[test]
@@ -298,7 +310,7 @@ mod tests {
             (&*resources[0].reference.kind, &*resources[0].reference.name),
             ("Service", "web")
         );
-        assert_eq!(document::to_unit_file(&resources[0]).unwrap().1, text);
+        assert_eq!(document::to_unit_file(&resources[0]).unwrap().text, text);
         std::fs::write(&path, "no section\n").unwrap();
         assert_eq!(manifests(&[path], None).unwrap_err().code(), 2);
     }

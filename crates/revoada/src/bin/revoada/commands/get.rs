@@ -137,7 +137,8 @@ fn as_its_system_writes_it(resource: &Resource, format: OutputFormat) -> Result<
         let text = nomad::document::to_job_file(resource).map(Bytes::from);
         return text.ok_or_else(|| CliError::invalid(format!("{} is not a Nomad job", resource.reference)));
     }
-    let (_, text) = systemd::document::to_unit_file(resource)
-        .map_err(|error| CliError::because(ErrorKind::Invalid, "this is not a systemd unit", &error))?;
+    let text = systemd::document::to_unit_file(resource)
+        .map_err(|error| CliError::because(ErrorKind::Invalid, "this is not a systemd unit", &error))?
+        .text;
     Ok(text)
 }

@@ -25,7 +25,7 @@ use crate::local::machine::{MachineFolders, NodeRemains, remove};
 use crate::local::make::random_bytes;
 use crate::local::ports;
 use crate::local::removed::RemovedNodeConfig;
-use crate::local::token_input::TokenInput;
+use crate::local::token_input::{OpenedTokenInput, TokenInput};
 use crate::output::note;
 
 /// Adds this machine to a running cluster
@@ -68,7 +68,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     folders.must_be_unused()?;
     let mut former = folders.node()?;
     former.iter().try_for_each(|config| folders.must_hold_data(config))?;
-    let (mut input, mut token) = TokenInput::open().await?;
+    let OpenedTokenInput { mut input, mut token } = TokenInput::open().await?;
     let remains = former.as_ref().map(|config| folders.remains(config)).transpose()?;
     let mut was_removed = false;
     if let Some(config) = &former

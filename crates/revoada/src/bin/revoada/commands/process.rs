@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::job;
-use crate::connect::{CommandContext, options};
+use crate::connect::{CommandContext, FoundLocalCluster, options};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
@@ -68,7 +68,7 @@ pub fn running(
 }
 
 pub async fn kill(context: &CommandContext, one: &LocalNodeArguments) -> CommandOutcome {
-    let (folder, record) = context.local()?;
+    let FoundLocalCluster { folder, record } = context.local()?;
     let process = running(&folder, &record, &one.node)?;
     start::kill(&one.node, &process).await?;
     let (node, at) = (record.node(&one.node)?, folder.node(&one.node));
@@ -112,7 +112,7 @@ async fn report_dead(context: &CommandContext, node: &NodeEntry) {
 }
 
 pub async fn pause(context: &CommandContext, one: &LocalNodeArguments) -> CommandOutcome {
-    let (folder, record) = context.local()?;
+    let FoundLocalCluster { folder, record } = context.local()?;
     let process = running(&folder, &record, &one.node)?;
     let client = Client::new(Endpoint::socket(folder.control(&one.node)), options())?;
     // One that runs no Kubernetes, or does not answer, is paused all the same.
@@ -122,7 +122,7 @@ pub async fn pause(context: &CommandContext, one: &LocalNodeArguments) -> Comman
 }
 
 pub async fn resume(context: &CommandContext, one: &LocalNodeArguments) -> CommandOutcome {
-    let (folder, record) = context.local()?;
+    let FoundLocalCluster { folder, record } = context.local()?;
     let process = running(&folder, &record, &one.node)?;
     process.signal(Signal::CONT)?;
     excuse(context, &one.node).await;
@@ -130,7 +130,7 @@ pub async fn resume(context: &CommandContext, one: &LocalNodeArguments) -> Comma
 }
 
 pub async fn start(context: &CommandContext, one: &LocalNodeArguments) -> CommandOutcome {
-    let (folder, record) = context.local()?;
+    let FoundLocalCluster { folder, record } = context.local()?;
     let node = record.node(&one.node)?;
     if let Some(process) = LocalNodeProcess::find(&folder, &node.name) {
         let message = format!("{} is already running (process {})", one.node, process.pid());

@@ -11,7 +11,7 @@ use revoada::pods::LogOptions;
 use revoada_core::error::ErrorKind;
 
 use super::kubeconfig::no_kubernetes;
-use crate::connect::CommandContext;
+use crate::connect::{CommandContext, FoundLocalCluster};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 
 /// Polling interval for a log that is followed.
@@ -22,7 +22,7 @@ pub async fn run(context: &CommandContext, node: &str, program: &str, wanted: Lo
     if context.is_remote() {
         return from_node(context, node, program, wanted).await;
     }
-    let (folder, record) = context.local()?;
+    let FoundLocalCluster { folder, record } = context.local()?;
     let folder = folder.node(&record.node(node)?.name).join("kubernetes");
     let path = folder.join(format!("{program}.log"));
     let unreadable = |error: io::Error| match error.kind() {

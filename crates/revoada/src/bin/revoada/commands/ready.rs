@@ -11,7 +11,7 @@ use revoada_store::admin::{ClusterStatus, NodeStatus, QuorumState};
 use tokio::time::Instant;
 
 use super::process::has_not_booted;
-use crate::connect::{CandidateNode, CommandContext, RespondingNode, on_one_line, options, probe};
+use crate::connect::{CandidateNode, CommandContext, NodeProbeFailure, RespondingNode, on_one_line, options, probe};
 use crate::failure::CliError;
 use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
@@ -55,11 +55,11 @@ pub async fn wait(
             Err(failures) => {
                 let why = failures
                     .iter()
-                    .map(|(name, error)| describe(folder, name, error))
+                    .map(|NodeProbeFailure { name, error }| describe(folder, name, error))
                     .collect();
-                let hopeless = failures
-                    .iter()
-                    .all(|(name, error)| has_not_booted(error) || LocalNodeProcess::find(folder, name).is_none());
+                let hopeless = failures.iter().all(|NodeProbeFailure { name, error }| {
+                    has_not_booted(error) || LocalNodeProcess::find(folder, name).is_none()
+                });
                 // A process that has just begun has no socket yet, and is found by its pid.
                 if hopeless && !failures.is_empty() {
                     return Err(not_ready(folder, record, "no node could start".to_owned(), why));

@@ -41,7 +41,7 @@ fn text(text: impl Into<String>) -> NodeConfigValue {
 }
 
 /// A `K=V` of `--node-arg`: dots in K lead into fields of fields, V is read as YAML.
-pub fn parse_argument(argument: &str) -> Result<(Vec<String>, NodeConfigValue), CliError> {
+fn parse_argument(argument: &str) -> Result<(Vec<String>, NodeConfigValue), CliError> {
     let wrong = |why: &str| CliError::invalid(format!("--node-arg {argument:?} {why}")).hint("--node-arg zone=a");
     let (key, value) = argument.split_once('=').ok_or_else(|| wrong("is not K=V"))?;
     let path: Vec<String> = key.split('.').map(str::to_owned).collect();

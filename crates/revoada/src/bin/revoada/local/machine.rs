@@ -26,7 +26,7 @@ use super::folder::LocalClusterFolder;
 use super::process::LocalNodeProcess;
 use super::service::{self, UNIT};
 use super::start;
-use crate::connect;
+use crate::connect::{self, NodeProbeFailure};
 use crate::failure::CliError;
 use crate::output::note;
 
@@ -281,7 +281,7 @@ impl MachineFolders {
     }
 
     /// The error if the node does not answer, with the reason and the remedy.
-    pub fn silence(&self, failures: &[(String, ClientError)]) -> CliError {
+    pub fn silence(&self, failures: &[NodeProbeFailure]) -> CliError {
         if self.is_closed() {
             return self.closed();
         }
@@ -291,7 +291,8 @@ impl MachineFolders {
             return CliError::new(ErrorKind::Unavailable, message).hint(hint);
         }
         // An untrusted node says what to do instead.
-        if let [(_, ClientError::Refused(failure))] = failures
+        if let [only] = failures
+            && let ClientError::Refused(failure) = &only.error
             && failure.kind == ErrorKind::Denied
         {
             return CliError::new(ErrorKind::Denied, failure.message.clone());
@@ -305,11 +306,11 @@ impl MachineFolders {
                     self.log().display()
                 ),
             });
-        let causes = failures.iter().map(|(_, failure)| connect::on_one_line(failure));
+        let causes = failures.iter().map(|failed| connect::on_one_line(&failed.error));
         error.failure.causes = causes.collect();
         if failures
             .iter()
-            .any(|(_, failure)| matches!(failure, ClientError::Refused(_)))
+            .any(|failed| matches!(failed.error, ClientError::Refused(_)))
         {
             // It answers, says what is wrong, and tries again by itself.
             error.failure.message = "this machine's node is not serving at the moment".to_owned();

@@ -25,21 +25,38 @@ const PASTE_PAUSE: Timespec = Timespec {
 
 type ReadToken = Result<Option<JoinToken>, CliError>;
 
+/// Standard input after a short wait for a token.
+pub struct OpenedTokenInput {
+    /// Reads a token that arrives later.
+    pub input: TokenInput,
+    /// The token, if it has arrived.
+    pub token: Option<JoinToken>,
+}
+
 /// A token that may still arrive on stdin.
 pub struct TokenInput(Option<oneshot::Receiver<ReadToken>>);
 
 impl TokenInput {
     /// Begins to read, unless somebody would have to type the token. Returns it too if it is there within a moment.
-    pub async fn open() -> Result<(Self, Option<JoinToken>), CliError> {
+    pub async fn open() -> Result<OpenedTokenInput, CliError> {
         if io::stdin().is_terminal() {
-            return Ok((Self(None), None));
+            return Ok(OpenedTokenInput {
+                input: Self(None),
+                token: None,
+            });
         }
         let (sender, mut receiver) = oneshot::channel();
         // A thread of its own, because an open pipe that nobody writes to blocks for ever.
         std::thread::spawn(move || drop(sender.send(read_all())));
         match tokio::time::timeout(PIPE_MOMENT, &mut receiver).await {
-            Ok(read) => Ok((Self(None), read.unwrap_or(Ok(None))?)),
-            Err(_) => Ok((Self(Some(receiver)), None)),
+            Ok(read) => Ok(OpenedTokenInput {
+                input: Self(None),
+                token: read.unwrap_or(Ok(None))?,
+            }),
+            Err(_) => Ok(OpenedTokenInput {
+                input: Self(Some(receiver)),
+                token: None,
+            }),
         }
     }
 

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::interruption::Interruption;
 use super::process;
-use crate::connect::{CommandContext, RespondingNode, probe};
+use crate::connect::{CommandContext, FoundLocalCluster, RespondingNode, probe};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
@@ -97,7 +97,7 @@ impl DrillKind {
 }
 
 pub async fn run(context: &CommandContext, arguments: &DrillArguments) -> CommandOutcome {
-    let (folder, record) = context.local()?;
+    let FoundLocalCluster { folder, record } = context.local()?;
     let mut drill = RunningDrill {
         context,
         folder,

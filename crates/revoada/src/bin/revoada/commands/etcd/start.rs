@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::flags::FlagError;
 use super::notify;
-use super::settings::{EtcdServerSettings, MemberTlsSettings};
+use super::settings::{EtcdListenUrl, EtcdServerSettings, MemberTlsSettings};
 use super::urls::{EtcdUrl, own_address};
 use super::wal::{self, WalFolderError};
 
@@ -319,10 +319,10 @@ async fn announce(settings: EtcdServerSettings, ready: CancellationToken, stop: 
         "advertise-client-urls" = ?settings.client_urls(),
         "published local member to cluster through raft"
     );
-    for (url, _) in settings
+    for EtcdListenUrl { url, .. } in settings
         .listen_clients
         .iter()
-        .filter(|(_, serves)| *serves != EtcdServes::Metrics)
+        .filter(|listen| listen.serves != EtcdServes::Metrics)
     {
         tracing::info!("ready to serve client requests");
         let (traffic, address) = ("grpc+http", url.address());

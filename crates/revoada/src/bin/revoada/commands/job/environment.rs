@@ -163,7 +163,7 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
     }
     let machine = context.machine()?;
     let environment = match context.local() {
-        Ok((folder, mut record)) => NomadEnvironment::of_local(&folder, &mut record)?,
+        Ok(mut local) => NomadEnvironment::of_local(&local.folder, &mut local.record)?,
         Err(error) => NomadEnvironment::of_machine(&machine, &machine.node()?.ok_or(error)?)?,
     };
     context.out.value(&environment, || environment.exports())?;

@@ -6,10 +6,10 @@ use revoada::client::message::AppliedResource;
 use revoada_core::resource::Resource;
 use revoada_jobspec::PodJob;
 
-use super::input::{ComposeDocument, MERGE, PreparedJob, is_job_file, prepare_job_file};
+use super::input::{MERGE, PreparedJob, is_job_file, prepare_job_file};
 use super::runners::{WorkRunners, is_work};
 use crate::commands::apply::ApplyArguments;
-use crate::commands::files::InputDocuments;
+use crate::commands::files::{ComposeInputFile, InputDocuments};
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::output::{note, printable};
@@ -47,7 +47,7 @@ impl AppliedWork {
             return Ok(work);
         }
         let runners = WorkRunners::of(context).await?;
-        if let Some((_, document)) = compose.first().filter(|_| !runners.has_jobs()) {
+        if let Some(ComposeInputFile { document, .. }) = compose.first().filter(|_| !runners.has_jobs()) {
             return Err(document.unserved());
         }
         refuse_shared_projects(&compose, arguments)?;
@@ -63,7 +63,7 @@ impl AppliedWork {
         let mut projects = compose.iter().peekable();
         // The end is a position too.
         for (position, resource) in resources.into_iter().map(Some).chain([None]).enumerate() {
-            while let Some((_, document)) = projects.next_if(|(at, _)| *at == position) {
+            while let Some(ComposeInputFile { document, .. }) = projects.next_if(|file| file.position == position) {
                 let job = document.prepare(&arguments.compose, arguments.namespace.as_deref())?;
                 work.steps.push(ApplyStep::Job(Box::new(job)));
             }
@@ -97,9 +97,9 @@ impl AppliedWork {
 }
 
 /// Refuses two Compose files of one project: the second would replace the job of the first.
-fn refuse_shared_projects(compose: &[(usize, ComposeDocument)], arguments: &ApplyArguments) -> Result<(), CliError> {
+fn refuse_shared_projects(compose: &[ComposeInputFile], arguments: &ApplyArguments) -> Result<(), CliError> {
     let mut names = BTreeSet::new();
-    for (_, document) in compose {
+    for ComposeInputFile { document, .. } in compose {
         let name = document.named(&arguments.compose, None)?.name;
         if !names.insert(name.clone()) {
             let message = format!("several Compose files have the project name {name}, and they are not merged");

@@ -50,8 +50,14 @@ pub struct SideContent {
     pub has_jobs: bool,
 }
 
-/// The address of a resource at one side, and the effect of the write there.
-pub type ApplyOutcome = (ResourceRef, ApplyAction);
+/// The result of writing one resource to one side.
+#[derive(Debug)]
+pub struct ApplyOutcome {
+    /// The address of the resource at that side.
+    pub reference: ResourceRef,
+    /// The effect of the write.
+    pub action: ApplyAction,
+}
 
 /// The pace at which resources are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -358,7 +364,10 @@ impl<'a> MigrationSide<'a> {
                         namespace: one.namespace,
                         name: one.name,
                     };
-                    (reference, one.action)
+                    ApplyOutcome {
+                        reference,
+                        action: one.action,
+                    }
                 };
                 applied.results.into_iter().map(placed).collect()
             }
@@ -367,7 +376,13 @@ impl<'a> MigrationSide<'a> {
                 request.dry_run = dry_run;
                 let applied = store.apply(request).await;
                 let applied = applied.map_err(|error| Failure::of(error.kind(), &error))?;
-                applied.into_iter().map(|one| (one.reference, one.action)).collect()
+                applied
+                    .into_iter()
+                    .map(|one| ApplyOutcome {
+                        reference: one.reference,
+                        action: one.action,
+                    })
+                    .collect()
             }
         })
     }

@@ -253,7 +253,8 @@ fn judged(
     let missing = found.missing.into_iter().map(|reference| (reference, false));
     let different = found.different.into_iter().map(|reference| (reference, true));
     for (reference, is_there) in missing.chain(different) {
-        let list = match dry_run_answers.get(&reference) {
+        let answer = dry_run_answers.get(&reference);
+        let list = match answer.map(|answer| (&answer.reference, &answer.action)) {
             Some((placed, ApplyAction::Unchanged)) => {
                 met.insert(placed);
                 continue;
@@ -568,7 +569,13 @@ mod tests {
         ];
         let dry_run_answers = dry_run_answers.map(|(name, action)| {
             let (reference, _) = resources(&[("A", name, "")]).pop_first().unwrap();
-            (reference, (placed(name), action))
+            (
+                reference,
+                ApplyOutcome {
+                    reference: placed(name),
+                    action,
+                },
+            )
         });
         let compared = judged(difference(&wanted, &there), &there, &dry_run_answers.into());
         assert_eq!(named("", &compared.new), "  2 : A new, A waits\n");

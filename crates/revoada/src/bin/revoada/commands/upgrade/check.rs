@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::super::declare::read_reported;
 use super::super::health::table;
 use super::VERSION;
-use crate::connect::{CommandContext, RespondingNode};
+use crate::connect::{CommandContext, FoundLocalCluster, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 
 /// The name of the health check of nodes that make backups.
@@ -185,7 +185,7 @@ fn configurations(context: &CommandContext) -> Result<Vec<NodeConfiguration>, Cl
         return Ok(Vec::new());
     }
     let files: Vec<PathBuf> = match context.local() {
-        Ok((folder, record)) => record.nodes.iter().map(|node| folder.config(&node.name)).collect(),
+        Ok(FoundLocalCluster { folder, record }) => record.nodes.iter().map(|node| folder.config(&node.name)).collect(),
         Err(_) => vec![context.machine()?.config()],
     };
     let read = files.iter().map(|file| match NodeConfig::load(file) {

@@ -19,6 +19,15 @@ use super::flags::{EtcdFlagValues, FlagError};
 use super::urls::{EtcdClientUrl, EtcdUrl};
 use tls::{CertificateFlags, rules};
 
+/// A URL at which a member listens for clients.
+#[derive(Debug, Clone)]
+pub struct EtcdListenUrl {
+    /// The URL.
+    pub url: EtcdClientUrl,
+    /// The requests that are served there.
+    pub serves: EtcdServes,
+}
+
 /// A member's settings.
 #[derive(Debug, Clone)]
 pub struct EtcdServerSettings {
@@ -35,7 +44,7 @@ pub struct EtcdServerSettings {
     /// Those are the default. As in etcd, a member needs no `--initial-…` flags after its first start.
     pub advertises_default: bool,
     /// URLs on which it listens for clients, each with the APIs that it serves there.
-    pub listen_clients: Vec<(EtcdClientUrl, EtcdServes)>,
+    pub listen_clients: Vec<EtcdListenUrl>,
     /// URLs at which clients reach it.
     pub advertise_clients: Vec<EtcdClientUrl>,
     /// The members and the token of the cluster, or the error in them, which does not matter to a member that was
@@ -127,16 +136,22 @@ impl EtcdServerSettings {
         };
         let both = client_urls(given, "listen-client-urls")?
             .into_iter()
-            .map(|url| (url, grpc));
-        let http = http.into_iter().map(|url| (url, EtcdServes::Http));
+            .map(|url| EtcdListenUrl { url, serves: grpc });
+        let http = http.into_iter().map(|url| EtcdListenUrl {
+            url,
+            serves: EtcdServes::Http,
+        });
         let metrics = client_urls(given, "listen-metrics-urls")?
             .into_iter()
-            .map(|url| (url, EtcdServes::Metrics));
+            .map(|url| EtcdListenUrl {
+                url,
+                serves: EtcdServes::Metrics,
+            });
         let listen_clients: Vec<_> = both.chain(http).chain(metrics).collect();
         for url in &listen_peers {
             url.bind().map_err(invalid)?;
         }
-        for (url, _) in &listen_clients {
+        for EtcdListenUrl { url, .. } in &listen_clients {
             url.bind().map_err(invalid)?;
         }
         let advertise_clients = client_urls(given, "advertise-client-urls")?;
@@ -148,7 +163,7 @@ impl EtcdServerSettings {
         let existing = given.text("initial-cluster-state") == "existing";
         let rules = rules(given)?;
         let years = given.number("self-signed-cert-validity")?;
-        let client_hosts = listen_clients.iter().map(|(url, _)| url.host());
+        let client_hosts = listen_clients.iter().map(|listen| listen.url.host());
         let client_tls = CertificateFlags::of_clients(given, rules.clone(), years, client_hosts.collect())?;
         let peer_hosts = listen_peers.iter().chain(&advertise_peers).map(|url| url.host.clone());
         let peer_tls = CertificateFlags::of_peers(given, rules, years, peer_hosts.collect())?;
@@ -199,12 +214,12 @@ impl EtcdServerSettings {
                     .to_owned(),
             );
         }
-        let is_for_clients = |(_, serves): &&(EtcdClientUrl, EtcdServes)| *serves != EtcdServes::Metrics;
+        let is_for_clients = |listen: &&EtcdListenUrl| listen.serves != EtcdServes::Metrics;
         let clients = self
             .listen_clients
             .iter()
             .filter(is_for_clients)
-            .any(|(url, _)| url.secure());
+            .any(|listen| listen.url.secure());
         self.warnings.extend(self.client_tls.unchecked(clients));
         let peers = self.listen_peers.iter().any(|url| url.secure);
         self.warnings.extend(self.peer_tls.unchecked(peers));
@@ -236,7 +251,7 @@ impl EtcdServerSettings {
     /// [`BootError`] says which certificate is missing.
     pub fn client_listeners(&self) -> Result<Vec<EtcdListen>, BootError> {
         let mut listeners = Vec::new();
-        for (url, serves) in &self.listen_clients {
+        for EtcdListenUrl { url, serves } in &self.listen_clients {
             let address = url.bind().map_err(|what| BootError::Unsupported { what })?;
             let tls = match url.secure() {
                 true => Some(self.client_tls.server(&self.data_dir, url)?),
