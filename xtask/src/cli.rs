@@ -11,6 +11,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
+/// A cluster that `up --detach` has just started.
+pub struct StartedCommandLineCluster {
+    /// The running cluster.
+    pub cluster: CommandLineCluster,
+    /// The duration of the command.
+    pub took: Duration,
+}
+
+/// Counters that grow when nodes change their roles.
+pub struct RoleChangeCounts {
+    /// The Raft term.
+    pub term: u64,
+    /// The number of promotions in the history.
+    pub promotions: usize,
+}
+
 /// A cluster in a folder of its own, stopped and removed when it is dropped.
 pub struct CommandLineCluster {
     binary: PathBuf,
@@ -19,14 +35,14 @@ pub struct CommandLineCluster {
 
 impl CommandLineCluster {
     /// Starts a new cluster below `base` with `up --detach`, and returns the time that took.
-    pub fn up(binary: &Path, base: &Path, topology: &str, nodes: u32) -> Result<(Self, Duration)> {
+    pub fn up(binary: &Path, base: &Path, topology: &str, nodes: u32) -> Result<StartedCommandLineCluster> {
         let folder = base.join(format!("{topology}-{}", std::process::id()));
         fs::create_dir_all(base).with_context(|| format!("cannot make {}", base.display()))?;
         Self::up_in(binary, folder, &["--topology", topology, "--nodes", &nodes.to_string()])
     }
 
     /// Starts a new cluster in `folder`, which must not exist yet, with these arguments for `up --detach`.
-    pub fn up_in(binary: &Path, folder: PathBuf, arguments: &[&str]) -> Result<(Self, Duration)> {
+    pub fn up_in(binary: &Path, folder: PathBuf, arguments: &[&str]) -> Result<StartedCommandLineCluster> {
         if folder.exists() {
             bail!("{} already exists", folder.display());
         }
@@ -35,7 +51,7 @@ impl CommandLineCluster {
             folder,
         };
         let took = cluster.resume(arguments)?;
-        Ok((cluster, took))
+        Ok(StartedCommandLineCluster { cluster, took })
     }
 
     /// Reads the record that `up` made of the cluster, with names and addresses of the nodes.
@@ -110,17 +126,17 @@ impl CommandLineCluster {
     }
 
     /// The Raft term, and the number of promotions in the history.
-    pub fn elections_and_promotions(&self) -> Result<(u64, usize)> {
+    pub fn elections_and_promotions(&self) -> Result<RoleChangeCounts> {
         let status = self.json(&["status"])?;
         let term = status["cluster"]["term"]
             .as_u64()
             .context("revoada status has no term")?;
         let history = self.json(&["history"])?;
         let items = history["items"].as_array().context("revoada history has no items")?;
-        Ok((
+        Ok(RoleChangeCounts {
             term,
-            items.iter().filter(|item| item["transition"] == "promote").count(),
-        ))
+            promotions: items.iter().filter(|item| item["transition"] == "promote").count(),
+        })
     }
 
     fn names(&self) -> Result<Vec<String>> {

@@ -53,7 +53,7 @@ pub fn run(binary: &Path, texts: &[&str]) -> Result<bool> {
         let folder = base.join(format!("{name}-{}", std::process::id()));
         CommandLineCluster::up_in(binary, folder, &["--declaration", &declaration, "--nodes", "5"])
     };
-    let ((calm, _), (killed, _)) = (up("k8s-calm")?, up("k8s-killed")?);
+    let (calm, killed) = (up("k8s-calm")?.cluster, up("k8s-killed")?.cluster);
     thread::scope(|scope| {
         let with_kills = scope.spawn(|| once(&killed, &peers, &base, texts, true));
         let without_kills = once(&calm, &peers, &base, texts, false);

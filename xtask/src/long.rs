@@ -28,13 +28,16 @@ pub fn alone() -> Result<bool> {
 /// Runs all and prints the results; tells whether all reached their goal.
 pub fn run(binary: &Path) -> Result<bool> {
     let base = cargo::target()?.join("xtask");
-    let (cluster, _) = CommandLineCluster::up(binary, &base, "cluster-3m-nw", 5)?;
+    let cluster = CommandLineCluster::up(binary, &base, "cluster-3m-nw", 5)?.cluster;
     let mut held = true;
     for drill in DRILLS {
         let arguments = ["drill", drill, "--times", TIMES, "--writers", "8"];
-        let result = cluster
-            .json(&arguments)
-            .and_then(|reported| Ok((nothing_lost(&reported)?, summary(&reported)?)));
+        let result = cluster.json(&arguments).and_then(|reported| {
+            Ok(LongRunVerdict {
+                held: nothing_lost(&reported)?,
+                summary: summary(&reported)?,
+            })
+        });
         held &= shown(&arguments.join(" "), result);
     }
     let name = format!("bench put --clients 256 --seconds {STEADY_SECONDS}");
@@ -42,8 +45,16 @@ pub fn run(binary: &Path) -> Result<bool> {
     Ok(held)
 }
 
-/// Puts full write load on a cluster for `seconds`. True if no node was elected or promoted meanwhile; with a summary.
-pub fn steady(cluster: &CommandLineCluster, seconds: &str) -> Result<(bool, String)> {
+/// The result of a drill or of a run under load.
+pub struct LongRunVerdict {
+    /// The run reached its goal.
+    pub held: bool,
+    /// Its figures in one line.
+    pub summary: String,
+}
+
+/// Puts full write load on a cluster for `seconds`. The goal is that no node is elected or promoted meanwhile.
+pub fn steady(cluster: &CommandLineCluster, seconds: &str) -> Result<LongRunVerdict> {
     let before = cluster.elections_and_promotions()?;
     let reported = cluster.json(&[
         "bench",
@@ -56,10 +67,16 @@ pub fn steady(cluster: &CommandLineCluster, seconds: &str) -> Result<(bool, Stri
         seconds,
     ])?;
     let after = cluster.elections_and_promotions()?;
-    let (elections, promotions) = (after.0.saturating_sub(before.0), after.1.saturating_sub(before.1));
+    let (elections, promotions) = (
+        after.term.saturating_sub(before.term),
+        after.promotions.saturating_sub(before.promotions),
+    );
     let (ops, errors) = (number(&reported, &["ops"])?, number(&reported, &["errors"])?);
     let summary = format!("{elections} elections, {promotions} promotions, {ops} writes, {errors} errors");
-    Ok((elections == 0 && promotions == 0, summary))
+    Ok(LongRunVerdict {
+        held: elections == 0 && promotions == 0,
+        summary,
+    })
 }
 
 /// True if a drill lost no write, and wrote some.
@@ -81,8 +98,11 @@ fn summary(reported: &Value) -> Result<String> {
 }
 
 /// Prints a result, and tells whether it is good.
-fn shown(name: &str, result: Result<(bool, String)>) -> bool {
-    let (held, summary) = result.unwrap_or_else(|error| (false, format!("{error:#}")));
+fn shown(name: &str, result: Result<LongRunVerdict>) -> bool {
+    let LongRunVerdict { held, summary } = result.unwrap_or_else(|error| LongRunVerdict {
+        held: false,
+        summary: format!("{error:#}"),
+    });
     println!("{name}: {} ({summary})", if held { "passed" } else { "FAILED" });
     held
 }

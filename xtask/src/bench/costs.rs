@@ -45,7 +45,7 @@ const SETTLES: Duration = Duration::from_secs(3);
 
 /// Samples the leader of a fresh cluster, in the middle of the load.
 pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
-    let (cluster, _) = bench.up("quorum-3m", 3)?;
+    let cluster = bench.up("quorum-3m", 3)?.cluster;
     let leader = leader(&cluster)?;
     let seconds: u64 = bench.size.seconds.parse().context("seconds are a number")?;
     let sampled = bench.base.join("perf.data");

@@ -19,7 +19,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::cli::{CommandLineCluster, number};
+use crate::cli::{CommandLineCluster, StartedCommandLineCluster, number};
 use crate::{cargo, long, sim};
 use page::{BenchmarkRow, PromisedBound};
 
@@ -126,10 +126,9 @@ pub fn run(plan: &BenchmarkPlan) -> Result<bool> {
     let mut beside = Vec::new();
     if plan.parts.is_empty() {
         println!("==> etcd");
-        let (compared, failed) =
-            etcd::compare(&etcd::EtcdComparisonPlan::whole(plan.quick), &bench.binary, &bench.base)?;
-        beside.extend(compared.iter().flat_map(etcd::MeasuredCase::lines));
-        broken.extend(failed);
+        let results = etcd::compare(&etcd::EtcdComparisonPlan::whole(plan.quick), &bench.binary, &bench.base)?;
+        beside.extend(results.compared.iter().flat_map(etcd::MeasuredCase::lines));
+        broken.extend(results.broken);
     }
     let kept = rows.iter().all(|(_, row)| row.is_kept()) && beside.iter().all(etcd::RatioLine::is_reached);
     if !plan.quick {
@@ -142,7 +141,7 @@ pub fn run(plan: &BenchmarkPlan) -> Result<bool> {
 }
 
 fn writes(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
-    let (cluster, first_write) = bench.up("quorum-3m", 3)?;
+    let StartedCommandLineCluster { cluster, took } = bench.up("quorum-3m", 3)?;
     thread::sleep(Duration::from_secs(10));
     let idle = cluster.rss_bytes_max()?;
     let one = bench.load(&cluster, "put", &["--clients", "1"])?;
@@ -155,7 +154,7 @@ fn writes(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
         BenchmarkRow::new(
             "quorum-3m: from `up` to the first committed write, s",
             PromisedBound::AtMost(2.0),
-            first_write.as_secs_f64(),
+            took.as_secs_f64(),
             up,
         ),
         BenchmarkRow::new(
@@ -196,7 +195,7 @@ fn writes(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
 }
 
 fn five(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
-    let (cluster, first_write) = bench.up("cluster-3m-nw", 5)?;
+    let StartedCommandLineCluster { cluster, took } = bench.up("cluster-3m-nw", 5)?;
     let many = bench.load(&cluster, "put", &LOAD)?;
     let up = "revoada up --detach --topology cluster-3m-nw --nodes 5";
     let ops = number(&many, &["ops_per_second"])?;
@@ -204,7 +203,7 @@ fn five(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
         BenchmarkRow::new(
             "cluster-3m-nw: from `up` to the first committed write, s",
             PromisedBound::AtMost(2.0),
-            first_write.as_secs_f64(),
+            took.as_secs_f64(),
             up,
         ),
         bench.row(
@@ -218,7 +217,7 @@ fn five(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
 }
 
 fn drills(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
-    let (cluster, _) = bench.up("cluster-3m-nw", 5)?;
+    let cluster = bench.up("cluster-3m-nw", 5)?.cluster;
     let drill = |name: &'static str| -> Result<(Value, String)> {
         let arguments = ["drill", name, "--times", bench.size.rounds, "--writers", "8"];
         Ok((cluster.json(&arguments)?, format!("revoada {}", arguments.join(" "))))
@@ -263,7 +262,7 @@ fn drills(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
 }
 
 fn resources(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
-    let (cluster, _) = bench.up("quorum-3m", 3)?;
+    let cluster = bench.up("quorum-3m", 3)?.cluster;
     let total = bench.size.resources;
     let fill = [&["bench", "put", "--total", total, "--size", "1024"][..], &LOAD].concat();
     cluster.json(&fill)?;
@@ -296,12 +295,13 @@ fn resources(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
 }
 
 fn steady(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
-    let (cluster, _) = bench.up("cluster-3m-nw", 5)?;
+    let cluster = bench.up("cluster-3m-nw", 5)?.cluster;
     let seconds = bench.size.steady_seconds;
     let before = cluster.elections_and_promotions()?;
     long::steady(&cluster, seconds)?;
     let after = cluster.elections_and_promotions()?;
-    let changes = after.0.saturating_sub(before.0) as f64 + (after.1.saturating_sub(before.1)) as f64;
+    let changes =
+        after.term.saturating_sub(before.term) as f64 + (after.promotions.saturating_sub(before.promotions)) as f64;
     let name = format!("cluster-3m-nw: elections and promotions in {seconds} s of full load");
     let command = format!("revoada bench put --clients 256 --size 1024 --seconds {seconds}");
     Ok(vec![BenchmarkRow::new(
@@ -331,7 +331,7 @@ fn simulation(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
 }
 
 impl BenchmarkRun {
-    fn up(&self, topology: &str, nodes: u32) -> Result<(CommandLineCluster, Duration)> {
+    fn up(&self, topology: &str, nodes: u32) -> Result<StartedCommandLineCluster> {
         CommandLineCluster::up(&self.binary, &self.base, topology, nodes)
     }
 

@@ -190,7 +190,7 @@ fn run_page(
                 }
                 continue;
             }
-            let (end, output) = session.run(&command.text)?;
+            let session::PageCommandOutcome { end, output } = session.run(&command.text)?;
             if let Some(what) = wrong(command, &end) {
                 report.fail(page, command.line, &what, &output);
             }

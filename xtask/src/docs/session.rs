@@ -46,6 +46,14 @@ const FOREIGN: [&str; 8] = [
 const SHOWN: usize = 12;
 const SHOWN_CHARS: usize = 240;
 
+/// The result of one command of a page.
+pub struct PageCommandOutcome {
+    /// Its exit code, or the reason that it has none.
+    pub end: CommandEnd,
+    /// The last lines that it printed.
+    pub output: String,
+}
+
 /// A shell in an empty folder. Dropping it kills what the page left running, and removes the folder.
 pub struct PageSession {
     shell: Child,
@@ -117,7 +125,7 @@ impl PageSession {
     }
 
     /// Runs a command to its end, and gives the last lines that it printed too.
-    pub fn run(&mut self, command: &str) -> Result<(CommandEnd, String)> {
+    pub fn run(&mut self, command: &str) -> Result<PageCommandOutcome> {
         let (call, log) = self.write(command)?;
         let end = match self.ask(&format!("{call}; echo $?"))? {
             Ok(code) => CommandEnd::Exit(code.parse().with_context(|| format!("the shell answered {code:?}"))?),
@@ -126,7 +134,10 @@ impl PageSession {
             }
             Err(RecvTimeoutError::Disconnected) => CommandEnd::Stuck("ended the shell".to_owned()),
         };
-        Ok((end, tail(&log)))
+        Ok(PageCommandOutcome {
+            end,
+            output: tail(&log),
+        })
     }
 
     /// Starts a command that runs until Ctrl-C, and waits until it has printed what a reader would wait for. Gives the last
@@ -275,7 +286,7 @@ mod tests {
     fn commands_share_a_shell_and_an_empty_folder() {
         let folder = tempfile::tempdir().unwrap();
         let mut session = session(folder.path());
-        let mut run = |command: &str| session.run(command).unwrap();
+        let mut run = |command: &str| session.run(command).map(|ran| (ran.end, ran.output)).unwrap();
         assert_eq!(run("revoada && ls -a | wc -l"), (CommandEnd::Exit(0), "2".to_owned()));
         assert_eq!(run("mkdir a && cd a && export B=c").0, CommandEnd::Exit(0));
         assert_eq!(
@@ -295,7 +306,7 @@ mod tests {
             .start_background("trap 'echo bye > ended; exit' INT; echo up; while :; do sleep 0.1; done")
             .unwrap();
         assert_eq!(
-            session.run("setsid sleep 77 > /dev/null & sleep 0.1").unwrap().0,
+            session.run("setsid sleep 77 > /dev/null & sleep 0.1").unwrap().end,
             CommandEnd::Exit(0)
         );
         let page = folder.path().join("page/page/ended");

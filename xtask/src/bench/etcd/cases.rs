@@ -8,7 +8,9 @@ use serde_json::Value;
 use super::FigureGoal::{None as NoGoal, Ratio};
 use super::load::{LoadResult, benchmark};
 use super::sides::ComparedSide;
-use super::{CaseMeasurement, ComparedFigure, ComparisonCase, ComparisonSize, FigureSample, growth, kill, process};
+use super::{
+    CaseMeasurement, ComparedFigure, ComparisonCase, ComparisonSize, FigureSample, MeasuredRound, growth, kill, process,
+};
 use crate::bench::page::PromisedBound::{AtLeast, AtMost};
 use crate::cli::number;
 
@@ -204,7 +206,7 @@ pub fn put(
     clients: usize,
     bytes: usize,
     total: usize,
-) -> Result<(FigureSample, String)> {
+) -> Result<MeasuredRound> {
     load(
         side,
         size,
@@ -221,26 +223,32 @@ pub fn load(
     clients: usize,
     total: usize,
     words: &str,
-) -> Result<(FigureSample, String)> {
+) -> Result<MeasuredRound> {
     let total = (total / size.part).max(clients);
     let words = format!(
         "--conns={} --clients={clients} {words} --total={total}",
         clients.min(16)
     );
     let load = benchmark(side, &split(&words), total)?;
-    Ok((sample(&load), load.command))
+    Ok(MeasuredRound {
+        sample: sample(&load),
+        command: load.command,
+    })
 }
 
 /// Reads of one key by 256 clients of our own, which count answers and look into none: etcd's load generator costs more
 /// than the server that it asks, so that two servers look alike.
-fn read_lightly(side: &mut ComparedSide, size: &ComparisonSize, consistency: &str) -> Result<(FigureSample, String)> {
+fn read_lightly(side: &mut ComparedSide, size: &ComparisonSize, consistency: &str) -> Result<MeasuredRound> {
     let total = 400_000 / size.part;
     let words = ["read", "--clients=256", consistency, &format!("--total={total}")];
     let leader = side.pid(side.leader()?)?;
     let before = process::cpu_us(leader)?;
     let reported = client(side, &words)?;
     let leader_us = (process::cpu_us(leader)? - before) / total as f64;
-    Ok((vec![number(&reported, &["per_second"])?, leader_us], shown(&words)))
+    Ok(MeasuredRound {
+        sample: vec![number(&reported, &["per_second"])?, leader_us],
+        command: shown(&words),
+    })
 }
 
 /// Puts as fast as possible, and measures the events that 1,000 watches receive.
@@ -250,17 +258,20 @@ fn watched(
     keys: usize,
     puts: usize,
     words: &str,
-) -> Result<(FigureSample, String)> {
+) -> Result<MeasuredRound> {
     let puts = puts / size.part;
     let words = format!(
         "--conns=16 --clients=64 watch --streams=10 --watch-per-stream=100 --sequential-keys {words} --put-total={puts}"
     );
     let load = benchmark(side, &split(&words), puts * 1_000 / keys)?;
-    Ok((vec![load.per_second], load.command))
+    Ok(MeasuredRound {
+        sample: vec![load.per_second],
+        command: load.command,
+    })
 }
 
 /// Measures the time between the acknowledgement of a put and its event.
-fn lag(side: &mut ComparedSide, size: &ComparisonSize, keys: &str) -> Result<(FigureSample, String)> {
+fn lag(side: &mut ComparedSide, size: &ComparisonSize, keys: &str) -> Result<MeasuredRound> {
     let puts = (300 / size.part).to_string();
     let words = [
         "lag",
@@ -275,7 +286,10 @@ fn lag(side: &mut ComparedSide, size: &ComparisonSize, keys: &str) -> Result<(Fi
     ];
     let reported = client(side, &words)?;
     let sample = vec![number(&reported, &["p99_ms"])?, number(&reported, &["p50_ms"])?];
-    Ok((sample, shown(&words)))
+    Ok(MeasuredRound {
+        sample,
+        command: shown(&words),
+    })
 }
 
 /// The command of our own client, without what differs between the sides.

@@ -7,7 +7,10 @@ use anyhow::Result;
 
 use super::cases::{load, put};
 use super::sides::{ComparedPair, ComparedSide};
-use super::{ComparedFigure, ComparisonSetting, ComparisonSize, FigureGoal, FigureSample, SamplesOfBothSides, process};
+use super::{
+    ComparedFigure, ComparisonSetting, ComparisonSize, FigureGoal, FigureSample, MeasuredRound, SamplesOfBothSides,
+    process,
+};
 use crate::bench::page::PromisedBound::AtMost;
 
 const FEW: usize = 1_000;
@@ -58,7 +61,11 @@ pub fn measure(setting: &ComparisonSetting, size: &ComparisonSize) -> Result<Sam
             })
             .collect()
     };
-    Ok((of_side(0), of_side(1), command))
+    Ok(SamplesOfBothSides {
+        ours: of_side(0),
+        etcds: of_side(1),
+        command,
+    })
 }
 
 /// Puts among so many keys: each of the sides has them. For each round a sample, and the memory of either's largest
@@ -72,12 +79,12 @@ fn compared(pair: &mut ComparedPair, size: &ComparisonSize, keys: usize) -> Resu
     let space = format!("--key-size=16 --val-size=256 --key-space-size={keys}");
     let every = ComparisonSize { part: 1, ..*size };
     for side in [&mut pair.ours, &mut pair.etcd] {
-        command = load(side, &every, 256, keys, &format!("put --sequential-keys {space}"))?.1;
+        command = load(side, &every, 256, keys, &format!("put --sequential-keys {space}"))?.command;
     }
     for _ in 0..size.rounds {
         for (which, side) in [&mut pair.ours, &mut pair.etcd].into_iter().enumerate() {
             memory[which].push((largest(side, "VmRSS")?, largest(side, "RssAnon")?));
-            let (sample, line) = load(side, size, CLIENTS, PUTS, &format!("put {space}"))?;
+            let MeasuredRound { sample, command: line } = load(side, size, CLIENTS, PUTS, &format!("put {space}"))?;
             samples[which].push(sample);
             if !command.ends_with(&line) {
                 command = format!("{command}; {line}");
@@ -96,14 +103,17 @@ fn largest(side: &ComparedSide, field: &str) -> Result<f64> {
 }
 
 /// Measures the bytes that all members write to disk for each put.
-pub fn disk(side: &mut ComparedSide, size: &ComparisonSize) -> Result<(FigureSample, String)> {
+pub fn disk(side: &mut ComparedSide, size: &ComparisonSize) -> Result<MeasuredRound> {
     let written = |side: &ComparedSide| -> Result<f64> {
         let members = 0..side.endpoints.len();
         members.map(|member| process::written_bytes(side.pid(member)?)).sum()
     };
     let before = written(side)?;
-    let (_, command) = put(side, size, CLIENTS, 256, PUTS)?;
+    let command = put(side, size, CLIENTS, 256, PUTS)?.command;
     let bytes = written(side)? - before;
     let total = (PUTS / size.part).max(CLIENTS);
-    Ok((vec![bytes / total as f64], command))
+    Ok(MeasuredRound {
+        sample: vec![bytes / total as f64],
+        command,
+    })
 }

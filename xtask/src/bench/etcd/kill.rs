@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use super::sides::ComparedSide;
-use super::{ComparisonSize, FigureSample};
+use super::{ComparisonSize, MeasuredRound};
 
 /// The duration of the writes before the kill.
 const BEFORE: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const AFTER: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// One kill.
-pub fn measure(side: &mut ComparedSide, _: &ComparisonSize) -> Result<(FigureSample, String)> {
+pub fn measure(side: &mut ComparedSide, _: &ComparisonSize) -> Result<MeasuredRound> {
     let leader = side.leader()?;
     let words = ["gap", "--every", "5ms"];
     let mut writer = side
@@ -47,7 +47,10 @@ pub fn measure(side: &mut ComparedSide, _: &ComparisonSize) -> Result<(FigureSam
     let gap = times.windows(2).map(|pair| pair[1] - pair[0]).max();
     let gap_us = gap.context("less than two writes were acknowledged")?;
     let command = format!("etcd-clients --endpoints ALL {}; kill -9 LEADER", words.join(" "));
-    Ok((vec![gap_us as f64 / 1e3], command))
+    Ok(MeasuredRound {
+        sample: vec![gap_us as f64 / 1e3],
+        command,
+    })
 }
 
 /// When writes are acknowledged, in microseconds of the writer's own time.

@@ -38,8 +38,15 @@ pub struct EtcdComparisonPlan {
 /// One measurement of one side: a number for each figure of the case, in their order.
 type FigureSample = Vec<f64>;
 
-/// The samples of revoada and of etcd, and the command.
-type SamplesOfBothSides = (Vec<FigureSample>, Vec<FigureSample>, String);
+/// All rounds of one case.
+pub struct SamplesOfBothSides {
+    /// The samples of revoada.
+    pub ours: Vec<FigureSample>,
+    /// The samples of etcd.
+    pub etcds: Vec<FigureSample>,
+    /// The command that made the load.
+    pub command: String,
+}
 
 /// A load whose figures are compared. The two sides take turns, once in each round.
 struct ComparisonCase {
@@ -50,10 +57,18 @@ struct ComparisonCase {
     measure: CaseMeasurement,
 }
 
+/// One round of a case on one side.
+pub struct MeasuredRound {
+    /// The measured figures.
+    pub sample: FigureSample,
+    /// The command that made the load.
+    pub command: String,
+}
+
 /// The way to measure a case.
 enum CaseMeasurement {
     /// On the pair that all cases share, one round of one side at a time. It gives the command too.
-    Rounds(fn(&mut ComparedSide, &ComparisonSize) -> Result<(FigureSample, String)>),
+    Rounds(fn(&mut ComparedSide, &ComparisonSize) -> Result<MeasuredRound>),
     /// On pairs of its own: a sample of each side for every round.
     Whole(fn(&ComparisonSetting, &ComparisonSize) -> Result<SamplesOfBothSides>),
 }
@@ -138,7 +153,7 @@ impl EtcdComparisonPlan {
 pub fn run(plan: &EtcdComparisonPlan) -> Result<bool> {
     let target = cargo::target()?;
     let binary = cargo::measured_binary(&target)?;
-    let (compared, broken) = compare(plan, &binary, &target.join("xtask"))?;
+    let EtcdComparisonResults { compared, broken } = compare(plan, &binary, &target.join("xtask"))?;
     if plan.json {
         println!("{}", reported(&compared, &broken));
     } else if !broken.is_empty() {
@@ -153,12 +168,16 @@ pub fn run(plan: &EtcdComparisonPlan) -> Result<bool> {
     Ok(reached && broken.is_empty())
 }
 
-/// Compares the cases of the plan. Returns the results, and the names of cases that could not be measured.
-pub fn compare(
-    plan: &EtcdComparisonPlan,
-    binary: &Path,
-    base: &Path,
-) -> Result<(Vec<MeasuredCase>, Vec<&'static str>)> {
+/// The results of a comparison with etcd.
+pub struct EtcdComparisonResults {
+    /// The cases that were measured.
+    pub compared: Vec<MeasuredCase>,
+    /// The names of the cases that could not be measured.
+    pub broken: Vec<&'static str>,
+}
+
+/// Compares the cases of the plan.
+pub fn compare(plan: &EtcdComparisonPlan, binary: &Path, base: &Path) -> Result<EtcdComparisonResults> {
     let tools = match env::var_os("REVOADA_PEERS") {
         Some(given) => given.into(),
         None => peers::build(&["etcd", peers::ETCD_BENCHMARK, "etcd-clients"])?,
@@ -195,7 +214,7 @@ pub fn compare(
     if compared.is_empty() && broken.is_empty() {
         bail!("no case has such a name");
     }
-    Ok((compared, broken))
+    Ok(EtcdComparisonResults { compared, broken })
 }
 
 fn measure(
@@ -204,7 +223,7 @@ fn measure(
     size: &ComparisonSize,
     pair: &mut Option<ComparedPair>,
 ) -> Result<MeasuredCase> {
-    let (ours, etcds, command) = match case.measure {
+    let SamplesOfBothSides { ours, etcds, command } = match case.measure {
         CaseMeasurement::Whole(whole) => {
             // Nothing else is to run beside it.
             *pair = None;
@@ -218,14 +237,14 @@ fn measure(
             let (mut ours, mut etcds, mut command) = (Vec::new(), Vec::new(), String::new());
             for _ in 0..size.rounds {
                 for (side, samples) in [(&mut pair.ours, &mut ours), (&mut pair.etcd, &mut etcds)] {
-                    let (sample, line) = round(side, size)?;
+                    let MeasuredRound { sample, command: line } = round(side, size)?;
                     samples.push(sample);
                     command = line;
                     // The history of one case is not the next one's burden.
                     side.compact()?;
                 }
             }
-            (ours, etcds, command)
+            SamplesOfBothSides { ours, etcds, command }
         }
     };
     Ok(MeasuredCase {

@@ -54,7 +54,7 @@ impl ComparedSide {
     pub fn revoada(setting: &ComparisonSetting, name: &str) -> Result<Self> {
         let folder = setting.base.join(format!("{name}-revoada"));
         let shape = ["--topology", "quorum-3m", "--nodes", "3", "--face", "etcd"];
-        let cluster = CommandLineCluster::up_in(setting.binary, folder, &shape)?.0;
+        let cluster = CommandLineCluster::up_in(setting.binary, folder, &shape)?.cluster;
         let record = cluster.record()?;
         let nodes = record["nodes"].as_array().map_or(&[][..], Vec::as_slice);
         let endpoints = nodes.iter().filter_map(|node| node["etcd"].as_str());
