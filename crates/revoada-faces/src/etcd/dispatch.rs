@@ -279,13 +279,15 @@ mod tests {
 
     #[test]
     fn every_method_without_a_server_of_its_own_is_dispatched() {
-        for method in METHODS {
-            let (service, name) = method.path[1..].split_once('/').unwrap();
+        // `METHODS` lists the methods of the JSON gateway, which does not serve Health.
+        let health = ["/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"];
+        for path in METHODS.iter().map(|method| method.path).chain(health) {
+            let (service, name) = path[1..].split_once('/').unwrap();
             let has_server = ["etcdserverpb.KV", "etcdserverpb.Lease", "etcdserverpb.Watch"].contains(&service);
             let is_dispatched = SERVICES
                 .iter()
                 .any(|(known, find)| *known == service && find(name).is_some());
-            assert_ne!(is_dispatched, has_server, "{}", method.path);
+            assert_ne!(is_dispatched, has_server, "{path}");
         }
     }
 }
