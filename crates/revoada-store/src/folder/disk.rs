@@ -18,6 +18,13 @@ const FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR);
 #[derive(Debug)]
 pub(super) struct FolderHandle(OwnedFd);
 
+/// A name in a folder, with the type of its file.
+#[derive(Debug)]
+pub(super) struct FolderEntry {
+    pub(super) name: String,
+    pub(super) file_type: FileType,
+}
+
 /// Error of a write, which tells if the write may still have happened.
 #[derive(Debug)]
 pub(super) enum WriteFailed {
@@ -74,7 +81,7 @@ impl FolderHandle {
     }
 
     /// Returns the names in the folder and their types, in order.
-    pub(super) fn names(&self) -> io::Result<Vec<(String, FileType)>> {
+    pub(super) fn names(&self) -> io::Result<Vec<FolderEntry>> {
         let mut names = Vec::new();
         for entry in Dir::read_from(&self.0)? {
             let entry = entry?;
@@ -82,16 +89,16 @@ impl FolderHandle {
             if name == "." || name == ".." {
                 continue;
             }
-            let kind = match entry.file_type() {
+            let file_type = match entry.file_type() {
                 FileType::Unknown => {
                     let stat = rustix::fs::statat(&self.0, entry.file_name(), AtFlags::SYMLINK_NOFOLLOW)?;
                     FileType::from_raw_mode(stat.st_mode)
                 }
                 known => known,
             };
-            names.push((name, kind));
+            names.push(FolderEntry { name, file_type });
         }
-        names.sort_by(|(one, _), (other, _)| one.cmp(other));
+        names.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(names)
     }
 
@@ -160,10 +167,10 @@ impl FolderHandle {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened?,
         };
-        for (inner, kind) in folder.names()? {
-            match kind {
-                FileType::Directory => folder.remove_folder(&inner)?,
-                _ => folder.unlink(&inner)?,
+        for entry in folder.names()? {
+            match entry.file_type {
+                FileType::Directory => folder.remove_folder(&entry.name)?,
+                _ => folder.unlink(&entry.name)?,
             }
         }
         Ok(rustix::fs::unlinkat(&self.0, name, AtFlags::REMOVEDIR)?)

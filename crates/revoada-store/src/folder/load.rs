@@ -10,7 +10,7 @@ use rustix::fs::FileType;
 use serde::Deserialize;
 
 use super::FolderFiles;
-use super::disk::{FolderHandle, WriteFailed};
+use super::disk::{FolderEntry, FolderHandle, WriteFailed};
 use super::error::OpenFolderError;
 use super::file::{LINE_BYTES_MAX, ResourceFile};
 use super::names::{ResourceFilePath, SUFFIX, TEMPORARY};
@@ -22,14 +22,21 @@ const LOCK: &str = "lock";
 /// The longest `folder.json`.
 const STATE_BYTES_MAX: usize = 4_096;
 
+/// A folder that is locked and has been read.
+pub(super) struct OpenedFolder {
+    pub(super) files: FolderFiles,
+    /// The resources in its files.
+    pub(super) view: KeyspaceView,
+}
+
 impl FolderFiles {
     /// Opens or creates the folder at `path` and reads everything in it.
-    pub(super) fn open(path: &Path) -> Result<(Self, KeyspaceView), OpenFolderError> {
+    pub(super) fn open(path: &Path) -> Result<OpenedFolder, OpenFolderError> {
         let root = open_root(path)?;
         let names = root.names().map_err(failed(path, "read"))?;
-        let is_new = !names.iter().any(|(name, _)| name == FILE);
+        let is_new = !names.iter().any(|entry| entry.name == FILE);
         let known = |name: &str| name == LOCK || name == FILE_TEMPORARY;
-        if is_new && names.iter().any(|(name, _)| !known(name)) {
+        if is_new && names.iter().any(|entry| !known(&entry.name)) {
             return Err(OpenFolderError::NotOurs { path: path.to_owned() });
         }
         if !is_new {
@@ -42,7 +49,7 @@ impl FolderFiles {
             .names()
             .map_err(failed(path, "read"))?
             .iter()
-            .any(|(name, _)| name == FILE)
+            .any(|entry| entry.name == FILE)
         {
             read_state(&root, path)?
         } else {
@@ -77,8 +84,8 @@ impl FolderFiles {
             source: Some(refused.into()),
         })?;
         remove_leftovers(&root, path, &name)?;
-        Ok((
-            Self {
+        Ok(OpenedFolder {
+            files: Self {
                 root,
                 resources,
                 state,
@@ -86,7 +93,7 @@ impl FolderFiles {
                 _lock: lock,
             },
             view,
-        ))
+        })
     }
 }
 
@@ -193,7 +200,7 @@ fn read_all(resources: &FolderHandle, path: &Path) -> Result<Vec<KeyEntry>, Open
         let path = path.join(&kind);
         for (namespace, folder) in folders(&folder, &path)? {
             let path = path.join(&namespace);
-            for (file, what) in folder.names().map_err(failed(&path, "read"))? {
+            for FolderEntry { name: file, file_type } in folder.names().map_err(failed(&path, "read"))? {
                 let path = path.join(&file);
                 if file == TEMPORARY {
                     folder.unlink(&file).map_err(failed(&path, "removed"))?;
@@ -203,7 +210,7 @@ fn read_all(resources: &FolderHandle, path: &Path) -> Result<Vec<KeyEntry>, Open
                     tracing::warn!(file = %path.display(), "the file belongs to no resource and is ignored");
                     continue;
                 }
-                if what != FileType::RegularFile {
+                if file_type != FileType::RegularFile {
                     return Err(OpenFolderError::NotPlain { path });
                 }
                 let place = ResourceFilePath {
@@ -221,9 +228,9 @@ fn read_all(resources: &FolderHandle, path: &Path) -> Result<Vec<KeyEntry>, Open
 /// Opens the folders in a folder. A regular file is skipped with a warning, and anything else is an error.
 fn folders(folder: &FolderHandle, path: &Path) -> Result<Vec<(String, FolderHandle)>, OpenFolderError> {
     let mut folders = Vec::new();
-    for (name, what) in folder.names().map_err(failed(path, "read"))? {
+    for FolderEntry { name, file_type } in folder.names().map_err(failed(path, "read"))? {
         let inner = path.join(&name);
-        match what {
+        match file_type {
             FileType::Directory => {
                 folders.push((
                     name.clone(),
@@ -273,11 +280,11 @@ fn read_one(folder: &FolderHandle, place: &ResourceFilePath, path: &Path) -> Res
 
 /// Removes what an interrupted restore left behind.
 fn remove_leftovers(root: &FolderHandle, path: &Path, counts: &str) -> Result<(), OpenFolderError> {
-    for (name, what) in root.names().map_err(failed(path, "read"))? {
+    for FolderEntry { name, file_type } in root.names().map_err(failed(path, "read"))? {
         let is_generation = name
             .strip_prefix(RESOURCES)
             .is_some_and(|number| number.parse::<u64>().is_ok());
-        if is_generation && name != counts && what == FileType::Directory {
+        if is_generation && name != counts && file_type == FileType::Directory {
             root.remove_folder(&name)
                 .map_err(failed(&path.join(&name), "removed"))?;
         }

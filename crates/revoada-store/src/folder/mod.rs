@@ -42,6 +42,7 @@ use serde::{Deserialize, Serialize};
 
 use self::disk::{FolderHandle, WriteFailed};
 use self::file::ResourceFile;
+use self::load::OpenedFolder;
 use self::names::{ResourceFilePath, TEMPORARY};
 use self::state::FolderState;
 use crate::backend::HealthCheck;
@@ -80,9 +81,9 @@ impl FolderBackend {
     /// # Errors
     /// [`OpenFolderError`]; the folder is then as it was.
     pub fn open(config: &FolderConfig) -> Result<Self, OpenFolderError> {
-        let (files, state) = FolderFiles::open(&config.path)?;
+        let OpenedFolder { files, view } = FolderFiles::open(&config.path)?;
         let keyspace = FolderKeyspace {
-            local: Arc::new(LocalKeyspace::new(state, files)),
+            local: Arc::new(LocalKeyspace::new(view, files)),
             path: config.path.clone(),
         };
         Ok(Self::on(Self::NAME, Self::CAPABILITIES, Arc::new(keyspace)))
