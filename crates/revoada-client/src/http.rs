@@ -10,10 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::SendRequest;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, RANGE};
 use hyper::{Method, Request, Response, StatusCode};
-use revoada_net::http_client::{self, AnswerHead, HttpFailure, KeptConnections, SentBody};
+use revoada_net::http_client::{self, AnswerHead, HttpFailure, KeptConnections, OpenedConnection, SentBody};
 use serde::de::DeserializeOwned;
 use tokio::time::error::Elapsed;
 
@@ -316,15 +315,19 @@ impl Client {
         }
     }
 
-    async fn connect(&self) -> Result<(SendRequest<SentBody>, Option<HeaderValue>), SendError> {
+    async fn connect(&self) -> Result<OpenedConnection, SendError> {
         let mut stream = self.transport().connect().await.map_err(SendError::Connect)?;
         let signature = self.transport().sign(&mut stream).await.map_err(SendError::Connect)?;
         let opened = http_client::open(stream, std::future::pending()).await;
-        opened.map(|connection| (connection, signature)).map_err(|error| {
+        let connection = opened.map_err(|error| {
             SendError::Connect(ClientError::Connect {
                 endpoint: self.endpoint().to_string(),
                 source: error.into(),
             })
+        })?;
+        Ok(OpenedConnection {
+            connection,
+            authorization: signature,
         })
     }
 }

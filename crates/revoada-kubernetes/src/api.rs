@@ -159,11 +159,11 @@ impl KubernetesClient {
             .map_err(|error| silent(&error))?;
         let asked = async {
             let sent = self.connections.send(request, |_| None, || self.connect()).await;
-            let (answer, connection) = sent.map_err(|failure| silent(&failure.into_cause()))?;
-            let status = answer.status();
-            let body = Limited::new(answer.into_body(), limits::KUBERNETES_ANSWER_BYTES_MAX);
+            let head = sent.map_err(|failure| silent(&failure.into_cause()))?;
+            let status = head.response.status();
+            let body = Limited::new(head.response.into_body(), limits::KUBERNETES_ANSWER_BYTES_MAX);
             let body = body.collect().await.map_err(|error| silent(&error))?.to_bytes();
-            self.connections.keep(connection);
+            self.connections.keep(head.connection);
             Ok::<_, KubernetesClientError>((status, body))
         };
         let answered = timeout(limits::KUBERNETES_ANSWER_MAX, asked).await;

@@ -244,6 +244,15 @@ pub struct AnswerHead {
     pub deadline: Instant,
 }
 
+/// A new connection for [`KeptConnections::send_authorized`].
+#[derive(Debug)]
+pub struct OpenedConnection {
+    /// The connection, which has not carried a request yet.
+    pub connection: SendRequest<SentBody>,
+    /// The `Authorization` header for its first request.
+    pub authorization: Option<HeaderValue>,
+}
+
 /// Idle connections to one server.
 #[derive(Debug)]
 pub struct KeptConnections {
@@ -269,13 +278,12 @@ impl KeptConnections {
         request: Request<SentBody>,
         repeat: impl Fn(&Request<SentBody>) -> Option<Request<SentBody>>,
         connect: impl Fn() -> C,
-    ) -> Result<(Response<Incoming>, SendRequest<SentBody>), E>
+    ) -> Result<AnswerHead, E>
     where
         E: From<HttpFailure>,
         C: Future<Output = Result<SendRequest<SentBody>, E>>,
     {
-        let head = self.send_within(request, NO_LIMIT, repeat, connect).await?;
-        Ok((head.response, head.connection))
+        self.send_within(request, NO_LIMIT, repeat, connect).await
     }
 
     /// Sends a request on a kept connection, or on a new one by `connect`, and waits for the head of the answer. `repeat`
@@ -299,7 +307,12 @@ impl KeptConnections {
     {
         let connect = || {
             let connecting = connect();
-            async move { connecting.await.map(|connection| (connection, None)) }
+            async move {
+                connecting.await.map(|connection| OpenedConnection {
+                    connection,
+                    authorization: None,
+                })
+            }
         };
         self.send_authorized(request, within, repeat, connect).await
     }
@@ -318,7 +331,7 @@ impl KeptConnections {
     ) -> Result<AnswerHead, E>
     where
         E: From<HttpFailure>,
-        C: Future<Output = Result<(SendRequest<SentBody>, Option<HeaderValue>), E>>,
+        C: Future<Output = Result<OpenedConnection, E>>,
     {
         loop {
             let kept = self.take().await;
@@ -326,11 +339,11 @@ impl KeptConnections {
             let mut connection = match kept {
                 Some(connection) => connection,
                 None => {
-                    let (connection, authorization) = connect().await?;
-                    if let Some(authorization) = authorization {
+                    let opened = connect().await?;
+                    if let Some(authorization) = opened.authorization {
                         request.headers_mut().insert(AUTHORIZATION, authorization);
                     }
-                    connection
+                    opened.connection
                 }
             };
             // The server may close a kept connection at the moment it is used again.
@@ -433,10 +446,10 @@ mod tests {
         };
         for _ in 0..2 {
             let sent = connections.send(request(), |_| Some(request()), connect).await;
-            let (answer, connection) = sent.unwrap();
-            let body = answer.into_body().collect().await.unwrap();
+            let head = sent.unwrap();
+            let body = head.response.into_body().collect().await.unwrap();
             assert_eq!(body.to_bytes(), "true");
-            connections.keep(connection);
+            connections.keep(head.connection);
         }
         assert_eq!(opened.load(Ordering::Relaxed), 2);
     }

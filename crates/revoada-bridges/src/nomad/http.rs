@@ -16,7 +16,7 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::Mutex;
 use revoada_core::error::ErrorChain;
 use revoada_core::host_port::{HostAndPort, without_brackets};
-use revoada_net::http_client::{self, HttpCause, HttpFailure, KeptConnections, SentBody};
+use revoada_net::http_client::{self, AnswerHead, HttpCause, HttpFailure, KeptConnections, SentBody};
 use revoada_net::tls::{ClientTls, ServerTrust, TlsError, TlsRules};
 use revoada_net::{dial, handshake};
 use rustls::pki_types::ServerName;
@@ -140,13 +140,15 @@ impl NomadHttpClient {
     pub(super) async fn call(&self, call: &NomadRequest) -> Result<NomadResponse, HttpError> {
         let _permit = self.permit().await?;
         let answered = async {
-            let (response, sender) = self.send(call).await?;
+            let AnswerHead {
+                response, connection, ..
+            } = self.send(call).await?;
             let (status, index) = (response.status(), index(&response));
             let body = Limited::new(response.into_body(), NOMAD_BODY_BYTES_MAX).collect().await;
             let body = body
                 .map_err(|error| self.not_answered(ErrorChain(&*error).to_string()))?
                 .to_bytes();
-            self.connections.keep(sender);
+            self.connections.keep(connection);
             Ok(NomadResponse { status, index, body })
         };
         match timeout(call.within, answered).await {
@@ -159,7 +161,7 @@ impl NomadHttpClient {
     pub(super) async fn stream(&self, call: &NomadRequest) -> Result<NomadResponseStream, HttpError> {
         let permit = self.permit().await?;
         match timeout(call.within, self.send(call)).await {
-            Ok(sent) => sent.map(|(response, _)| NomadResponseStream { response, permit }),
+            Ok(sent) => sent.map(|AnswerHead { response, .. }| NomadResponseStream { response, permit }),
             Err(_) => Err(self.not_answered(format!("timed out after {} s", call.within.as_secs()))),
         }
     }
@@ -172,7 +174,7 @@ impl NomadHttpClient {
         permit.ok_or_else(|| self.not_sent(format!("all {HTTP_CONNECTIONS_MAX} connections are in use")))
     }
 
-    async fn send(&self, call: &NomadRequest) -> Result<(Response<Incoming>, SendRequest<SentBody>), HttpError> {
+    async fn send(&self, call: &NomadRequest) -> Result<AnswerHead, HttpError> {
         let request = self.request(call)?;
         // A call is never made twice: most of them change something.
         let sent = self.connections.send(request, |_| None, || self.connect()).await;
