@@ -24,7 +24,7 @@ use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
-use revoada_net::listener::Connections;
+use revoada_net::listener::{Connections, PlacedConnection};
 use revoada_net::task;
 use revoada_net::unix_socket::ShortSocketPath;
 use revoada_store::StoreError;
@@ -130,7 +130,11 @@ async fn serve_control(
     (stop, tasks): (CancellationToken, TaskTracker),
 ) {
     let mut connections = Connections::new(listener, limits::CONNECTIONS_MAX, stop.clone());
-    while let Some((stream, place)) = connections.next().await.or_else(|| connections.last()) {
+    while let Some(PlacedConnection {
+        accepted: stream,
+        place,
+    }) = connections.next().await.or_else(|| connections.last())
+    {
         let caller = who_calls(&stream);
         let (slot, origins, stop) = (slot.clone(), origins.clone(), stop.clone());
         let open = tasks.token();
@@ -165,7 +169,8 @@ pub(crate) fn serve_webhook(
     let router = router.layer(axum::middleware::from_fn(ListenerOrigins::refuse_pages));
     let mut connections = Connections::new(listener, limits::CONNECTIONS_MAX, stop.clone());
     Box::pin(async move {
-        while let Some(((stream, client), place)) = connections.next().await {
+        while let Some(PlacedConnection { accepted, place }) = connections.next().await {
+            let (stream, client) = accepted;
             drop(stream.set_nodelay(true));
             let (acceptor, router, stop) = (acceptor.clone(), router.clone(), stop.clone());
             task::spawn(async move {

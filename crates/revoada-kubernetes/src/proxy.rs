@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use revoada_core::limits;
-use revoada_net::listener::Connections;
+use revoada_net::listener::{Connections, PlacedConnection};
 use revoada_net::task;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -72,7 +72,8 @@ pub(super) async fn serve(
 ) {
     let mut connections = Connections::new(listener, limits::KUBERNETES_CONNECTIONS_MAX, stop.clone());
     let mut turn = 0_usize;
-    while let Some(((client, _), place)) = connections.next().await {
+    while let Some(PlacedConnection { accepted, place }) = connections.next().await {
+        let (client, _) = accepted;
         let (other, servers) = (for_users(client), servers.clone());
         let passing = stop.clone().run_until_cancelled_owned(async move {
             if let Some(client) = other.await {

@@ -98,7 +98,7 @@ impl<L: StreamListener> Connections<L> {
     }
 
     /// Waits for the next connection, with its place. None after the stop. Cancel-safe.
-    pub async fn next(&mut self) -> Option<(L::Accepted, ConnectionPlace)> {
+    pub async fn next(&mut self) -> Option<PlacedConnection<L::Accepted>> {
         let accepted = async {
             if self.newcomer.is_none() {
                 self.newcomer = Some(accept(&mut self.listener).await);
@@ -116,7 +116,8 @@ impl<L: StreamListener> Connections<L> {
                 activity: ConnectionActivity::new(&self.idle),
                 _permit: permit,
             };
-            Some((self.newcomer.take()?, place))
+            let accepted = self.newcomer.take()?;
+            Some(PlacedConnection { accepted, place })
         };
         self.stop.run_until_cancelled(accepted).await?
     }
@@ -125,7 +126,7 @@ impl<L: StreamListener> Connections<L> {
 impl Connections<UnixListener> {
     /// Returns the next connection that was made before the stop and not accepted yet. The system refuses new ones from the
     /// first call on, so no client waits for an answer that never comes.
-    pub fn last(&mut self) -> Option<(UnixStream, ConnectionPlace)> {
+    pub fn last(&mut self) -> Option<PlacedConnection<UnixStream>> {
         shutdown(&self.listener, Shutdown::Read).ok()?;
         let _permit = self.places.clone().try_acquire_owned().ok()?;
         // Not by the runtime, which may not have heard of it yet.
@@ -135,8 +136,18 @@ impl Connections<UnixListener> {
             activity: ConnectionActivity::new(&self.idle),
             _permit,
         };
-        Some((UnixStream::from_std(stream).ok()?, place))
+        let accepted = UnixStream::from_std(stream).ok()?;
+        Some(PlacedConnection { accepted, place })
     }
+}
+
+/// An accepted connection that counts against the limit of its listener.
+#[derive(Debug)]
+pub struct PlacedConnection<A> {
+    /// The stream, with the address of the client where it has one.
+    pub accepted: A,
+    /// Its place, which the caller keeps until the connection closes.
+    pub place: ConnectionPlace,
 }
 
 /// The place of one connection, which another one can take once this is dropped.
@@ -307,7 +318,7 @@ mod tests {
             TcpStream::connect(address).await.unwrap(),
             TcpStream::connect(address).await.unwrap(),
         ];
-        let (_, place) = connections.next().await.unwrap();
+        let place = connections.next().await.unwrap().place;
         let second = tokio::time::timeout(Duration::from_millis(20), connections.next()).await;
         assert!(second.is_err(), "there is no place for the second one");
         drop(place);
@@ -340,7 +351,7 @@ mod tests {
         let mut places = Vec::new();
         for _ in 0..3 {
             clients.push(TcpStream::connect(address).await.unwrap());
-            places.push(connections.next().await.unwrap().1);
+            places.push(connections.next().await.unwrap().place);
         }
         let closing = |place: &ConnectionPlace| place.activity().closing.is_cancelled();
         for place in [1, 2, 0] {
@@ -363,7 +374,7 @@ mod tests {
             places[2].activity().busy();
             assert!(closing(&places[0]) && !closing(&places[1]));
             drop(places.remove(0));
-            places.push(next.await.unwrap().1);
+            places.push(next.await.unwrap().place);
         }
         assert!(!closing(&places[0]), "the new connection has its place");
 

@@ -15,7 +15,7 @@ use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use futures::future::BoxFuture;
 use revoada_core::{Digest, limits};
-use revoada_net::listener::Connections;
+use revoada_net::listener::{Connections, PlacedConnection};
 use revoada_net::task;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -87,7 +87,8 @@ async fn bind_ipv6(address: SocketAddr) -> Option<TcpListener> {
 
 async fn accept(listener: TcpListener, origins: ListenerOrigins, answer: &RegistryHandler, stop: &CancellationToken) {
     let mut connections = Connections::new(listener, limits::CONNECTIONS_MAX, stop.clone());
-    while let Some(((stream, client), place)) = connections.next().await {
+    while let Some(PlacedConnection { accepted, place }) = connections.next().await {
+        let (stream, client) = accepted;
         // The head and the body of an answer are two writes. A socket that refuses the option is only slower.
         drop(stream.set_nodelay(true));
         let (origins, answer, client) = (origins.clone(), answer.clone(), Arc::<str>::from(client.to_string()));

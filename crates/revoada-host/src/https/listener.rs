@@ -6,7 +6,7 @@ use std::sync::Arc;
 use revoada_attest::Digest;
 use revoada_core::error::ErrorChain;
 use revoada_core::limits;
-use revoada_net::listener::Connections;
+use revoada_net::listener::{Connections, PlacedConnection};
 use revoada_net::task;
 use revoada_net::{handshake, tls};
 use revoada_store::access::AccessControl;
@@ -72,7 +72,8 @@ impl HttpsListener {
         stop: CancellationToken,
     ) {
         let mut connections = Connections::new(self.listener, limits::CONNECTIONS_MAX, stop.clone());
-        while let Some(((stream, client), place)) = connections.next().await {
+        while let Some(PlacedConnection { accepted, place }) = connections.next().await {
+            let (stream, client) = accepted;
             // Otherwise the second part of an answer waits 40 ms for the client's delayed acknowledgement.
             drop(stream.set_nodelay(true));
             let (acceptor, access) = (self.acceptor.clone(), access.clone());

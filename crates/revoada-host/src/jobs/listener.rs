@@ -12,7 +12,7 @@ use revoada_core::access::{bearer_token, token_digest};
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_jobs::{JobsService, nomad_refusal};
-use revoada_net::listener::Connections;
+use revoada_net::listener::{Connections, PlacedConnection};
 use revoada_net::task;
 use revoada_net::{handshake, tls};
 use revoada_store::access::{AccessControl, CallerApi, Credential};
@@ -116,7 +116,8 @@ impl NomadEntrance {
     async fn serve(self, listener: TcpListener, service: &JobsService, stop: &CancellationToken) {
         let entrance = Arc::new(self);
         let mut connections = Connections::new(listener, limits::CONNECTIONS_MAX, stop.clone());
-        while let Some(((stream, client), place)) = connections.next().await {
+        while let Some(PlacedConnection { accepted, place }) = connections.next().await {
+            let (stream, client) = accepted;
             drop(stream.set_nodelay(true));
             let (entrance, service, stop) = (entrance.clone(), service.clone(), stop.clone());
             let (acceptor, address): (_, Arc<str>) = (entrance.acceptor.clone(), client.to_string().into());

@@ -14,7 +14,7 @@ use futures::future::{BoxFuture, Either, ready};
 use hyper::body::Incoming;
 use revoada_core::limits;
 use revoada_net::handshake;
-use revoada_net::listener::{ConnectionPlace, Connections};
+use revoada_net::listener::{ConnectionPlace, Connections, PlacedConnection};
 use revoada_net::task;
 use revoada_net::tls::{CertificateFiles, ServerTls, TlsRules};
 use revoada_store::TrafficCounters;
@@ -195,7 +195,8 @@ impl EtcdListener {
         match self.socket {
             EtcdOpenSocket::Tcp(listener) => {
                 let mut connections = Connections::new(listener, limits::ETCD_CONNECTIONS_MAX, stop.clone());
-                while let Some(((stream, client), place)) = connections.next().await {
+                while let Some(PlacedConnection { accepted, place }) = connections.next().await {
+                    let (stream, client) = accepted;
                     // Answers are small and are waited for.
                     drop(stream.set_nodelay(true));
                     let (acceptor, serving, stop) = (acceptor.clone(), serving.clone(), stop.clone());
@@ -212,7 +213,11 @@ impl EtcdListener {
             EtcdOpenSocket::Unix(listener, file) => {
                 let mut connections = Connections::new(listener, limits::ETCD_CONNECTIONS_MAX, stop.clone());
                 let client = file.0.display().to_string();
-                while let Some((stream, place)) = connections.next().await {
+                while let Some(PlacedConnection {
+                    accepted: stream,
+                    place,
+                }) = connections.next().await
+                {
                     let (acceptor, serving, stop) = (acceptor.clone(), serving.clone(), stop.clone());
                     let client = client.clone();
                     task::spawn(async move {
@@ -248,7 +253,11 @@ where
 )]
 pub(crate) async fn serve_socket(listener: UnixListener, service: EtcdRequestHandler, stop: CancellationToken) {
     let mut connections = Connections::new(listener, limits::ETCD_CONNECTIONS_MAX, stop.clone());
-    while let Some((stream, place)) = connections.next().await {
+    while let Some(PlacedConnection {
+        accepted: stream,
+        place,
+    }) = connections.next().await
+    {
         let caller = match who_calls(&stream) {
             Ok(caller) => caller,
             Err(why) => {

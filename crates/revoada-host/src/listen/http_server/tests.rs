@@ -4,7 +4,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use axum::response::IntoResponse as _;
-use revoada_net::listener::{Connections, StreamListener};
+use revoada_net::listener::{Connections, PlacedConnection, StreamListener};
 
 use tokio_util::task::TaskTracker;
 
@@ -39,7 +39,11 @@ fn listener(most: usize) -> UnboundedSender<DuplexStream> {
     let (connect, streams) = unbounded_channel();
     let mut connections = Connections::new(MemoryListener(streams), most, CancellationToken::new());
     tokio::spawn(async move {
-        while let Some((stream, place)) = connections.next().await {
+        while let Some(PlacedConnection {
+            accepted: stream,
+            place,
+        }) = connections.next().await
+        {
             let answer = async |request: Request<Incoming>| {
                 if request.uri().path() == "/slow" {
                     std::future::pending::<()>().await;
@@ -162,7 +166,7 @@ async fn a_server_that_stops_answers_what_was_sent_and_refuses_the_rest() {
     let (connect, streams) = unbounded_channel();
     let mut connections = Connections::new(MemoryListener(streams), 1, CancellationToken::new());
     let _other_end = self::connect(&connect);
-    let (_, place) = connections.next().await.unwrap();
+    let place = connections.next().await.unwrap().place;
     let (mut client, server) = UnixStream::pair().unwrap();
     let stop = CancellationToken::new();
     let answer = async |_| Ok("done".into_response());
