@@ -58,7 +58,7 @@ async fn initial_members_whose_disks_fail_before_the_bootstrap_report_it_and_joi
     cluster.start_all();
     for node in [0, 1] {
         // The node may have left the cluster by then, and retry.
-        cluster.nodes[node].excuse("Input/output error").await;
+        cluster.nodes[node].excuse("(os error 5)").await;
         cluster.nodes[node].kill();
         cluster.nodes[node].environment.clear();
         cluster.nodes[node].start();

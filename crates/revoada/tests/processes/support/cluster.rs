@@ -165,6 +165,8 @@ impl NodeProcess {
 
     /// Gives its next process a clock of its own, which shows the machine's time until it is set.
     pub fn with_own_clock(&mut self, library: &Path) {
+        // `REVOADA_BIN` may name the static program of the packages, which ignores `LD_PRELOAD`.
+        self.program = Some(program_with_failpoints());
         self.set_clock(0);
         let file = self.config_file.with_extension("clock").display().to_string();
         let words = [
