@@ -100,6 +100,8 @@ All nodes and their clients share one machine. A figure in bold misses its goal.
 figure's day and exact command, and many more figures that have no goal. Figures of different days may come from different
 machines. Long tests measure [jobs](jobs.md#figures), [content](content.md#figures) and [the web page](web.md#figures).
 
+These figures are of `cargo build --release`. Under full load, the [packages](install.md), which use musl, are 3 to 25 % slower.
+
 "#;
 const OWN_HEAD: &str = "\
 ## revoada
