@@ -22,7 +22,9 @@ use openraft_rt::{AsyncRuntime, Instant as _};
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_mesh::runtime::Runtime;
-use revoada_mesh::transport::{ChannelBinding, ConnectionHandler, FramedStream, NodeProtocol, NodeTransport, NodeWire};
+use revoada_mesh::transport::{
+    ChannelBinding, ConnectionHandler, FramedStream, NodeProtocol, NodeTransport, NodeWire, SecuredConnection,
+};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -528,7 +530,7 @@ impl NodeWire for SimWire {
         socket: SimSocket,
         _: SocketAddr,
         protocol: NodeProtocol,
-    ) -> io::Result<(NodeId, SimFrames)> {
+    ) -> io::Result<SecuredConnection<SimFrames>> {
         if self.process.is_dead() {
             return Err(reset());
         }
@@ -592,15 +594,20 @@ impl NodeWire for SimWire {
             }
             accepted.await;
         }
-        Ok((connection.keys[1], frames))
+        let peer = connection.keys[1];
+        Ok(SecuredConnection { peer, protocol, frames })
     }
 
-    async fn accept(&self, socket: SimSocket) -> io::Result<(NodeProtocol, NodeId, SimFrames)> {
+    async fn accept(&self, socket: SimSocket) -> io::Result<SecuredConnection<SimFrames>> {
         let connection = socket.connection.ok_or(io::ErrorKind::InvalidInput)?;
         connection.state.lock().accepted = true;
         connection.accepted.notify_waiters();
         let frames = SimFrames::new(socket.net, connection.clone(), 1);
-        Ok((connection.protocol, connection.keys[0], frames))
+        Ok(SecuredConnection {
+            peer: connection.keys[0],
+            protocol: connection.protocol,
+            frames,
+        })
     }
 }
 

@@ -106,6 +106,17 @@ pub trait FramedStream:
     fn binding(&self) -> io::Result<ChannelBinding>;
 }
 
+/// A connection after the handshake and before the hello: the other side has proved its key, and is not admitted yet.
+#[derive(Debug)]
+pub struct SecuredConnection<F> {
+    /// The key of the other side.
+    pub peer: NodeId,
+    /// The protocol that the client asked for.
+    pub protocol: NodeProtocol,
+    /// The stream of frames.
+    pub frames: F,
+}
+
 /// Carries bytes between nodes and proves their keys: the port below the hello.
 ///
 /// To ensure correctness: the returned key's holder is at the other end, and nobody else can read or write the frames.
@@ -124,13 +135,10 @@ pub trait NodeWire: Send + Sync + 'static {
         socket: Self::Socket,
         address: SocketAddr,
         protocol: NodeProtocol,
-    ) -> impl Future<Output = io::Result<(NodeId, Self::Frames)>> + Send;
+    ) -> impl Future<Output = io::Result<SecuredConnection<Self::Frames>>> + Send;
 
-    /// Does the handshake as the server, and also returns the client's protocol.
-    fn accept(
-        &self,
-        socket: Self::Socket,
-    ) -> impl Future<Output = io::Result<(NodeProtocol, NodeId, Self::Frames)>> + Send;
+    /// Does the handshake as the server.
+    fn accept(&self, socket: Self::Socket) -> impl Future<Output = io::Result<SecuredConnection<Self::Frames>>> + Send;
 }
 
 type WireOf<R> = <R as Runtime>::Wire;
@@ -444,7 +452,8 @@ impl<R: Runtime> NodeTransport<R> {
     ) -> Result<NodeConnection<R>, NodeConnectError> {
         let failed = |source| NodeConnectError::Handshake { address, source };
         let before = self.gate.known_positions();
-        let (peer, mut frames) = self.wire.secure(socket, address, protocol).await.map_err(failed)?;
+        let secured = self.wire.secure(socket, address, protocol).await;
+        let SecuredConnection { peer, mut frames, .. } = secured.map_err(failed)?;
         let refuse = |kind, reason| {
             Err(NodeConnectError::RefusedHere {
                 address,
@@ -548,7 +557,11 @@ impl<R: Runtime> NodeTransport<R> {
 
     async fn welcome(&self, socket: SocketOf<R>, address: SocketAddr) -> io::Result<AcceptedConnection<R>> {
         let before = self.gate.known_positions();
-        let (protocol, peer, mut frames) = self.wire.accept(socket).await.inspect_err(|error| {
+        let SecuredConnection {
+            peer,
+            protocol,
+            mut frames,
+        } = self.wire.accept(socket).await.inspect_err(|error| {
             self.refusals.log_handshake(address, error);
         })?;
         if protocol == NodeProtocol::Join {

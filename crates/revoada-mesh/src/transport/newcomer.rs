@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use revoada_attest::NodeId;
 use revoada_core::limits;
 
-use super::{CountedFrames, NodeWire, next_frame};
+use super::{CountedFrames, NodeWire, SecuredConnection, next_frame};
 use super::{FramedStream, FramesOf, NodeConnectError, NodeProtocol, NodeRefusal, NodeRefusalKind, NodeTransport};
 use crate::runtime::Runtime;
 
@@ -118,7 +118,7 @@ impl<R: Runtime> NodeTransport<R> {
         request: impl FnOnce(&NodeId, &ChannelBinding) -> Vec<u8> + Send,
     ) -> Result<MemberReply, NodeConnectError> {
         let failed = |source| NodeConnectError::Handshake { address, source };
-        let (peer, mut frames) = self.greet_for_join(address, expected).await?;
+        let SecuredConnection { peer, mut frames, .. } = self.greet_for_join(address, expected).await?;
         let binding = frames.binding().map_err(failed)?;
         frames.allow(limits::JOIN_ANSWER_BYTES_MAX);
         let exchange = async {
@@ -150,7 +150,7 @@ impl<R: Runtime> NodeTransport<R> {
         &self,
         address: SocketAddr,
         expected: Option<NodeId>,
-    ) -> Result<(NodeId, <R::Wire as NodeWire>::Frames), NodeConnectError> {
+    ) -> Result<SecuredConnection<<R::Wire as NodeWire>::Frames>, NodeConnectError> {
         let limit = Duration::from_millis(limits::JOIN_KNOCK_MS_MAX);
         let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}"));
         let unreachable = |source| NodeConnectError::Unreachable { address, source };
@@ -158,9 +158,10 @@ impl<R: Runtime> NodeTransport<R> {
         let socket = R::timeout(limit, self.wire.call(address)).await;
         let socket = socket.map_err(|_| unreachable(late()))?.map_err(unreachable)?;
         let secured = R::timeout(limit, self.wire.secure(socket, address, NodeProtocol::Join)).await;
-        let (peer, frames) = secured.map_err(|_| failed(late()))?.map_err(failed)?;
+        let secured = secured.map_err(|_| failed(late()))?.map_err(failed)?;
+        let peer = secured.peer;
         match expected.filter(|expected| *expected != peer) {
-            None => Ok((peer, frames)),
+            None => Ok(secured),
             Some(expected) => Err(NodeConnectError::RefusedHere {
                 address,
                 source: NodeRefusal {

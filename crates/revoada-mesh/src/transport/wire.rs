@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use revoada_attest::{NodeId, NodeKey};
+use revoada_attest::NodeKey;
 use revoada_core::limits;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
-use super::{ChannelBinding, FramedStream, NodeProtocol, NodeWire, tls};
+use super::{ChannelBinding, FramedStream, NodeProtocol, NodeWire, SecuredConnection, tls};
 
 /// The label of the channel binding (RFC 9266 §4).
 const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
@@ -82,7 +82,7 @@ impl NodeWire for TlsWire {
         tcp: TcpStream,
         address: SocketAddr,
         protocol: NodeProtocol,
-    ) -> io::Result<(NodeId, TlsFrames)> {
+    ) -> io::Result<SecuredConnection<TlsFrames>> {
         tune(&tcp)?;
         let config = self.clients[&protocol].clone();
         let name = ServerName::IpAddress(address.ip().into());
@@ -92,16 +92,18 @@ impl NodeWire for TlsWire {
         };
         let tcp = BufReader::with_capacity(buffer_bytes, tcp);
         let stream = TlsStream::Client(TlsConnector::from(config).connect(name, tcp).await?);
-        let peer = peer_of(&stream, protocol)?.1;
-        Ok((peer, Framed::new(stream, codec(limits::HELLO_BYTES_MAX))))
+        let connection = identify(stream)?;
+        if connection.protocol != protocol {
+            return Err(refused("it answered with another protocol"));
+        }
+        Ok(connection)
     }
 
-    async fn accept(&self, tcp: TcpStream) -> io::Result<(NodeProtocol, NodeId, TlsFrames)> {
+    async fn accept(&self, tcp: TcpStream) -> io::Result<SecuredConnection<TlsFrames>> {
         tune(&tcp)?;
         let tcp = BufReader::with_capacity(UNBUFFERED_BYTES, tcp);
         let stream = TlsStream::Server(TlsAcceptor::from(self.server.clone()).accept(tcp).await?);
-        let (protocol, peer) = peer_of(&stream, NodeProtocol::Raft)?;
-        Ok((protocol, peer, Framed::new(stream, codec(limits::HELLO_BYTES_MAX))))
+        identify(stream)
     }
 }
 
@@ -127,8 +129,12 @@ fn codec(frame_bytes_max: usize) -> LengthDelimitedCodec {
         .new_codec()
 }
 
-fn peer_of(stream: &TlsStream<BufReader<TcpStream>>, called: NodeProtocol) -> io::Result<(NodeProtocol, NodeId)> {
-    let refused = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
+fn refused(reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.to_owned())
+}
+
+/// Reads the other side's key and the protocol from a finished handshake.
+fn identify(stream: TlsStream<BufReader<TcpStream>>) -> io::Result<SecuredConnection<TlsFrames>> {
     let (_, session) = stream.get_ref();
     let key = session
         .peer_certificates()
@@ -141,8 +147,6 @@ fn peer_of(stream: &TlsStream<BufReader<TcpStream>>, called: NodeProtocol) -> io
     };
     let protocol =
         protocol.ok_or_else(|| refused("it supports none of this node's protocols: it may run another version"))?;
-    if matches!(stream, TlsStream::Client(_)) && protocol != called {
-        return Err(refused("it answered with another protocol"));
-    }
-    Ok((protocol, peer))
+    let frames = Framed::new(stream, codec(limits::HELLO_BYTES_MAX));
+    Ok(SecuredConnection { peer, protocol, frames })
 }

@@ -271,7 +271,7 @@ impl HostileNode {
             ..self.machine.wire()
         };
         let connect = async { wire.secure(wire.call(address).await?, address, protocol).await };
-        let (_, mut frames) = SimRuntime::timeout(ANSWER_WAIT, connect).await.ok()?.ok()?;
+        let mut frames = SimRuntime::timeout(ANSWER_WAIT, connect).await.ok()?.ok()?.frames;
         frames.allow(limits::LINK_FRAME_BYTES_MAX);
         let (first, rest) = match protocol {
             Join => (self.join_request(&key, &frames.binding().ok()?), Vec::new()),
