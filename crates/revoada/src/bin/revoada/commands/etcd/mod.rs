@@ -38,15 +38,15 @@ pub const NAME: &str = "etcd";
 
 const USAGE: &str = "\
 Usage:
-  etcd [flags]
-    Start an etcd server.
-  etcd --version
-    Show the version of etcd.
-  etcd -h | --help
-    Show the help information about etcd.
-  etcd --config-file
-    Path to the server configuration file. Note that if a configuration file is provided, other command line flags and \
-environment variables will be ignored.
+  etcd [flags]              runs a member of a cluster
+  etcd --config-file FILE   runs it with the settings of FILE, and ignores other
+                            flags and environment variables
+  etcd --version            prints the versions of the etcd API and of revoada
+  etcd -h | --help          lists the flags
+
+Examples:
+  revoada etcd --data-dir a.etcd       a single member, on localhost:2379
+  revoada etcd --config-file etcd.yaml
 ";
 
 /// Runs as etcd's `main` does. The exit codes are etcd's: 2 for flags that cannot be parsed, 1 for invalid settings and

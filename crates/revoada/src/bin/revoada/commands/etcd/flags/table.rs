@@ -163,19 +163,19 @@ pub const FLAGS: &[EtcdFlag] = &[
     switch(
         "experimental-enable-lease-checkpoint",
         "false",
-        Ignored("every keep-alive of a lease is committed"),
+        Ignored("leases have no checkpoints: a new leader restarts every TTL"),
     ),
     switch(
         "experimental-enable-lease-checkpoint-persist",
         "false",
-        Ignored("every keep-alive of a lease is committed"),
+        Ignored("leases have no checkpoints: a new leader restarts every TTL"),
     ),
     switch("experimental-initial-corrupt-check", "false", NO_CHECK),
     switch("experimental-memory-mlock", "false", Ignored("memory is not locked")),
     switch(
         "experimental-peer-skip-client-san-verification",
         "false",
-        Ignored("names in client certificates are not verified"),
+        Ignored("a peer's address is not compared with its certificate"),
     ),
     text("experimental-snapshot-catchup-entries", "5000", NO_FILES),
     switch(
@@ -251,7 +251,7 @@ pub const FLAGS: &[EtcdFlag] = &[
     switch(
         "peer-skip-client-san-verification",
         "false",
-        Ignored("names in client certificates are not verified"),
+        Ignored("a peer's address is not compared with its certificate"),
     ),
     text("peer-trusted-ca-file", "", Honoured),
     switch("pre-vote", "true", Ignored("pre-vote is always enabled")),
