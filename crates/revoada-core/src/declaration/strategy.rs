@@ -146,7 +146,7 @@ pub enum Placement {
     ZoneAware,
     /// Distribute them over racks.
     RackAware,
-    /// Place them close to each other by measured latency.
+    /// Place them close to each other by measured latency. This version does not serve it.
     LatencyAware,
     /// Distribute them over zones, and within a zone over racks.
     Spread,
