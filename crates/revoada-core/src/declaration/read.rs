@@ -143,7 +143,7 @@ fn face(reader: &mut DeclarationReader, cluster: &mut ObjectReader<'_>) -> Fabri
     let kind = kind(
         reader,
         &mut object,
-        "face",
+        "API",
         &FaceKind::ALL.map(|kind| (kind.name(), kind)),
     );
     if let Some(kind) = kind {

@@ -104,7 +104,7 @@ pub enum JoinRefused {
     )]
     Used,
     /// A permit with this key exists, with other terms.
-    #[error("a permit for this key already exists, with other terms: revoke it first")]
+    #[error("this key or token is already admitted with other options: run `revoada join-token revoke` first")]
     PermitExists,
     /// There are too many permits.
     #[error("the cluster has {JOIN_PERMITS_MAX} join tokens, which is the limit: revoke some of them")]

@@ -23,7 +23,7 @@ pub async fn permit(
     headers: HeaderMap,
     body: Body,
 ) -> Result<(Extension<AuditRemark>, Json<PermittedJoin>), Failure> {
-    let request = json_body(&headers, body, "the body is not a valid join permit").await?;
+    let request = json_body(&headers, body, "the body is not a valid request for a join token").await?;
     tracing::info!(?caller, "an operator allowed a machine to join");
     let permitted = face.cluster.permit_join_as(caller.user(), request).await?;
     let remark = AuditRemark::Created(permitted.permit.id.clone());

@@ -61,7 +61,7 @@ impl<R: Runtime> NodeAdmin<R> {
             None => PermitQuery::Create(request),
         };
         let permitted = self.ask_for_permit(query).await?;
-        permitted.ok_or_else(|| OutcomeUnknown::new("the leader did not return the permit").into())
+        permitted.ok_or_else(|| OutcomeUnknown::new("the leader did not confirm the join token or admitted key").into())
     }
 
     pub(super) async fn ask_for_permit(&self, query: PermitQuery) -> Result<Option<PermittedJoin>, AdminError> {

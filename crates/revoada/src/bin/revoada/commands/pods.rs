@@ -54,7 +54,7 @@ pub struct LogsArguments {
     #[command(flatten)]
     pub of: OfPod,
     /// Kubernetes component; the first argument is then the name of a node
-    #[arg(value_name = "PROGRAM", conflicts_with_all = ["container", "group", "alloc", "namespace", "timestamps"])]
+    #[arg(value_name = "COMPONENT", conflicts_with_all = ["container", "group", "alloc", "namespace", "timestamps"])]
     pub program: Option<String>,
     /// Waits for new lines, and prints them
     #[arg(short = 'f', long)]
