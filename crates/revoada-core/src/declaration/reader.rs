@@ -118,7 +118,7 @@ impl DeclarationReader {
             Some(near) if names.len() > 1 => {
                 format!("write {near}; the valid names are {}", listed(names.iter().copied()))
             }
-            Some(only) => format!("write {only}; no other value is valid"),
+            Some(only) => format!("write {only}; no other name is valid"),
             None => "remove it".to_owned(),
         };
         self.refuse(
