@@ -2,7 +2,7 @@
 //!
 //! It outlives the node's process, because a node that has crashed renews nothing, and its Pods would run on while others
 //! start them elsewhere. `revoada_core::fencing` decides, and this module acts. It uses plain threads and no runtime, and
-//! touches no disk once it has started. Rejected: a thread of the node, which ends with it, and a unit of systemd, which not
+//! waits for no disk after its start. Rejected: a thread of the node, which ends with it, and a unit of systemd, which not
 //! every machine has.
 //!
 //! To try the reset by a watchdog on a virtual machine, run `modprobe softdog`, set `watchdog: /dev/watchdog`, start an
