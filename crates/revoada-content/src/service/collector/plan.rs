@@ -124,7 +124,6 @@ fn parents_first(records: &[GraphRecord], kept: &[bool]) -> Vec<usize> {
 mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -158,7 +157,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(28), failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
         fn nothing_is_deleted_early_and_no_prefix_of_the_deletions_breaks_a_record(records in graphs(), now_ms in 0..400_u64) {

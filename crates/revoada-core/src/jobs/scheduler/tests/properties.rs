@@ -232,7 +232,6 @@ fn settings(cases: u32) -> ProptestConfig {
         cases,
         failure_persistence: None,
         max_shrink_iters: 0,
-        rng_seed: prop::test_runner::RngSeed::Fixed(27),
         ..ProptestConfig::default()
     }
 }
