@@ -150,7 +150,7 @@ impl Lease for EtcdFace {
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
         let id = request.get_ref().id as u64;
-        let caller = self.caller(&request).await?;
+        let caller = self.confirmed_caller(&request).await?;
         caller.may_change()?;
         caller.may(&self.lease_needs(id, true))?;
         let revision = self.execute(KeyspaceOperation::LeaseRevoke { id }).await?.revision;

@@ -28,6 +28,8 @@ struct LaggingKeyspace {
     cluster: Arc<MemoryKeyspace>,
     state: std::sync::Mutex<KeyspaceView>,
     replicates: AtomicBool,
+    /// It hears from its leader, and so does not notice that it lacks the newest entries.
+    has_contact: AtomicBool,
     caught_up: Notify,
 }
 
@@ -37,6 +39,7 @@ impl LaggingKeyspace {
             cluster: cluster.clone(),
             state: std::sync::Mutex::default(),
             replicates: AtomicBool::new(false),
+            has_contact: AtomicBool::new(false),
             caught_up: Notify::new(),
         })
     }
@@ -82,7 +85,8 @@ impl Keyspace for LaggingKeyspace {
     }
 
     fn is_current(&self) -> bool {
-        self.view_at_hand().revision() == self.cluster.view_at_hand().revision()
+        self.has_contact.load(Ordering::Relaxed)
+            || self.view_at_hand().revision() == self.cluster.view_at_hand().revision()
     }
 }
 
@@ -94,6 +98,22 @@ fn cluster() -> (Arc<MemoryKeyspace>, EtcdApiService) {
 
 fn lagging(cluster: &Arc<MemoryKeyspace>) -> EtcdFace {
     face_on(LaggingKeyspace::of(cluster), cheap())
+}
+
+/// Returns a follower that has applied the log up to `state`, and applies the rest for a linearizable read.
+fn follower_at(cluster: &Arc<MemoryKeyspace>, state: &KeyspaceView) -> EtcdApiService {
+    let keyspace = LaggingKeyspace::of(cluster);
+    *keyspace.state.lock().unwrap() = state.clone();
+    keyspace.replicates.store(true, Ordering::Relaxed);
+    keyspace.has_contact.store(true, Ordering::Relaxed);
+    face_on(keyspace, cheap()).service()
+}
+
+fn root_for_eve() -> pb::AuthUserGrantRoleRequest {
+    pb::AuthUserGrantRoleRequest {
+        user: "eve".to_owned(),
+        role: "root".to_owned(),
+    }
 }
 
 fn delete(key: &str) -> pb::DeleteRangeRequest {
@@ -248,4 +268,64 @@ async fn a_watch_from_before_a_node_has_caught_up_shows_nothing_to_a_stranger() 
     keyspace.catch_up();
     let ended = answers.next().await.unwrap().unwrap_err();
     assert_status(&ended, Code::Unavailable, "etcdserver: no leader");
+}
+
+#[tokio::test]
+async fn a_follower_that_lacks_a_revocation_refuses_the_former_root() {
+    let (cluster, member) = cluster();
+    with_users(&member).await;
+    let mut auth = AuthClient::new(member.clone());
+    auth.user_grant_role(by(&member, "root", root_for_eve()).await)
+        .await
+        .unwrap();
+    let lease = granted(&member, "root").await;
+    let leased = pb::PutRequest {
+        lease,
+        ..put("bar", "of root")
+    };
+    KvClient::new(member.clone())
+        .put(by(&member, "root", leased).await)
+        .await
+        .unwrap();
+    let old = cluster.view_at_hand();
+    let compaction = pb::CompactionRequest {
+        revision: old.revision() as i64,
+        physical: true,
+    };
+    let compact = by(&member, "eve", compaction).await;
+    let list = by(&member, "eve", pb::AuthUserListRequest {}).await;
+    let end_lease = by(&member, "eve", pb::LeaseRevokeRequest { id: lease }).await;
+    let regain = by(&member, "eve", root_for_eve()).await;
+    let revocation = pb::AuthUserRevokeRoleRequest {
+        name: "eve".to_owned(),
+        role: "root".to_owned(),
+    };
+    auth.user_revoke_role(by(&member, "root", revocation).await)
+        .await
+        .unwrap();
+
+    let before = cluster.view_at_hand();
+    let follower = || follower_at(&cluster, &old);
+    let refusals = [
+        KvClient::new(follower()).compact(compact).await.err(),
+        AuthClient::new(follower()).user_list(list).await.err(),
+        LeaseClient::new(follower()).lease_revoke(end_lease).await.err(),
+        AuthClient::new(follower()).user_grant_role(regain).await.err(),
+    ];
+    let codes = refusals.map(|refusal| refusal.map(|status| status.code()));
+    assert_eq!(codes, [Some(Code::PermissionDenied); 4]);
+    assert_eq!(cluster.view_at_hand(), before, "nothing was changed");
+}
+
+#[tokio::test]
+async fn a_follower_that_lacks_the_start_of_authentication_lets_no_stranger_end_it() {
+    let (cluster, member) = cluster();
+    let follower = follower_at(&cluster, &cluster.view_at_hand());
+    with_users(&member).await;
+    let refused = AuthClient::new(follower).auth_disable(pb::AuthDisableRequest {}).await;
+    assert_status(
+        &refused.unwrap_err(),
+        Code::InvalidArgument,
+        "etcdserver: user name is empty",
+    );
 }

@@ -5,7 +5,8 @@
 //! they are still the same when it is applied. Otherwise a revoked permission would still work on a node that has not
 //! applied the revocation (etcd: the revision of the auth store in each request). While authentication is disabled there
 //! is no condition, which every write would pay for: a node allows everything until it has applied the change that
-//! enables it.
+//! enables it, except changes of users and roles. Compactions and revocations of leases are no transactions and cannot
+//! carry a condition, so the node catches up before it checks them.
 //!
 //! A node that does not follow the cluster would never apply it: it neither votes nor replicates, or has not caught up
 //! after its start. It reads the record through the leader, for each call that it does not answer from its own state.
@@ -28,6 +29,7 @@ use super::users::{AuthStore, NeededPermission};
 use super::{token, users};
 use crate::etcd::alarm::{self, Alarms};
 use crate::etcd::record::{EtcdRecordEdit, KeyspaceRecord, RecordVersion, TRIES};
+use crate::etcd::refusal::EtcdApiError;
 use crate::etcd::{CertificateName, EtcdFace, refusal, refused};
 
 /// Maximum number of checks of this node's state between two attempts to read the present one.
@@ -117,10 +119,9 @@ impl EtcdCaller {
 
     /// Checks that the caller has the role root, if authentication is enabled.
     pub fn may_administer(&self) -> Result<(), Status> {
-        self.require_user()?;
         match &self.users {
-            Some(users) if !users.value.is_root(&self.name) => Err(refusal::PERMISSION_DENIED.into()),
-            _ => Ok(()),
+            Some(users) => Ok(require_root(&users.value, &self.name)?),
+            None => Ok(()),
         }
     }
 
@@ -149,7 +150,7 @@ impl EtcdCaller {
         }
     }
 
-    /// Refuses every change while the alarm CORRUPT is raised.
+    /// Refuses a change of keys or leases while the alarm CORRUPT is raised.
     pub fn may_change(&self) -> Result<(), Status> {
         let corrupt = |alarms: &Arc<Alarms>| alarms.any(alarm::AlarmKind::Corrupt);
         if self.alarms.as_ref().is_some_and(corrupt) {
@@ -179,6 +180,17 @@ impl EtcdFace {
     /// Identifies the caller of a request.
     pub(in crate::etcd) async fn caller<T>(&self, request: &Request<T>) -> Result<EtcdCaller, Status> {
         self.caller_with(&EtcdCredentials::of(request)).await
+    }
+
+    /// Identifies the caller of a request by users that include every completed change, which a follower may not have
+    /// applied yet. While authentication is enabled, that takes a linearizable read.
+    pub(in crate::etcd) async fn confirmed_caller<T>(&self, request: &Request<T>) -> Result<EtcdCaller, Status> {
+        let credentials = EtcdCredentials::of(request);
+        let caller = self.caller_with(&credentials).await?;
+        if !caller.is_judged() {
+            return Ok(caller);
+        }
+        self.caller_in(&self.view(Consistency::Linearizable).await?, &credentials)
     }
 
     /// Identifies a caller by its credentials, and by the users that the cluster has. Waits only on a node that does not
@@ -283,15 +295,20 @@ impl EtcdFace {
         let Some(users) = self.users_in(view)?.filter(|users| users.value.enabled) else {
             return Ok(caller);
         };
-        caller.name = match (&credentials.token, &credentials.certificate) {
-            (Some(token), _) => token::owner(&users.value, token, (self.clock_ms)(), self.used_tokens())
-                .ok_or(refusal::INVALID_AUTH_TOKEN)?
-                .to_owned(),
-            (None, Some(name)) if self.options.certificate_names => name.as_ref().to_owned(),
-            _ => String::new(),
-        };
+        caller.name = self.name_among(&users.value, credentials)?.to_owned();
         caller.users = Some(users);
         Ok(caller)
+    }
+
+    /// Returns the name of the user with these credentials; an empty one for an anonymous caller.
+    fn name_among<'a>(&self, users: &'a AuthStore, credentials: &'a EtcdCredentials) -> Result<&'a str, EtcdApiError> {
+        match (&credentials.token, &credentials.certificate) {
+            (Some(token), _) => {
+                token::owner(users, token, (self.clock_ms)(), self.used_tokens()).ok_or(refusal::INVALID_AUTH_TOKEN)
+            }
+            (None, Some(name)) if self.options.certificate_names => Ok(name),
+            _ => Ok(""),
+        }
     }
 
     /// Executes a transaction if the caller has the permissions `needs` when it is applied.
@@ -342,9 +359,16 @@ impl EtcdFace {
         self.txn_as(credentials, caller, &needs, txn).await
     }
 
-    /// Changes users and roles; retries if another change came first.
-    pub(super) async fn change_users(&self, change: EtcdRecordEdit<'_, AuthStore>) -> Result<(), Status> {
+    /// Changes users and roles if the version that it replaces allows the caller to; retries if another change came first.
+    pub(super) async fn change_users(
+        &self,
+        credentials: &EtcdCredentials,
+        change: EtcdRecordEdit<'_, AuthStore>,
+    ) -> Result<(), Status> {
         let counted = |users: &mut AuthStore| {
+            if users.enabled && !credentials.operator {
+                require_root(users, self.name_among(users, credentials)?)?;
+            }
             let before = users.clone();
             change(users)?;
             if *users != before {
@@ -366,6 +390,13 @@ impl EtcdFace {
             ))),
         }
     }
+}
+
+fn require_root(users: &AuthStore, name: &str) -> Result<(), EtcdApiError> {
+    if name.is_empty() {
+        return Err(refusal::USER_EMPTY);
+    }
+    users.is_root(name).then_some(()).ok_or(refusal::PERMISSION_DENIED)
 }
 
 /// Returns the permission to read a range.
