@@ -142,6 +142,10 @@ impl Kv for EtcdFace {
             caller.may(&needs)?;
             // It changes nothing, so execute it on a copy, which is free, instead of through the log.
             let mut view = self.view(consistency(stale)).await?;
+            if caller.is_judged() {
+                // The view may hold a revocation, and values from after it, that this node lacked a moment ago.
+                self.caller_in(&view, &credentials)?.may(&needs)?;
+            }
             let refusal = |error| refused(KeyspaceError::Refused(error));
             let outcome = view.apply(KeyspaceOperation::Txn(txn)).map_err(refusal)?;
             match outcome.answer {

@@ -12,6 +12,8 @@ use revoada_etcd_api::etcdserverpb::kv_client::KvClient;
 use revoada_etcd_api::etcdserverpb::lease_client::LeaseClient;
 use revoada_etcd_api::etcdserverpb::request_op::Request as Op;
 use revoada_etcd_api::etcdserverpb::watch_request::RequestUnion;
+use revoada_etcd_api::v3electionpb::LeaderRequest;
+use revoada_etcd_api::v3electionpb::election_client::ElectionClient;
 use revoada_faces::etcd::{EtcdApiService, EtcdFace, NodeOperator};
 use revoada_store::{Consistency, Keyspace, KeyspaceError, MemoryKeyspace};
 use tokio::sync::Notify;
@@ -295,6 +297,15 @@ async fn a_follower_that_lacks_a_revocation_refuses_the_former_root() {
     let compact = by(&member, "eve", compaction).await;
     let list = by(&member, "eve", pb::AuthUserListRequest {}).await;
     let end_lease = by(&member, "eve", pb::LeaseRevokeRequest { id: lease }).await;
+    let get = pb::RequestOp {
+        request: Some(Op::RequestRange(range("bar", ""))),
+    };
+    let only_get = pb::TxnRequest {
+        success: vec![get],
+        ..pb::TxnRequest::default()
+    };
+    let read = by(&member, "eve", only_get).await;
+    let leader = by(&member, "eve", LeaderRequest { name: "bar".into() }).await;
     let regain = by(&member, "eve", root_for_eve()).await;
     let revocation = pb::AuthUserRevokeRoleRequest {
         name: "eve".to_owned(),
@@ -307,13 +318,15 @@ async fn a_follower_that_lacks_a_revocation_refuses_the_former_root() {
     let before = cluster.view_at_hand();
     let follower = || follower_at(&cluster, &old);
     let refusals = [
+        KvClient::new(follower()).txn(read).await.err(),
+        ElectionClient::new(follower()).leader(leader).await.err(),
         KvClient::new(follower()).compact(compact).await.err(),
         AuthClient::new(follower()).user_list(list).await.err(),
         LeaseClient::new(follower()).lease_revoke(end_lease).await.err(),
         AuthClient::new(follower()).user_grant_role(regain).await.err(),
     ];
     let codes = refusals.map(|refusal| refusal.map(|status| status.code()));
-    assert_eq!(codes, [Some(Code::PermissionDenied); 4]);
+    assert_eq!(codes, [Some(Code::PermissionDenied); 6]);
     assert_eq!(cluster.view_at_hand(), before, "nothing was changed");
 }
 
