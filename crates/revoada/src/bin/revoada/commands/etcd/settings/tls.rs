@@ -43,7 +43,7 @@ pub fn rules(given: &EtcdFlagValues) -> Result<TlsRules, FlagError> {
     if only_1_2 && only_1_3 {
         return Err(invalid("min version (TLS1.3) is greater than max version (TLS1.2)"));
     }
-    let cipher_suites = given.list("cipher-suites");
+    let cipher_suites = Vec::from_iter(given.list("cipher-suites").into_iter().map(iana_name));
     if only_1_3 && !cipher_suites.is_empty() {
         return Err(invalid(
             "cipher suites cannot be configured when only TLS1.3 is enabled",
@@ -56,6 +56,14 @@ pub fn rules(given: &EtcdFlagValues) -> Result<TlsRules, FlagError> {
         allowed_names: AllowedNames::Any,
         pinned_by_any_name: false,
     })
+}
+
+/// Returns a cipher suite's name at IANA. etcd also accepts Go's older names of two (`tlsutil.GetCipherSuite`).
+fn iana_name(suite: String) -> String {
+    match suite.ends_with("_CHACHA20_POLY1305") {
+        true => suite + "_SHA256",
+        false => suite,
+    }
 }
 
 /// Reads the names that certificates may have.
@@ -226,5 +234,20 @@ impl CertificateFlags {
             trust,
             rules: self.rules.clone(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn a_cipher_suite_may_have_its_older_name() {
+        let suite = "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256";
+        let flag = format!("--cipher-suites=TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305,{suite}");
+        let given = EtcdFlagValues::read(&[flag], &BTreeMap::new()).unwrap();
+        assert_eq!(rules(&given).unwrap().cipher_suites, [suite, suite]);
     }
 }
