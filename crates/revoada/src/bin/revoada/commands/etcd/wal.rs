@@ -65,8 +65,13 @@ pub fn has_log(data_dir: &Path) -> bool {
 
 /// Returns true if the data-dir links to a log inside `folder`.
 pub fn is_log_within(data_dir: &Path, folder: &Path) -> bool {
-    let log = fs::read_link(data_dir.join(LOG));
-    log.is_ok_and(|log| log.starts_with(resolved(folder)))
+    linked_log(data_dir).is_some_and(|log| log.starts_with(resolved(folder)))
+}
+
+/// Returns the folder that the data-dir links to. An operator's own link may be relative, or pass through other links.
+fn linked_log(data_dir: &Path) -> Option<PathBuf> {
+    let target = fs::read_link(data_dir.join(LOG)).ok()?;
+    Some(resolved(&data_dir.join(target)))
 }
 
 /// Makes the log's folder what `--wal-dir` asks for, if the member has no log yet, and checks it otherwise.
@@ -76,7 +81,7 @@ pub fn is_log_within(data_dir: &Path, folder: &Path) -> bool {
 pub fn prepare(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), WalFolderError> {
     let link = resolved(data_dir).join(LOG);
     let wanted = wal_dir.map_or_else(|| link.clone(), resolved);
-    let linked = fs::read_link(&link).ok();
+    let linked = linked_log(data_dir);
     let log = match &linked {
         Some(log) => log.clone(),
         None if link.exists() => link.clone(),
@@ -177,6 +182,23 @@ mod tests {
         let message = prepare(&second, Some(&fast)).unwrap_err().to_string();
         assert!(message.contains("not this member's"), "{message}");
         assert!(!second.join(LOG).exists());
+    }
+
+    #[test]
+    fn a_link_made_by_hand_may_be_relative_or_pass_through_another() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        let (data, wal) = (path("data"), path("disk/wal"));
+        fs::create_dir(&data).unwrap();
+        prepare(&data, Some(&wal)).unwrap();
+        fs::write(wal.join("0000000000000001.log"), "entries").unwrap();
+        symlink("disk", path("alias")).unwrap();
+        for target in [path("alias/wal"), PathBuf::from("../disk/wal")] {
+            fs::remove_file(data.join(LOG)).unwrap();
+            symlink(&target, data.join(LOG)).unwrap();
+            prepare(&data, Some(&wal)).unwrap();
+            assert!(is_log_within(&data, &path("disk")), "{target:?}");
+        }
     }
 
     #[test]
