@@ -137,9 +137,9 @@ pub struct CopyPassResult {
     pub conflicts: u64,
     /// Some of these conflicting keys.
     pub conflicting: Vec<String>,
-    /// Number of keys that stay, because their origin is unknown: the source has compacted the history that would tell
-    /// it.
-    pub untold: u64,
+    /// Number of keys that the source lacks and that stay: they are older than this copy, or of another client, or
+    /// the source has compacted the history that would tell.
+    pub only_here: u64,
 }
 
 /// A copy between two clusters.
@@ -365,8 +365,7 @@ impl EtcdCopy {
                     Some(_) => found.conflict(&kv.key),
                     None => match self.brought(&kv).await? {
                         Some(true) => changes.push((seen, KeyChange::Delete { key: kv.key })),
-                        Some(false) => {}
-                        None => found.untold += 1,
+                        Some(false) | None => found.only_here += 1,
                     },
                 }
             }
@@ -462,7 +461,7 @@ impl CopyPassResult {
         self.put += other.put;
         self.deleted += other.deleted;
         self.conflicts += other.conflicts;
-        self.untold += other.untold;
+        self.only_here += other.only_here;
         let room = NAMED_MAX.saturating_sub(self.conflicting.len());
         self.conflicting.extend(other.conflicting.into_iter().take(room));
     }

@@ -465,6 +465,15 @@ async fn a_migration_whose_etcd_is_killed_in_the_middle_goes_on_where_it_was() {
     assert!(here.run(&["lease", "timetolive", &lease, "--keys"]).contains("leased"));
     let records = here.run(&["get", "--prefix", "revoada.migrate/", "--keys-only"]);
     assert_eq!(records.trim(), "", "the record of how far it was is gone");
+
+    // Without the record, a key that etcd has deleted since looks like that of another client.
+    source.run(&["del", "new"]);
+    let again = ran(revoada(&cluster, &["migrate", "--from", &from, "--yes"])).await;
+    let warning = String::from_utf8_lossy(&again.stderr);
+    assert!(
+        again.status.success() && warning.contains("keeps 2 keys that etcd lacks"),
+        "{again:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

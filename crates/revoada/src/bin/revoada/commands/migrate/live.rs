@@ -263,10 +263,11 @@ async fn done(
         leases: sides.leases.len() as u64,
         revisions_kept: false,
     };
-    if found.untold > 0 {
+    if found.only_here > 0 {
         note(format!(
-            "warning: {} keys exist here and not in etcd, which may have deleted them meanwhile: they stay",
-            found.untold
+            "warning: this cluster keeps {} that etcd lacks; if etcd deleted keys after an earlier copy, delete them here \
+             too",
+            counted(found.only_here, "key", "keys")
         ));
     }
     if found.conflicts > 0 {
