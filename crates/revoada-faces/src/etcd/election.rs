@@ -128,7 +128,7 @@ impl Election for EtcdFace {
     }
 
     async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
-        self.confirmed_caller(&request)
+        self.caller(&request)
             .await?
             .may(&queue_needs(&request.get_ref().name)[1..])?;
         let QueueHead { revision, first } = self.first_of(&request.into_inner().name).await?;
@@ -142,7 +142,7 @@ impl Election for EtcdFace {
     type ObserveStream = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
 
     async fn observe(&self, request: Request<LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
-        self.confirmed_caller(&request)
+        self.caller(&request)
             .await?
             .may(&queue_needs(&request.get_ref().name)[1..])?;
         let (leads, seen) = mpsc::channel(1);

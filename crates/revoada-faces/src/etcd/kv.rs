@@ -166,7 +166,7 @@ impl Kv for EtcdFace {
 
     /// `physical` is always true: compacted revisions are deleted before the response.
     async fn compact(&self, request: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
-        let caller = self.confirmed_caller(&request).await?;
+        let caller = self.caller(&request).await?;
         caller.may_administer()?;
         caller.may_change()?;
         let revision = u64::try_from(request.into_inner().revision).unwrap_or(0);

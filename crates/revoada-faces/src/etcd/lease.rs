@@ -128,7 +128,7 @@ fn lease_needs(view: &KeyspaceView, id: LeaseId, writes: bool) -> Vec<NeededPerm
 #[tonic::async_trait]
 impl Lease for EtcdFace {
     async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Result<Response<LeaseGrantResponse>, Status> {
-        let caller = self.caller(&request).await?;
+        let caller = self.caller_with(&EtcdCredentials::of(&request)).await?;
         caller.require_user()?;
         self.room_for(&caller, alarm::LEASE_BYTES).await?;
         let request = request.into_inner();
@@ -150,7 +150,7 @@ impl Lease for EtcdFace {
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
         let id = request.get_ref().id as u64;
-        let caller = self.confirmed_caller(&request).await?;
+        let caller = self.caller(&request).await?;
         caller.may_change()?;
         caller.may(&self.lease_needs(id, true))?;
         let revision = self.execute(KeyspaceOperation::LeaseRevoke { id }).await?.revision;

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
 use super::alarm::{self, Alarms};
+use super::auth::EtcdCredentials;
 use super::http::CLUSTER_VERSION;
 use super::record::KeyspaceRecord;
 use super::{API_VERSION, EtcdFace, SERVED_AS, keys, refusal};
@@ -234,14 +235,15 @@ impl Maintenance for EtcdFace {
     }
 
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        let caller = self.caller_at_hand(&request)?;
-        caller.may_administer()?;
+        // Checked here too, so that strangers take none of the few places for snapshots.
+        self.caller_at_hand(&request)?.may_administer()?;
+        let credentials = EtcdCredentials::of(&request);
         let pieces = match request.metadata().get(SNAPSHOT_FORMAT) {
             // Users who ask for the format leave revoada with the file, which must not lack the newest writes.
-            Some(format) if format == "etcd" => self.database_pieces(&caller, Consistency::Linearizable).await?,
+            Some(format) if format == "etcd" => self.database_pieces(&credentials, Consistency::Linearizable).await?,
             Some(_) => return Err(Status::invalid_argument("unknown snapshot format")),
-            None if self.options.etcd_snapshots => self.database_pieces(&caller, Consistency::Stale).await?,
-            None => self.snapshot_pieces(&caller).await?,
+            None if self.options.etcd_snapshots => self.database_pieces(&credentials, Consistency::Stale).await?,
+            None => self.snapshot_pieces(&credentials).await?,
         };
         let pieces = stream::unfold(pieces, |mut pieces| async move {
             pieces.recv().await.map(|piece| (piece, pieces))

@@ -25,7 +25,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
-use super::auth::EtcdCaller;
+use super::auth::EtcdCredentials;
 use super::database::DatabaseContents;
 use super::{API_VERSION, EtcdFace, alarm, refusal};
 
@@ -41,16 +41,18 @@ pub fn places() -> Semaphore {
 pub type SnapshotPiece = Result<SnapshotResponse, Status>;
 
 impl EtcdFace {
-    /// Writes a snapshot of this node's state in etcd's format, with the data that `caller` may read, and returns its
+    /// Writes a snapshot of this node's state in etcd's format, with the data that the caller may read, and returns its
     /// pieces.
     pub(super) async fn database_pieces(
         &self,
-        caller: &EtcdCaller,
+        credentials: &EtcdCredentials,
         consistency: Consistency,
     ) -> Result<mpsc::Receiver<SnapshotPiece>, Status> {
         let place = self.snapshots.clone().try_acquire_owned();
         let place = place.map_err(|_| refusal::TOO_MANY_REQUESTS)?;
         let view = self.view(consistency).await?;
+        let caller = self.caller_in(&view, credentials)?;
+        caller.may_administer()?;
         let users = match caller.is_operator() || caller.is_judged() {
             true => self.users_in(&view)?.map(|users| users.value),
             false => None,
@@ -67,11 +69,16 @@ impl EtcdFace {
         }))
     }
 
-    /// Writes a snapshot of this node's state, with the data that `caller` may read, and returns its pieces.
-    pub(super) async fn snapshot_pieces(&self, caller: &EtcdCaller) -> Result<mpsc::Receiver<SnapshotPiece>, Status> {
+    /// Writes a snapshot of this node's state, with the data that the caller may read, and returns its pieces.
+    pub(super) async fn snapshot_pieces(
+        &self,
+        credentials: &EtcdCredentials,
+    ) -> Result<mpsc::Receiver<SnapshotPiece>, Status> {
         let place = self.snapshots.clone().try_acquire_owned();
         let place = place.map_err(|_| refusal::TOO_MANY_REQUESTS)?;
         let view = self.view(Consistency::Stale).await?;
+        let caller = self.caller_in(&view, credentials)?;
+        caller.may_administer()?;
         let mut extras = self.keyspace.snapshot_extras();
         if !caller.is_operator() {
             let contents = match caller.is_judged() {

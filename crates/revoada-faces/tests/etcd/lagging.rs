@@ -6,10 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use async_trait::async_trait;
 use futures::StreamExt;
 use revoada_core::keyspace::{KeyspaceOperation, KeyspaceOutcome, KeyspaceView, Revision};
+use revoada_etcd_api::database::SNAPSHOT_FORMAT;
 use revoada_etcd_api::etcdserverpb as pb;
+use revoada_etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use revoada_etcd_api::etcdserverpb::auth_client::AuthClient;
+use revoada_etcd_api::etcdserverpb::cluster_client::ClusterClient;
 use revoada_etcd_api::etcdserverpb::kv_client::KvClient;
 use revoada_etcd_api::etcdserverpb::lease_client::LeaseClient;
+use revoada_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revoada_etcd_api::etcdserverpb::request_op::Request as Op;
 use revoada_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use revoada_etcd_api::v3electionpb::LeaderRequest;
@@ -17,7 +21,7 @@ use revoada_etcd_api::v3electionpb::election_client::ElectionClient;
 use revoada_faces::etcd::{EtcdApiService, EtcdFace, NodeOperator};
 use revoada_store::{Consistency, Keyspace, KeyspaceError, MemoryKeyspace};
 use tokio::sync::Notify;
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 use crate::auth::{by, cheap, with_users};
 use crate::support::{assert_status, create, face_on, face_over, keys, next, put, range, watching};
@@ -109,6 +113,11 @@ fn follower_at(cluster: &Arc<MemoryKeyspace>, state: &KeyspaceView) -> EtcdApiSe
     keyspace.replicates.store(true, Ordering::Relaxed);
     keyspace.has_contact.store(true, Ordering::Relaxed);
     face_on(keyspace, cheap()).service()
+}
+
+fn in_etcds_format(mut request: Request<pb::SnapshotRequest>) -> Request<pb::SnapshotRequest> {
+    request.metadata_mut().insert(SNAPSHOT_FORMAT, "etcd".parse().unwrap());
+    request
 }
 
 fn root_for_eve() -> pb::AuthUserGrantRoleRequest {
@@ -306,6 +315,14 @@ async fn a_follower_that_lacks_a_revocation_refuses_the_former_root() {
     };
     let read = by(&member, "eve", only_get).await;
     let leader = by(&member, "eve", LeaderRequest { name: "bar".into() }).await;
+    let corrupt = pb::AlarmRequest {
+        action: AlarmAction::Activate as i32,
+        alarm: pb::AlarmType::Corrupt as i32,
+        member_id: 1,
+    };
+    let alarm = by(&member, "eve", corrupt).await;
+    let remove = by(&member, "eve", pb::MemberRemoveRequest { id: 1 }).await;
+    let export = in_etcds_format(by(&member, "eve", pb::SnapshotRequest {}).await);
     let regain = by(&member, "eve", root_for_eve()).await;
     let revocation = pb::AuthUserRevokeRoleRequest {
         name: "eve".to_owned(),
@@ -323,10 +340,13 @@ async fn a_follower_that_lacks_a_revocation_refuses_the_former_root() {
         KvClient::new(follower()).compact(compact).await.err(),
         AuthClient::new(follower()).user_list(list).await.err(),
         LeaseClient::new(follower()).lease_revoke(end_lease).await.err(),
+        MaintenanceClient::new(follower()).snapshot(export).await.err(),
+        MaintenanceClient::new(follower()).alarm(alarm).await.err(),
+        ClusterClient::new(follower()).member_remove(remove).await.err(),
         AuthClient::new(follower()).user_grant_role(regain).await.err(),
     ];
     let codes = refusals.map(|refusal| refusal.map(|status| status.code()));
-    assert_eq!(codes, [Some(Code::PermissionDenied); 6]);
+    assert_eq!(codes, [Some(Code::PermissionDenied); 9]);
     assert_eq!(cluster.view_at_hand(), before, "nothing was changed");
 }
 
@@ -336,6 +356,20 @@ async fn a_follower_that_lacks_the_start_of_authentication_lets_no_stranger_end_
     let follower = follower_at(&cluster, &cluster.view_at_hand());
     with_users(&member).await;
     let refused = AuthClient::new(follower).auth_disable(pb::AuthDisableRequest {}).await;
+    assert_status(
+        &refused.unwrap_err(),
+        Code::InvalidArgument,
+        "etcdserver: user name is empty",
+    );
+}
+
+#[tokio::test]
+async fn a_follower_that_lacks_the_start_of_authentication_exports_nothing_to_a_stranger() {
+    let (cluster, member) = cluster();
+    let follower = follower_at(&cluster, &cluster.view_at_hand());
+    with_users(&member).await;
+    let export = in_etcds_format(Request::new(pb::SnapshotRequest {}));
+    let refused = MaintenanceClient::new(follower).snapshot(export).await;
     assert_status(
         &refused.unwrap_err(),
         Code::InvalidArgument,

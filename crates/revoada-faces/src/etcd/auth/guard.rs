@@ -5,7 +5,7 @@
 //! they are still the same when it is applied. Otherwise a revoked permission would still work on a node that has not
 //! applied the revocation (etcd: the revision of the auth store in each request). While authentication is disabled there
 //! is no condition, which every write would pay for: a node allows everything until it has applied the change that
-//! enables it, except changes of users and roles. Compactions and revocations of leases are no transactions and cannot
+//! enables it, except changes of users and roles. Other calls, such as compactions and changes of members, cannot
 //! carry a condition, so the node catches up before it checks them.
 //!
 //! A node that does not follow the cluster would never apply it: it neither votes nor replicates, or has not caught up
@@ -177,14 +177,9 @@ impl EtcdFace {
         self.user_record.of(view)
     }
 
-    /// Identifies the caller of a request.
-    pub(in crate::etcd) async fn caller<T>(&self, request: &Request<T>) -> Result<EtcdCaller, Status> {
-        self.caller_with(&EtcdCredentials::of(request)).await
-    }
-
     /// Identifies the caller of a request by users that include every completed change, which a follower may not have
     /// applied yet. While authentication is enabled, that takes a linearizable read.
-    pub(in crate::etcd) async fn confirmed_caller<T>(&self, request: &Request<T>) -> Result<EtcdCaller, Status> {
+    pub(in crate::etcd) async fn caller<T>(&self, request: &Request<T>) -> Result<EtcdCaller, Status> {
         let credentials = EtcdCredentials::of(request);
         let caller = self.caller_with(&credentials).await?;
         if !caller.is_judged() {
@@ -193,8 +188,8 @@ impl EtcdFace {
         self.caller_in(&self.view(Consistency::Linearizable).await?, &credentials)
     }
 
-    /// Identifies a caller by its credentials, and by the users that the cluster has. Waits only on a node that does not
-    /// follow the cluster.
+    /// Identifies a caller by its credentials, and by users that may lack the newest changes: for frequent calls that
+    /// are checked again, or only start or renew a lease. Waits only on a node that does not follow the cluster.
     pub(in crate::etcd) async fn caller_with(&self, credentials: &EtcdCredentials) -> Result<EtcdCaller, Status> {
         if credentials.operator || self.keyspace.is_current() {
             return self.at_hand(|view| self.caller_in(view, credentials));

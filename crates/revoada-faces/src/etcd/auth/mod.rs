@@ -133,7 +133,7 @@ impl Auth for EtcdFace {
         &self,
         request: Request<pb::AuthStatusRequest>,
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
-        self.confirmed_caller(&request).await?.may_administer()?;
+        self.caller(&request).await?.may_administer()?;
         let users = self.users().await?;
         Ok(Response::new(pb::AuthStatusResponse {
             header: self.header_now(),
@@ -193,7 +193,7 @@ impl Auth for EtcdFace {
         request: Request<pb::AuthUserGetRequest>,
     ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
         let name = &request.get_ref().name;
-        self.confirmed_caller(&request).await?.is_or_administers(name)?;
+        self.caller(&request).await?.is_or_administers(name)?;
         let users = self.users().await?;
         let user = users.users.get(name).ok_or(refusal::USER_NOT_FOUND)?;
         Ok(Response::new(pb::AuthUserGetResponse {
@@ -206,7 +206,7 @@ impl Auth for EtcdFace {
         &self,
         request: Request<pb::AuthUserListRequest>,
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
-        self.confirmed_caller(&request).await?.may_administer()?;
+        self.caller(&request).await?.may_administer()?;
         let users = self.users().await?;
         Ok(Response::new(pb::AuthUserListResponse {
             header: self.header_now(),
@@ -274,7 +274,7 @@ impl Auth for EtcdFace {
         request: Request<pb::AuthRoleGetRequest>,
     ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
         let role = &request.get_ref().role;
-        self.confirmed_caller(&request).await?.has_or_administers(role)?;
+        self.caller(&request).await?.has_or_administers(role)?;
         let permissions = self.users().await?.permissions(role)?;
         Ok(Response::new(pb::AuthRoleGetResponse {
             header: self.header_now(),
@@ -286,7 +286,7 @@ impl Auth for EtcdFace {
         &self,
         request: Request<pb::AuthRoleListRequest>,
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
-        self.confirmed_caller(&request).await?.may_administer()?;
+        self.caller(&request).await?.may_administer()?;
         let users = self.users().await?;
         Ok(Response::new(pb::AuthRoleListResponse {
             header: self.header_now(),
