@@ -218,8 +218,13 @@ pub(crate) async fn up(
     if is_written {
         shared.reload(manager).await?;
     }
-    for unit in &other {
-        manager.queue(UnitOperation::Restart, &unit_of(&unit.name)).await?;
+    if !other.is_empty() && awaits_init_containers(manager, &infra, plan).await? {
+        // A restart would start them now. The last init container starts them, from the units as they were just reloaded.
+        manager.queue(UnitOperation::Start, &infra).await?;
+    } else {
+        for unit in &other {
+            manager.queue(UnitOperation::Restart, &unit_of(&unit.name)).await?;
+        }
     }
     if !other.is_empty() || !stale.is_empty() {
         write_made(shared, pod, plan)?;
@@ -234,6 +239,18 @@ pub(crate) async fn up(
         manager.queue(UnitOperation::Start, &infra).await?;
     }
     Ok(files::remove(&due)?)
+}
+
+/// Returns true if one of the Pod's init containers has yet to succeed. It asks in the order in which they run, so it
+/// does not miss one that starts meanwhile.
+async fn awaits_init_containers(manager: &SystemdClient, infra: &str, plan: &PodPlan) -> Result<bool, ManagerError> {
+    let is_started = manager.properties(infra).await?.text("ActiveState") == Some("active");
+    for unit in plan.units.iter().filter(|unit| unit.part == PodPart::Init) {
+        if !is_started || manager.properties(&unit_of(&unit.name)).await?.text("ActiveState") != Some("inactive") {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn needs_reload(manager: &SystemdClient, plan: &PodPlan) -> Result<bool, ManagerError> {

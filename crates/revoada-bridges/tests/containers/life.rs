@@ -244,6 +244,38 @@ fn a_pod_that_is_taken_away_while_it_comes_up_starts_nothing_more() {
 
 #[test]
 #[ignore = "needs podman, runc, busybox, dbus-daemon"]
+fn a_container_that_is_added_waits_for_the_init_containers() {
+    on_a_machine(
+        "life::a_container_that_is_added_waits_for_the_init_containers",
+        |world| async move {
+            let backend = world.open().await;
+            let with_one = "
+kind: Pod
+metadata: {name: p}
+spec:
+  terminationGracePeriodSeconds: 1
+  initContainers:
+  - {name: i, image: 'localhost/bb:1', command: [sh, -c, 'until [ -e /tmp/go ]; do sleep 0.05; done']}
+  containers:
+  - {name: a, image: 'localhost/bb:1', command: [sleep, '1000']}
+";
+            backend.apply(with_one).await;
+            let is_first = |status: &serde_json::Value| container(status, "i")["state"]["running"].is_object();
+            backend.until("p", "at its init container", is_first).await;
+            let added = "  - {name: b, image: 'localhost/bb:1', command: [sleep, '1000']}";
+            backend.apply(&format!("{with_one}{added}")).await;
+            let has_two = |status: &serde_json::Value| status["containerStatuses"][1].is_object();
+            backend.until("p", "changed", has_two).await;
+            let state = sh("systemctl show --value -p ActiveState revoada_default_p_b").await;
+            assert_eq!(state, "inactive");
+            sh("podman exec --detach revoada_default_p_i touch /tmp/go").await;
+            backend.ready("p").await;
+        },
+    );
+}
+
+#[test]
+#[ignore = "needs podman, runc, busybox, dbus-daemon"]
 fn logs_are_read_to_their_end_and_beyond() {
     on_a_machine("life::logs_are_read_to_their_end_and_beyond", |world| async move {
         let backend = world.open().await;
