@@ -40,8 +40,8 @@ pub struct ListArguments {
     /// Lists the resources as they were at this revision
     #[arg(long, value_name = "R")]
     pub revision: Option<u64>,
-    /// Reads the data of the queried node, which may be stale; needs no quorum, but a cluster with users then
-    /// serves only its control sockets after 10 s
+    /// Reads the data of the queried node, which may be stale; needs no quorum (after 10 s without one, a
+    /// cluster with users serves only its control sockets)
     #[arg(long)]
     pub stale: bool,
 }
