@@ -61,6 +61,11 @@ impl UnitStatus {
         text("LoadState", &mut self.load);
         text("ActiveState", &mut self.active);
         text("SubState", &mut self.sub);
+        self.update_details(properties);
+    }
+
+    /// Takes over the properties that a list of units lacks.
+    pub(super) fn update_details(&mut self, properties: &UnitProperties) {
         if let Some(result) = properties.text("Result") {
             self.result = Some(result.to_owned());
         }

@@ -31,6 +31,8 @@ pub(super) struct UnitRecord {
     pub(super) status: UnitStatus,
     /// Position of the last read in the connection's messages: older signals are ignored.
     pub(super) at: Sequence,
+    /// That read was a list, which has only the states. So older signals still provide the details, such as the process.
+    pub(super) is_only_listed: bool,
     /// The unit is about to be created here: its state is followed, and not visible yet.
     pub(super) is_expected: bool,
 }
@@ -238,11 +240,16 @@ impl UnitRecords {
     /// Records properties that systemd reported; with `more`, another part of the same change follows.
     pub(super) fn changed(&self, unit: &str, properties: &UnitProperties, more: bool) {
         let mut known = self.known.lock();
-        if let Some(one) = known.get_mut(unit).filter(|one| one.at < properties.at) {
+        let Some(one) = known.get_mut(unit) else { return };
+        if one.at < properties.at {
             one.status.update(properties);
-            if !more {
-                self.show_unless_expected(unit, one);
-            }
+        } else if one.is_only_listed {
+            one.status.update_details(properties);
+        } else {
+            return;
+        }
+        if !more {
+            self.show_unless_expected(unit, one);
         }
     }
 
@@ -284,14 +291,11 @@ impl UnitRecords {
         if known.contains_key(&listed.unit) {
             return;
         }
-        // If it has changed again since, another signal follows.
-        let is_newest = told.text("ActiveState") == Some(&listed.active) && told.text("SubState") == Some(&listed.sub);
+        let mut status = UnitStatus::listed(listed);
+        status.update_details(told);
         let one = UnitRecord {
-            status: if is_newest {
-                known_of(listed, told).status
-            } else {
-                UnitStatus::listed(listed)
-            },
+            status,
+            is_only_listed: true,
             at: listed.at,
             ..UnitRecord::default()
         };
@@ -359,4 +363,45 @@ pub(super) fn without_status(resource: &Resource) -> Option<Value> {
     content.get("spec")?;
     content.as_object_mut()?.shift_remove("status");
     Some(content)
+}
+
+#[cfg(test)]
+mod tests {
+    use zbus::{OwnedVariant, Variant};
+
+    use super::*;
+
+    #[test]
+    fn a_signal_from_before_the_list_adds_its_details_and_not_its_state() {
+        let listed = ListedUnit {
+            unit: "theirs.service".to_owned(),
+            description: String::new(),
+            load: "loaded".to_owned(),
+            active: "active".to_owned(),
+            sub: "running".to_owned(),
+            has_job: false,
+            at: Sequence::default(),
+        };
+        let values = [
+            ("MainPID", Variant::from(42_u32)),
+            ("ActiveState", Variant::from("activating")),
+        ];
+        let signal = UnitProperties {
+            values: values
+                .map(|(name, value)| (name.to_owned(), OwnedVariant::try_from(value).unwrap()))
+                .into(),
+            at: listed.at,
+        };
+        let nothing = UnitProperties::default();
+        for (read_before, read_after) in [(&nothing, &signal), (&signal, &nothing)] {
+            let records = UnitRecords::new(Arc::new(MirrorKeyspace::new("systemd", Arc::new(|| 0))), 1);
+            records.appeared(&listed, read_before);
+            records.changed(&listed.unit, read_after, false);
+            let status = records.status(&listed.unit).unwrap().content();
+            assert_eq!(
+                status,
+                json!({"activeState": "active", "subState": "running", "mainPid": 42})
+            );
+        }
+    }
 }
