@@ -172,19 +172,24 @@ async fn granted(face: &EtcdApiService, name: &str) -> i64 {
         .id
 }
 
-#[tokio::test]
-async fn a_node_that_does_not_replicate_refuses_every_change_while_authentication_is_enabled() {
-    let (cluster, member) = cluster();
-    with_users(&member).await;
-    let lease = granted(&member, "root").await;
+async fn lease_with_key_of_root(member: &EtcdApiService) -> i64 {
+    let lease = granted(member, "root").await;
     let leased = pb::PutRequest {
         lease,
         ..put("bar", "of root")
     };
     KvClient::new(member.clone())
-        .put(by(&member, "root", leased).await)
+        .put(by(member, "root", leased).await)
         .await
         .unwrap();
+    lease
+}
+
+#[tokio::test]
+async fn a_node_that_does_not_replicate_refuses_every_change_while_authentication_is_enabled() {
+    let (cluster, member) = cluster();
+    with_users(&member).await;
+    let lease = lease_with_key_of_root(&member).await;
     let before = cluster.view_at_hand();
     let node = lagging(&cluster).service();
     for refused in changes(&node, lease).await {
@@ -289,15 +294,7 @@ async fn a_follower_that_lacks_a_revocation_refuses_the_former_root() {
     auth.user_grant_role(by(&member, "root", root_for_eve()).await)
         .await
         .unwrap();
-    let lease = granted(&member, "root").await;
-    let leased = pb::PutRequest {
-        lease,
-        ..put("bar", "of root")
-    };
-    KvClient::new(member.clone())
-        .put(by(&member, "root", leased).await)
-        .await
-        .unwrap();
+    let lease = lease_with_key_of_root(&member).await;
     let old = cluster.view_at_hand();
     let compaction = pb::CompactionRequest {
         revision: old.revision() as i64,

@@ -188,7 +188,7 @@ impl EtcdFace {
         self.caller_in(&self.view(Consistency::Linearizable).await?, &credentials)
     }
 
-    /// Identifies a caller by its credentials, and by users that may lack the newest changes: for frequent calls that
+    /// Identifies a caller by its credentials, and by users that may lack the newest changes: for calls that
     /// are checked again, or only start or renew a lease. Waits only on a node that does not follow the cluster.
     pub(in crate::etcd) async fn caller_with(&self, credentials: &EtcdCredentials) -> Result<EtcdCaller, Status> {
         if credentials.operator || self.keyspace.is_current() {

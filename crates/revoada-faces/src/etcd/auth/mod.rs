@@ -103,8 +103,9 @@ impl EtcdFace {
         change: impl Fn(&mut AuthStore) -> Result<(), refusal::EtcdApiError> + Sync,
         answer: impl FnOnce(Option<pb::ResponseHeader>) -> A,
     ) -> Result<Response<A>, Status> {
-        self.caller(request).await?.may_administer()?;
-        self.change_users(&EtcdCredentials::of(request), &change).await?;
+        let credentials = EtcdCredentials::of(request);
+        self.caller_with(&credentials).await?.may_administer()?;
+        self.change_users(&credentials, &change).await?;
         Ok(Response::new(answer(self.header_now())))
     }
 }
