@@ -270,6 +270,13 @@ spec:
             assert_eq!(state, "inactive");
             sh("podman exec --detach revoada_default_p_i touch /tmp/go").await;
             backend.ready("p").await;
+
+            // The init container has succeeded, so the next one starts at once.
+            let late = added.replace("name: b", "name: c");
+            backend.apply(&format!("{with_one}{added}\n{late}")).await;
+            let runs_three =
+                |status: &serde_json::Value| status["containerStatuses"][2]["state"]["running"].is_object();
+            backend.until("p", "at its third container", runs_three).await;
         },
     );
 }
