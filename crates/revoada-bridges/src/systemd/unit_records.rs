@@ -31,7 +31,7 @@ pub(super) struct UnitRecord {
     pub(super) status: UnitStatus,
     /// Position of the last read in the connection's messages: older signals are ignored.
     pub(super) at: Sequence,
-    /// That read was a list, which has only the states. So older signals still provide the details, such as the process.
+    /// The last read was a list, which has only the states. So older signals provide the details, such as the process.
     pub(super) is_only_listed: bool,
     /// The unit is about to be created here: its state is followed, and not visible yet.
     pub(super) is_expected: bool,
