@@ -4,13 +4,19 @@
 //! of backends and of Kubernetes too. A request without a caller is refused, and a route that the table does not list needs
 //! the role `admin`, so that nothing is open because somebody forgot it. Rejected: a check in each handler.
 
+use std::sync::Arc;
+
+use axum::body::{Body, HttpBody as _};
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::Method;
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use revoada_core::access::{AccessRequest, AccessVerb, cluster_resource};
 use revoada_core::error::ErrorKind;
+use revoada_store::StoreError;
 use revoada_store::access::AuthenticatedCaller;
 
 use super::{Failure, NativeFace, audit};
@@ -41,6 +47,8 @@ pub(super) enum RoutePermission {
     LastKnown(AccessRequest<'static>),
     /// This one.
     Confirmed(AccessRequest<'static>),
+    /// All permissions, for a change whose effect may outlive its caller's removal.
+    LastingChange,
 }
 
 impl RoutePermission {
@@ -72,8 +80,19 @@ impl RoutePermission {
             | (false, "kubernetes", "nodes", _) => confirmed(Update, NODES),
             (false, "nodes", _, "remove") | (false, "shutdown", ..) => confirmed(Delete, NODES),
             // A join token, trust in a node, a restore, another declaration or a kubeconfig for any group each grant
-            // everything.
-            _ => Self::Confirmed(AccessRequest::EVERYTHING),
+            // everything. `recover` and `contacts` repair a cluster that has no quorum.
+            (_, "kubernetes", "kubeconfig", _) => Self::LastingChange,
+            (true, ..) | (_, "recover" | "contacts", ..) => Self::Confirmed(AccessRequest::EVERYTHING),
+            _ => Self::LastingChange,
+        }
+    }
+
+    async fn check(self, caller: &AuthenticatedCaller) -> Result<(), StoreError> {
+        match self {
+            Self::AnyUser | Self::InHandler => Ok(()),
+            Self::LastKnown(asked) => caller.require_last_known(&asked).await,
+            Self::Confirmed(asked) => caller.require(&asked).await,
+            Self::LastingChange => caller.require_current(&AccessRequest::EVERYTHING).await,
         }
     }
 }
@@ -86,16 +105,46 @@ pub(super) async fn guard(
     next: Next,
 ) -> Response {
     let (NativeCaller(caller), permission) = (caller, RoutePermission::of(request.method(), request.uri().path()));
-    let allowed = match permission {
-        RoutePermission::AnyUser => return next.run(request).await,
-        RoutePermission::InHandler => Ok(()),
-        RoutePermission::LastKnown(asked) => caller.require_last_known(&asked).await,
-        RoutePermission::Confirmed(asked) => caller.require(&asked).await,
-    };
+    if permission == RoutePermission::AnyUser {
+        return next.run(request).await;
+    }
+    let allowed = permission.check(&caller).await;
     let is_allowed = allowed.is_ok();
     let answer = async |request| match allowed {
-        Ok(()) => next.run(request).await,
+        Ok(()) => run_while_permitted(&caller, permission, request, next).await,
         Err(error) => Failure::from(error).into_response(),
     };
     audit::record(&face, &caller, is_allowed, request, answer).await
+}
+
+/// Runs the handler, and checks the permission again after each chunk of the body and at its end: a client can delay its
+/// body until after its removal.
+async fn run_while_permitted(
+    caller: &AuthenticatedCaller,
+    permission: RoutePermission,
+    request: Request,
+    next: Next,
+) -> Response {
+    if permission == RoutePermission::InHandler || caller.credential().is_none() || request.body().is_end_stream() {
+        return next.run(request).await;
+    }
+    let refusal = Arc::new(Mutex::new(None));
+    let request = request.map(|body| {
+        let state = (body.into_data_stream(), caller.clone(), Arc::clone(&refusal));
+        Body::from_stream(stream::try_unfold(
+            state,
+            move |(mut chunks, caller, refusal)| async move {
+                let chunk = chunks.next().await.transpose()?;
+                if let Err(error) = permission.check(&caller).await {
+                    let message = error.to_string();
+                    *refusal.lock() = Some(error);
+                    return Err(axum::Error::new(message));
+                }
+                Ok(chunk.map(|chunk| (chunk, (chunks, caller, refusal))))
+            },
+        ))
+    });
+    let response = next.run(request).await;
+    let refusal = refusal.lock().take();
+    refusal.map_or(response, |error| Failure::from(error).into_response())
 }

@@ -1,11 +1,10 @@
 //! Permissions on a node without a current copy of the keyspace: it neither votes nor replicates, or has not caught up.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
-use async_trait::async_trait;
 use futures::StreamExt;
-use revoada_core::keyspace::{KeyspaceOperation, KeyspaceOutcome, KeyspaceView, Revision};
+use revoada_core::keyspace::KeyspaceView;
 use revoada_etcd_api::database::SNAPSHOT_FORMAT;
 use revoada_etcd_api::etcdserverpb as pb;
 use revoada_etcd_api::etcdserverpb::alarm_request::AlarmAction;
@@ -19,82 +18,15 @@ use revoada_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use revoada_etcd_api::v3electionpb::LeaderRequest;
 use revoada_etcd_api::v3electionpb::election_client::ElectionClient;
 use revoada_faces::etcd::{EtcdApiService, EtcdFace, NodeOperator};
-use revoada_store::{Consistency, Keyspace, KeyspaceError, MemoryKeyspace};
-use tokio::sync::Notify;
+use revoada_store::{Keyspace, MemoryKeyspace};
 use tonic::{Code, Request, Status};
 
 use crate::auth::{by, cheap, with_users};
+use crate::lagging_keyspace::LaggingKeyspace;
 use crate::support::{assert_status, create, face_on, face_over, keys, next, put, range, watching};
 
 const NOT_REPLICATING: &str = "etcdserver: this node has no current copy of the users and their permissions: use a node \
                                that replicates, a voter or a standby in `revoada members`";
-
-/// The keyspace of a node that sends operations to its cluster, and has the state of an empty one until it catches up.
-struct LaggingKeyspace {
-    cluster: Arc<MemoryKeyspace>,
-    state: std::sync::Mutex<KeyspaceView>,
-    replicates: AtomicBool,
-    /// It hears from its leader, and so does not notice that it lacks the newest entries.
-    has_contact: AtomicBool,
-    caught_up: Notify,
-}
-
-impl LaggingKeyspace {
-    fn of(cluster: &Arc<MemoryKeyspace>) -> Arc<Self> {
-        Arc::new(Self {
-            cluster: cluster.clone(),
-            state: std::sync::Mutex::default(),
-            replicates: AtomicBool::new(false),
-            has_contact: AtomicBool::new(false),
-            caught_up: Notify::new(),
-        })
-    }
-
-    fn catch_up(&self) -> KeyspaceView {
-        let view = self.cluster.view_at_hand();
-        *self.state.lock().unwrap() = view.clone();
-        self.caught_up.notify_waiters();
-        view
-    }
-}
-
-#[async_trait]
-impl Keyspace for LaggingKeyspace {
-    async fn execute(&self, operation: KeyspaceOperation) -> Result<KeyspaceOutcome, KeyspaceError> {
-        self.cluster.execute(operation).await
-    }
-
-    async fn view(&self, consistency: Consistency) -> Result<KeyspaceView, KeyspaceError> {
-        match consistency {
-            Consistency::Stale => Ok(self.view_at_hand()),
-            Consistency::Linearizable if self.replicates.load(Ordering::Relaxed) => Ok(self.catch_up()),
-            Consistency::Linearizable => Err(KeyspaceError::Unavailable {
-                what: "this node receives no log entries".to_owned(),
-                source: None,
-            }),
-        }
-    }
-
-    fn view_at_hand(&self) -> KeyspaceView {
-        self.state.lock().unwrap().clone()
-    }
-
-    async fn changed(&self, revision: Revision) -> Option<Revision> {
-        loop {
-            let caught_up = self.caught_up.notified();
-            let newest = self.view_at_hand().revision();
-            if newest > revision {
-                return Some(newest);
-            }
-            caught_up.await;
-        }
-    }
-
-    fn is_current(&self) -> bool {
-        self.has_contact.load(Ordering::Relaxed)
-            || self.view_at_hand().revision() == self.cluster.view_at_hand().revision()
-    }
-}
 
 /// Returns a cluster, and the API of one of its nodes that has caught up.
 fn cluster() -> (Arc<MemoryKeyspace>, EtcdApiService) {

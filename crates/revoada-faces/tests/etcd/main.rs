@@ -4,6 +4,8 @@ mod auth;
 mod calls;
 mod gateway;
 mod lagging;
+#[path = "../support/lagging_keyspace.rs"]
+mod lagging_keyspace;
 mod leaks;
 mod maintenance;
 mod probes;

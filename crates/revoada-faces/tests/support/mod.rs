@@ -136,6 +136,7 @@ impl ClusterAdmin for MadeUpCluster {
     }
 
     async fn renew_api_token(&self, _: revoada_core::Digest) -> Result<(), AdminError> {
+        self.note("renew the token".to_owned());
         Ok(())
     }
 

@@ -318,6 +318,18 @@ impl AuthenticatedCaller {
         self.check(|standing| standing.require(request)).await
     }
 
+    /// As [`Self::require`], but waits for a majority if the last confirmation has failed. A follower that has stopped
+    /// applying the log can still forward writes, and must not issue a credential to a removed user.
+    pub async fn require_current(&self, request: &AccessRequest<'_>) -> Result<(), StoreError> {
+        if let Some((_, access)) = &self.remote
+            && access.recent().await.has_users()
+            && access.is_interrupted()
+        {
+            access.newest().await?;
+        }
+        self.require(request).await
+    }
+
     /// As [`Self::require`], but by the last known permissions on a node without a majority: for reads about the nodes,
     /// which people need most then.
     pub async fn require_last_known(&self, request: &AccessRequest<'_>) -> Result<(), StoreError> {

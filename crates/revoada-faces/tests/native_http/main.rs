@@ -1,5 +1,9 @@
 //! Every route of the native API, without a socket.
 
+#[path = "../support/lagging_keyspace.rs"]
+mod lagging_keyspace;
+mod revocation;
+#[path = "../support/mod.rs"]
 mod support;
 
 use std::io;
