@@ -65,8 +65,8 @@ impl NomadServer {
 pub(crate) struct AuditedChange {
     verb: &'static str,
     reference: String,
-    /// It changes the cluster itself, and is recorded even while changes of data are not.
-    is_of_cluster: bool,
+    /// It changes the cluster itself or runs a command, and is recorded even while changes of data are not.
+    is_always_recorded: bool,
 }
 
 impl AuditedChange {
@@ -75,7 +75,7 @@ impl AuditedChange {
         Self {
             verb,
             reference: audit_reference(&format!("{kind} {}{separator}{}", key.namespace, key.name)),
-            is_of_cluster: false,
+            is_always_recorded: verb == "exec",
         }
     }
 
@@ -87,7 +87,7 @@ impl AuditedChange {
         Self {
             verb,
             reference: audit_reference(reference),
-            is_of_cluster: true,
+            is_always_recorded: true,
         }
     }
 }
@@ -207,7 +207,7 @@ impl NomadCall {
     }
 
     fn recorded_change(&self) -> Option<&AuditedChange> {
-        let is_recorded = |change: &&AuditedChange| change.is_of_cluster || self.server.audit.records_changes();
+        let is_recorded = |change: &&AuditedChange| change.is_always_recorded || self.server.audit.records_changes();
         self.change.as_ref().filter(is_recorded)
     }
 

@@ -155,6 +155,19 @@ async fn a_bootstrap_creates_one_working_management_token() {
 }
 
 #[tokio::test]
+async fn exec_is_audited_in_a_cluster_without_users() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join(revoada_store::audit::CHANGES_LOG_FOLDER);
+    let api = Fixture::with_audit_log(Some(AuditLog::of_changes(&path, Arc::new(|| 7)))).await;
+    let id = api.run(job("web", "docker")).await;
+    api.ask(&api.root, &format!("GET /v1/client/allocation/{id}/exec"), "")
+        .await;
+    let page = revoada_store::audit::read_page(folder.path(), &Default::default()).unwrap();
+    let verbs: Vec<String> = page.items.into_iter().map(|line| line.verb).collect();
+    assert_eq!(verbs, ["begin-file", "exec"]);
+}
+
+#[tokio::test]
 async fn changes_and_denials_are_audited_without_their_contents() {
     let folder = tempfile::tempdir().unwrap();
     let log = AuditLog::of_changes(
