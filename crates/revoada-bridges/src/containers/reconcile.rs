@@ -218,13 +218,8 @@ pub(crate) async fn up(
     if is_written {
         shared.reload(manager).await?;
     }
-    if !other.is_empty() && awaits_init_containers(manager, &infra, plan).await? {
-        // A restart would start them now. The last init container starts them, from the units as they were just reloaded.
-        manager.queue(UnitOperation::Start, &infra).await?;
-    } else {
-        for unit in &other {
-            manager.queue(UnitOperation::Restart, &unit_of(&unit.name)).await?;
-        }
+    if !other.is_empty() {
+        restart_changed(manager, &infra, plan, &other).await?;
     }
     if !other.is_empty() || !stale.is_empty() {
         write_made(shared, pod, plan)?;
@@ -241,16 +236,29 @@ pub(crate) async fn up(
     Ok(files::remove(&due)?)
 }
 
-/// Returns true if one of the Pod's init containers has yet to succeed. It asks in the order in which they run, so it
-/// does not miss one that starts meanwhile.
-async fn awaits_init_containers(manager: &SystemdClient, infra: &str, plan: &PodPlan) -> Result<bool, ManagerError> {
+/// Restarts changed containers, unless an init container has yet to succeed. The last one starts them then, from the units
+/// as they were just reloaded.
+async fn restart_changed(
+    manager: &SystemdClient,
+    infra: &str,
+    plan: &PodPlan,
+    changed: &[&PlannedUnit],
+) -> Result<(), ManagerError> {
     let is_started = manager.properties(infra).await?.text("ActiveState") == Some("active");
+    // This is the order in which they run, so the loop does not miss one that starts meanwhile.
     for unit in plan.units.iter().filter(|unit| unit.part == PodPart::Init) {
-        if !is_started || manager.properties(&unit_of(&unit.name)).await?.text("ActiveState") != Some("inactive") {
-            return Ok(true);
+        // Starting an active unit would also start the init container that it wants, a second time.
+        if !is_started {
+            return manager.queue(UnitOperation::Start, infra).await.map(drop);
+        }
+        if manager.properties(&unit_of(&unit.name)).await?.text("ActiveState") != Some("inactive") {
+            return Ok(());
         }
     }
-    Ok(false)
+    for unit in changed {
+        manager.queue(UnitOperation::Restart, &unit_of(&unit.name)).await?;
+    }
+    Ok(())
 }
 
 async fn needs_reload(manager: &SystemdClient, plan: &PodPlan) -> Result<bool, ManagerError> {

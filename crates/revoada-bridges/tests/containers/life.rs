@@ -255,6 +255,7 @@ metadata: {name: p}
 spec:
   terminationGracePeriodSeconds: 1
   initContainers:
+  - {name: h, image: 'localhost/bb:1', command: [sh, -c, 'exit 0']}
   - {name: i, image: 'localhost/bb:1', command: [sh, -c, 'until [ -e /tmp/go ]; do sleep 0.05; done']}
   containers:
   - {name: a, image: 'localhost/bb:1', command: [sleep, '1000']}
@@ -262,6 +263,8 @@ spec:
             backend.apply(with_one).await;
             let is_first = |status: &serde_json::Value| container(status, "i")["state"]["running"].is_object();
             backend.until("p", "at its init container", is_first).await;
+            let finished = || sh("podman inspect --format '{{.Id}} {{.State.StartedAt}}' revoada_default_p_h");
+            let first_run = finished().await;
             let added = "  - {name: b, image: 'localhost/bb:1', command: [sleep, '1000']}";
             backend.apply(&format!("{with_one}{added}")).await;
             let has_two = |status: &serde_json::Value| status["containerStatuses"][1].is_object();
@@ -270,8 +273,13 @@ spec:
             assert_eq!(state, "inactive");
             sh("podman exec --detach revoada_default_p_i touch /tmp/go").await;
             backend.ready("p").await;
+            assert_eq!(
+                finished().await,
+                first_run,
+                "a finished init container does not run again"
+            );
 
-            // The init container has succeeded, so the next one starts at once.
+            // The init containers have succeeded, so the next one starts at once.
             let late = added.replace("name: b", "name: c");
             backend.apply(&format!("{with_one}{added}\n{late}")).await;
             let runs_three =
