@@ -208,7 +208,9 @@ impl PodKeeper {
             return None;
         }
         let end = self.shared.store.end(&pod_name(&self.pod))?;
-        (end["of"] == self.mark(applied)).then(|| end["status"].clone())
+        // An older record may describe a Pod that was only stopped.
+        let has_completed = status::has_completed(&end["status"], self.plan.restart_policy);
+        (has_completed && end["of"] == self.mark(applied)).then(|| end["status"].clone())
     }
 
     /// Observes every part of the Pod, and updates its status.
@@ -252,7 +254,7 @@ impl PodKeeper {
             units: sight.units,
             answers: self.answers(),
         });
-        if status::is_over(&status) {
+        if status::has_completed(&status, self.plan.restart_policy) {
             let end = json!({"of": self.mark(applied), "status": status});
             if let Err(error) = self.keep_end(Some(end)).await {
                 tracing::warn!(
@@ -261,6 +263,12 @@ impl PodKeeper {
                     "cannot record that the Pod has completed; it will run again after a reboot"
                 );
             }
+        } else if status["phase"] == "Running"
+            && self.plan.restart_policy == RestartPolicy::OnFailure
+            && self.shared.store.end(&pod_name(&self.pod)).is_some()
+            && let Err(error) = self.keep_end(None).await
+        {
+            tracing::warn!(pod = %self.pod, %error, "cannot record that the Pod runs again; a reboot will not start it");
         }
         self.tell(status).await;
         Ok(())

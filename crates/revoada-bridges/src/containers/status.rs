@@ -321,9 +321,14 @@ fn told(container: &ObservedContainer<'_>, state: &ContainerState, runtime: Cont
     told
 }
 
-/// Returns true if a Pod with this status has completed or failed for good.
-pub(crate) fn is_over(status: &Value) -> bool {
-    matches!(status["phase"].as_str(), Some("Succeeded" | "Failed"))
+/// Returns true if the Pod has ended, and its policy does not start it again. The phase alone does not tell:
+/// stopping the units also makes it `Succeeded` or `Failed`.
+pub(crate) fn has_completed(status: &Value, policy: RestartPolicy) -> bool {
+    match status["phase"].as_str() {
+        Some("Succeeded") => policy != RestartPolicy::Always,
+        Some("Failed") => policy == RestartPolicy::Never,
+        _ => false,
+    }
 }
 
 #[cfg(test)]

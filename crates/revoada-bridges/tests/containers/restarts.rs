@@ -153,3 +153,50 @@ fn a_pod_that_runs_once_is_started_by_the_next_process_only_where_that_was_left_
         },
     );
 }
+
+#[test]
+#[ignore = "needs podman, runc, busybox, dbus-daemon"]
+fn a_pod_that_was_stopped_starts_after_a_reboot() {
+    on_a_machine(
+        "restarts::a_pod_that_was_stopped_starts_after_a_reboot",
+        |world| async move {
+            let backend = world.open().await;
+            backend
+            .apply("kind: Pod\nmetadata: {name: p}\nspec:\n  terminationGracePeriodSeconds: 0\n  containers: [{name: a, image: 'localhost/bb:1', command: [sleep, '1000']}]\n")
+            .await;
+            backend.ready("p").await;
+            sh("systemctl stop revoada_default_p").await;
+            backend
+                .until("p", "stopped", |status: &Value| status["phase"] == "Failed")
+                .await;
+            drop(backend);
+            // A reboot empties /run.
+            sh("rm -r /run/revoada/containers/pods/revoada_default_p").await;
+            world.open_again().await.ready("p").await;
+        },
+    );
+}
+
+#[test]
+#[ignore = "needs podman, runc, busybox, dbus-daemon"]
+fn a_completed_pod_that_runs_again_starts_after_a_reboot() {
+    on_a_machine(
+        "restarts::a_completed_pod_that_runs_again_starts_after_a_reboot",
+        |world| async move {
+            let backend = world.open().await;
+            backend
+            .apply("kind: Pod\nmetadata: {name: p}\nspec:\n  restartPolicy: OnFailure\n  terminationGracePeriodSeconds: 0\n  containers: [{name: a, image: 'localhost/bb:1', command: [sh, -c, 'until [ -e /tmp/go ]; do sleep 0.05; done']}]\n")
+            .await;
+            backend.ready("p").await;
+            sh("podman exec --detach revoada_default_p_a touch /tmp/go").await;
+            backend
+                .until("p", "completed", |status: &Value| status["phase"] == "Succeeded")
+                .await;
+            sh("systemctl restart revoada_default_p").await;
+            backend.ready("p").await;
+            drop(backend);
+            sh("systemctl stop revoada_default_p; rm -r /run/revoada/containers/pods/revoada_default_p").await;
+            world.open_again().await.ready("p").await;
+        },
+    );
+}
