@@ -176,12 +176,14 @@ pub(super) struct GroupData {
     is_tied: bool,
     /// The job is made from a Compose file or a Pod, so a named volume is one piece of data in its whole namespace.
     is_translated: bool,
-    /// The claim of another instance on one of those, once it was looked up.
+    /// The job's other groups that have claims, but no longer use these volumes: the group may have taken them over.
+    former_groups: BTreeSet<String>,
+    /// The claim of another instance on one of the named volumes, once it was looked up.
     anchor: Option<Option<Arc<DataClaim>>>,
 }
 
 impl GroupData {
-    pub fn new(job: &JobSpec, group: &TaskGroup) -> Self {
+    pub fn new(state: &WorkState, job: &JobSpec, group: &TaskGroup) -> Self {
         let named_of = |group: &TaskGroup| -> BTreeSet<String> {
             // A volume with the index in its name belongs to one instance.
             let common = &volumes_of(group, 0) & &volumes_of(group, 1);
@@ -202,9 +204,19 @@ impl GroupData {
                 is_tied = true;
             }
         }
+        let (owner, mut volumes) = (owner_of_claims(job), volumes_of(group, 0));
+        let has_data = !volumes.is_empty();
+        volumes.retain(|volume| volume.starts_with(NAMED_VOLUME));
+        let claims = state.claims_of(&owner).take_while(|_| !volumes.is_empty() && !is_tied);
+        let mut former_groups: BTreeSet<String> = claims.map(|claim| claim.key.group.clone()).collect();
+        former_groups.retain(|name| {
+            job.group(name)
+                .is_none_or(|other| volumes_of(other, 0).is_disjoint(&volumes))
+        });
         Self {
-            owner: owner_of_claims(job),
-            has_data: !volumes_of(group, 0).is_empty(),
+            owner,
+            has_data,
+            former_groups,
             named,
             is_tied,
             is_translated,
@@ -213,17 +225,19 @@ impl GroupData {
     }
 
     /// Returns the claim that an instance has to follow: its own, or else that of a group with the same named volume.
-    pub fn pin(&mut self, state: &WorkState, group: &str, index: u32) -> Option<DataPin> {
+    pub fn pin(&mut self, state: &WorkState, group: &TaskGroup, index: u32) -> Option<DataPin> {
         if !self.has_data {
             return None;
         }
         let key = DataClaimKey {
             job: self.owner.clone(),
-            group: group.to_owned(),
+            group: group.name.clone(),
             index,
         };
         let own = state.get::<DataClaim>(&key).filter(|claim| !claim.provisional).cloned();
-        let claim = own.or_else(|| self.anchor(state, group).filter(|claim| claim.key != key))?;
+        let claim = own
+            .or_else(|| self.predecessor(state, group, index))
+            .or_else(|| self.anchor(state, group).filter(|claim| claim.key != key))?;
         let home = state.get::<WorkNode>(&claim.node).cloned();
         let is_shared = home
             .as_ref()
@@ -231,8 +245,20 @@ impl GroupData {
         Some(DataPin { claim, home, is_shared })
     }
 
-    fn anchor(&mut self, state: &WorkState, group: &str) -> Option<Arc<DataClaim>> {
-        if self.named.is_empty() {
+    /// Returns the claim that the instance with this index made on one of its named volumes before its group was renamed.
+    fn predecessor(&self, state: &WorkState, group: &TaskGroup, index: u32) -> Option<Arc<DataClaim>> {
+        let claims = self.former_groups.iter().filter_map(|former| {
+            let (job, group) = (self.owner.clone(), former.clone());
+            state.get::<DataClaim>(&DataClaimKey { job, group, index })
+        });
+        let is_used = |volume: &String| volume.starts_with(NAMED_VOLUME) && volumes_of(group, index).contains(volume);
+        let claims = claims.filter(|claim| claim.volumes.iter().any(is_used));
+        claims.min_by_key(|claim| claim.provisional).cloned()
+    }
+
+    /// Returns the claim that all instances follow; none if each of them has its own volumes.
+    fn anchor(&mut self, state: &WorkState, group: &TaskGroup) -> Option<Arc<DataClaim>> {
+        if self.named.is_empty() || (group.count > 1 && !self.is_tied) {
             return None;
         }
         // The first instance of tied groups makes the claim that the others follow, so none is no final answer.
@@ -243,7 +269,7 @@ impl GroupData {
         {
             let claims = state
                 .claims_of(&self.owner)
-                .filter(|claim| self.is_tied || claim.key.group != group);
+                .filter(|claim| self.is_tied || claim.key.group != group.name);
             let others = state
                 .claims_in(&self.owner.namespace)
                 .take_while(|_| self.is_translated)

@@ -196,7 +196,7 @@ impl JobPass<'_> {
         pass.placer.get_or_insert_with(|| {
             let position = version.job.task_groups.iter().position(|group| group.name == *name);
             let ranking = NodeRanking::new(self.state, version.clone(), position.unwrap_or(0));
-            let data = GroupData::new(&version.job, ranking.group());
+            let data = GroupData::new(self.state, &version.job, ranking.group());
             GroupPlacer { ranking, data }
         })
     }
@@ -322,7 +322,7 @@ impl JobPass<'_> {
         let pin = order
             .node
             .is_none()
-            .then(|| data.pin(self.state, name, order.index))
+            .then(|| data.pin(self.state, ranking.group(), order.index))
             .flatten();
         let failed = previous.filter(|old| order.is_attempt || old.state.status == ClientStatus::Lost || old.migrate);
         let earlier = failed

@@ -1,5 +1,7 @@
 //! Work keeps its data through canaries, drains and garbage collection.
 
+use std::collections::BTreeMap;
+
 use super::*;
 
 #[test]
@@ -91,4 +93,38 @@ fn a_node_with_data_is_not_collected_and_the_remedy_names_it_after_its_removal()
         "{}",
         waiting(&bench)
     );
+}
+
+#[test]
+fn each_instance_of_a_renamed_group_follows_its_own_named_volume() {
+    for volume in ["data", "data-${NOMAD_ALLOC_INDEX}"] {
+        let named = |group: &str, count| {
+            let mount = json!([{"type": "volume", "source": volume, "target": "/data"}]);
+            run(
+                "db",
+                count,
+                &json!({"group": {"Name": group}, "task": {"Config": {"mount": mount}}}),
+            )
+        };
+        let nodes = |bench: &SchedulerBench| -> BTreeMap<u32, WorkId> {
+            bench.live().iter().map(|one| (one.index, one.node)).collect()
+        };
+        let mut bench = SchedulerBench::new(5);
+        bench.send(named("a", 3));
+        bench.converge();
+        let homes = nodes(&bench);
+        assert!(homes[&0] != homes[&1] && homes[&0] != homes[&2]);
+
+        bench.send(node_status(homes[&0], WorkNodeStatus::Down));
+        bench.send(named("b", 4));
+        bench.converge();
+        assert_eq!(Vec::from_iter(nodes(&bench).into_keys()), [1, 2, 3], "{volume}");
+        bench.send(node_status(homes[&0], WorkNodeStatus::Ready));
+        bench.converge();
+        assert_eq!(
+            BTreeMap::from_iter(nodes(&bench).into_iter().take(3)),
+            homes,
+            "{volume}"
+        );
+    }
 }
