@@ -3,8 +3,9 @@
 //! Rejected: refusing them. Earlier versions accepted them, and such jobs must stay updatable.
 
 use revoada_core::jobs::{JobSpec, TaskGroup, TaskSpec};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
+use super::drivers::option_blocks;
 use super::{JobFindings, is_zero, items, services, text};
 
 /// The options of containers that no node reads.
@@ -71,7 +72,24 @@ fn settings_of_task(task: &TaskSpec, fields: &Value, network: &Value) -> Vec<Str
         .filter(is_set)
         .filter(|_| !is_set(&"arch"));
     settings.extend(of_platform.map(|option| format!("{option} has no effect without arch")));
+    if uses_volume_plugin(&task.config) {
+        settings.push(
+            "volume plugins are not supported, and a task with such a volume fails; use a host volume".to_owned(),
+        );
+    }
     settings
+}
+
+fn uses_volume_plugin(config: &Map<String, Value>) -> bool {
+    fn blocks<'a>(block: &'a Map<String, Value>, name: &str) -> Vec<&'a Map<String, Value>> {
+        block.get(name).and_then(option_blocks).unwrap_or_default()
+    }
+    let is_plugin = |driver: Option<&Value>| !matches!(driver.map_or("", text), "" | "local");
+    let mounts = ["mount", "mounts"].into_iter().flat_map(|name| blocks(config, name));
+    let options = mounts.flat_map(|mount| blocks(mount, "volume_options"));
+    let mut drivers = options.flat_map(|options| blocks(options, "driver_config"));
+    let has_options = |driver| blocks(driver, "options").iter().any(|options| !options.is_empty());
+    is_plugin(config.get("volume_driver")) || drivers.any(|driver| is_plugin(driver.get("name")) || has_options(driver))
 }
 
 fn check_services(services: &Value, found: &mut JobFindings) {

@@ -170,6 +170,9 @@ fn a_setting_that_would_not_do_what_it_says_gets_one_warning() {
         task {"Services": [{"CheckRestart": {"IgnoreWarnings": true}, "Checks": [{"Type": "script", "Command": "x", "Interval": 1000000000, "Timeout": 1000000000}]}]} => ignore_warnings
         task {"Resources": {"Cores": 1}} => does not pin
         config {"logging": {"type": "syslog"}} => logging has no effect
+        config {"volume_driver": "nfs", "volumes": ["data:/db"]} => volume plugins
+        config {"mount": [{"source": "a", "target": "/a", "volume_options": [{"driver_config": [{"name": "nfs"}]}]}]} => volume plugins
+        config {"mounts": [{"source": "a", "target": "/a", "volume_options": {"driver_config": {"options": {"o": "x"}}}}]} => volume plugins
         config {"os": "linux"} => os has no effect without arch"#;
     for (line, warning) in cases.lines().map(|case| case.trim().split_once(" => ").unwrap()) {
         let warnings = admit_job(job_of(line), TARGET).unwrap().warnings;
@@ -180,6 +183,7 @@ fn a_setting_that_would_not_do_what_it_says_gets_one_warning() {
     }
     let quiet = r#"job {"Version": 3, "Status": "running", "Later": false, "Meta": {"exclusive": "false"}}
         group {"Networks": [{"Mode": "none"}]}
+        config {"volume_driver": "local", "volumes": ["data:/db"]}
         config {"os": "linux", "arch": "arm64"}"#;
     for line in quiet.lines() {
         assert_eq!(
