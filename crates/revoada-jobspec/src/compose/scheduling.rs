@@ -108,8 +108,8 @@ fn constraint(left: &str, operand: &str, right: &str) -> Value {
 
 fn add_placement(service: &ComposeSection<'_>, placement: &ComposeSection<'_>, group: &mut Value) {
     let items = placement.get("constraints").items();
-    let form =
-        "a comparison by == or != of node.hostname, node.id, node.labels.NAME, node.platform.os or node.platform.arch";
+    let form = "a comparison by == or != of node.hostname, node.id, node.trusted, node.labels.NAME, node.platform.os or \
+                node.platform.arch";
     let mut constraints: Vec<Value> = items.iter().filter_map(|item| item.parsed(form, comparison)).collect();
     if let Some(architecture) = service
         .get("platform")
@@ -150,6 +150,7 @@ fn node_attribute(name: &str) -> Option<String> {
     let attribute = match name {
         "node.hostname" => "node.unique.name".to_owned(),
         "node.id" => "node.unique.id".to_owned(),
+        "node.trusted" => name.to_owned(),
         "node.platform.os" => "attr.kernel.name".to_owned(),
         "node.platform.arch" => "attr.cpu.arch".to_owned(),
         _ => format!("meta.{}", name.strip_prefix("node.labels.")?),

@@ -280,6 +280,8 @@ fn deploy_becomes_count_constraints_and_type() {
     let admitted = empty().admit(&service(deploy));
     let group = &admitted.job.task_groups[0];
     assert_eq!((group.count, &*group.constraints[0].l_target), (3, "${meta.disk}"));
+    let trusted = empty().admit(&service("deploy: {placement: {constraints: ['node.trusted == true']}}"));
+    assert_eq!(trusted.job.task_groups[0].constraints[0].l_target, "${node.trusted}");
     assert_eq!(
         empty().admit(&service("deploy: {mode: global}")).job.kind,
         JobType::System
