@@ -103,6 +103,10 @@ fn missing(word: &MemberPublication, roster: &Roster) -> Option<RosterChange> {
         let members = word.pins.members.iter().map(unnamed).collect();
         return Some(RosterChange::Found { members });
     }
+    // The roster refuses to remove its last voter.
+    if word.alone && roster.get(id).is_some_and(|member| member.learner) {
+        return Some(RosterChange::Promote { id });
+    }
     if word.alone
         && let Some(other) = roster.members().find(|member| member.id != id)
     {

@@ -353,6 +353,26 @@ async fn a_member_is_added_votes_and_is_removed_for_good() {
 }
 
 #[tokio::test]
+async fn a_learner_can_force_a_new_cluster() {
+    let mut members = match Members::new(2, &[], "http") {
+        Ok(members) => members,
+        Err(missing) => return not_run("--force-new-cluster on a learner", &missing),
+    };
+    members.start_all(&[0]);
+    members.ready(0, 1).await;
+    members.add(0, 1, &["--learner"]).await;
+    members.start(1, &[0, 1], "existing");
+    members.ready(1, 1).await;
+    members.kill(0);
+    members.kill(1);
+    members.flags.push("--force-new-cluster".to_owned());
+    members.start(1, &[0, 1], "existing");
+    members.ready(1, 2).await;
+    put_and_get(&members, 1, "a", 1);
+    assert_eq!(members.ctl(1, &["member", "list"]).lines().count(), 1);
+}
+
+#[tokio::test]
 async fn the_members_that_a_forced_new_cluster_left_out_stop_also_if_they_are_a_majority() {
     let mut members = match Members::new(3, &[], "http") {
         Ok(members) => members,
