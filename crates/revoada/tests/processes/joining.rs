@@ -214,6 +214,26 @@ async fn a_machine_joins_again_after_it_has_lost_some_of_its_files() {
     assert_eq!(entries().collect::<Vec<_>>(), ["notes.txt"], "files of others stay");
 }
 
+#[tokio::test]
+async fn machines_return_with_a_damaged_member_list_or_cluster_file() {
+    let site = Site::new();
+    let (first, second) = (site.first("lab"), site.machine("b"));
+    second.does(&["join"], &first.token(&[]));
+    first.kill();
+    fs::write(first.folder.join("directory.json"), "[1]").unwrap();
+    assert_eq!(first.does(&["join"], ""), "joined as node-1\n");
+    first.sees(&["node-1", "node-2"]).await;
+
+    second.kill();
+    let cluster_file = second.folder.join("genesis.json");
+    fs::write(&cluster_file, "{").unwrap();
+    let error = second.refuses(&["join"], "");
+    assert!(error.contains("from another node"), "{error}");
+    fs::copy(first.folder.join("genesis.json"), cluster_file).unwrap();
+    assert_eq!(second.does(&["join"], ""), "joined as node-2\n");
+    first.sees(&["node-1", "node-2"]).await;
+}
+
 #[test]
 fn leave_init_and_join_finish_an_interrupted_leave() {
     let site = Site::new();

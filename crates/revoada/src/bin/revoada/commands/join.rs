@@ -79,6 +79,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
                 token = input.soon().await?;
             }
             must_be_of(token.as_ref(), &folders, config)?;
+            discard_damaged_members(&folders)?;
             let config = adjust(&folders, &arguments.machine, config).await?;
             if let Some(outcome) = resume(context, &folders, &config, &contacts).await? {
                 return Ok(outcome);
@@ -277,8 +278,22 @@ fn cluster_of(genesis: &[u8]) -> Result<Genesis, CliError> {
 }
 
 fn read_cluster(config: &NodeConfig) -> Result<Genesis, CliError> {
-    let bytes = std::fs::read(&config.genesis).map_err(|error| CliError::unreadable(&config.genesis, &error))?;
-    cluster_of(&bytes)
+    let bytes = std::fs::read(&config.genesis).map_err(|error| CliError::unreadable(&config.genesis, &error));
+    let remedy = format!("copy {} from another node of the cluster", config.genesis.display());
+    bytes
+        .and_then(|bytes| cluster_of(&bytes))
+        .map_err(|error| error.hint(remedy))
+}
+
+/// Deletes the damaged list of members of an initial member, whose log has them too. A node with seeds asks for the list
+/// instead: it may have joined with an empty log, and without the list it could bootstrap a second cluster.
+fn discard_damaged_members(folders: &MachineFolders) -> Result<(), CliError> {
+    if !folders.has_damaged_directory() || !folders.data().join("log").exists() {
+        return Ok(());
+    }
+    let path = folders.directory();
+    note(format!("{} is damaged: the node starts without it", path.display()));
+    remove(&path, std::fs::remove_file(&path))
 }
 
 /// Refuses a token of another cluster than this machine's.

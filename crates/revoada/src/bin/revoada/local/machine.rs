@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use revoada::client::{Client, ClientError, Endpoint};
-use revoada::node::config::NodeConfig;
+use revoada::node::config::{NodeConfig, SeedNodes};
 use revoada::node::joining::{MemberDirectory, StoredDirectory, UntrustedMembership};
 use revoada::node::{BOOTSTRAPPED_FILE, has_lost_first_data, is_node_entry};
 use revoada_core::error::ErrorKind;
@@ -144,6 +144,11 @@ impl MachineFolders {
         self.data.join(StoredDirectory::FILE)
     }
 
+    /// Returns true if the list of the members exists, and is not valid.
+    pub fn has_damaged_directory(&self) -> bool {
+        fs::read(self.directory()).is_ok_and(|bytes| serde_json::from_slice::<MemberDirectory>(&bytes).is_err())
+    }
+
     /// The file in which an untrusted node has the members.
     pub fn untrusted(&self) -> PathBuf {
         self.data.join(UntrustedMembership::FILE)
@@ -216,7 +221,11 @@ impl MachineFolders {
                     .is_some_and(|initial_member| initial_member.name == config.name)
             })
         };
-        if id.is_some_and(|id| known.members.contains_key(&id) || known.removed.contains(&id) || is_initial_member(id))
+        let asks_seeds = self.has_damaged_directory() && config.seeds != SeedNodes::default();
+        if !asks_seeds
+            && id.is_some_and(|id| {
+                known.members.contains_key(&id) || known.removed.contains(&id) || is_initial_member(id)
+            })
         {
             return Ok(NodeRemains::All);
         }
