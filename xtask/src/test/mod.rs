@@ -183,25 +183,19 @@ fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     Ok(())
 }
 
-/// Runs the steps of CI that wait much, in several lanes where one leaves the processors idle. The two lanes of bridges
-/// keep most of two processors busy, so the unit tests wait until the lane of servers has ended.
+/// Runs the steps of CI that wait much. Those that run one test at a time share three lanes of similar length.
 fn waiting_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     suites.integration(report)?;
-    side_by_side(
-        report,
-        |report| {
-            suites.bridges(report, BridgedSystem::Machine)?;
-            as_a_user(report, suites)
-        },
-        |report| {
-            suites.bridges(report, BridgedSystem::Server)?;
-            side_by_side(
-                report,
-                |report| suites.units(report),
-                |report| etcds_own_tests(report, suites),
-            )
-        },
-    )
+    let machines = |report: &mut TestRunReport| {
+        suites.bridges(report, BridgedSystem::Machine)?;
+        etcds_own_tests(report, suites)
+    };
+    let servers = |report: &mut TestRunReport| suites.bridges(report, BridgedSystem::Server);
+    let others = |report: &mut TestRunReport| {
+        as_a_user(report, suites)?;
+        suites.units(report)
+    };
+    side_by_side(report, machines, |report| side_by_side(report, servers, others))
 }
 
 /// Runs all tests, and the long ones. Many of those measure times, so each has the machine for itself.
