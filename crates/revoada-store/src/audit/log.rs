@@ -343,7 +343,7 @@ impl AuditLogState {
                 if file.is_some() {
                     // After a failed write the end of the file is unknown, and after a failed sync so is the content of
                     // the disk: this process must not chain another line to it.
-                    tracing::error!(%error, "the audit log failed; requests are refused until this node restarts");
+                    tracing::error!(%error, "the audit log failed; until a restart, this node records nothing, and refuses `exec` and resources");
                     self.failed.get_or_init(|| failure.clone());
                 } else if !is_failing {
                     let folder = self.path.display();
