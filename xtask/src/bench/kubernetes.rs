@@ -88,7 +88,7 @@ pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
     let peers = peers::build_versions(&["kubernetes", "containerd"], PeerVersions::Pinned)?;
     test::install_tools();
     let output = faults::round(&program, Some(TEST))
-        .arg("--nocapture")
+        .args(["--include-ignored", "--nocapture"])
         .env("REVOADA_POWER_LOSSES", bench.size.rounds)
         .env(test::BINARY, &bench.binary)
         .env(test::PEERS, peers)
