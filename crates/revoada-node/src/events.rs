@@ -62,6 +62,8 @@ pub(crate) struct ObservedEvents {
     led: Option<(u64, NodeId)>,
     /// Time of each node's newest failure, and true while it lasts; none before the first check.
     failures: Option<BTreeMap<NodeId, (u64, bool)>>,
+    /// Time at which this process began to look for events.
+    started_ms: Option<u64>,
     /// Nodes whose disks are almost full.
     low_disks: BTreeSet<NodeId>,
     /// Nodes that are out of service, with their names and times; none before the first check.
@@ -128,6 +130,11 @@ impl ObservedEvents {
         self.events.iter().cloned().collect()
     }
 
+    /// Notes the time of the first check. A later failure is new, even if it ends before the first look at the roles.
+    pub fn see_time(&mut self, now_ms: u64) {
+        self.started_ms.get_or_insert(now_ms);
+    }
+
     /// Notes the term at the first check. A leader of that term has not changed.
     pub fn see_term(&mut self, term: u64) {
         self.started_in.get_or_insert(term);
@@ -157,9 +164,11 @@ impl ObservedEvents {
             Some((record.id, (loss_ms, record.lost_since_ms.is_some())))
         });
         let failures: BTreeMap<_, _> = failures.collect();
-        let Some(before) = self.failures.replace(failures.clone()) else {
-            return;
-        };
+        let before = self.failures.replace(failures.clone()).unwrap_or_else(|| {
+            let mut older = failures.clone();
+            older.retain(|_, (loss_ms, _)| self.started_ms.is_none_or(|started_ms| *loss_ms < started_ms));
+            older
+        });
         for (node, (loss_ms, lasts)) in failures {
             let name = roles.get(&node).map_or("", |record| record.name.as_str());
             let before = before.get(&node);
@@ -354,6 +363,14 @@ mod tests {
         observed.see_roles(3_000, &roles);
         assert_eq!(lines(&observed), ["node-down node-7 ", "node-back node-7 "]);
         assert_eq!(observed.events()[0].time, "1970-01-01T00:00:01.100Z");
+
+        // At its first look, a node reports only a failure that began after its start.
+        for (started_ms, events) in [(1_000, 2), (1_500, 0)] {
+            let mut observed = ObservedEvents::default();
+            observed.see_time(started_ms);
+            observed.see_roles(2_000, &roles);
+            assert_eq!(observed.events().len(), events);
+        }
     }
 
     #[test]
