@@ -11,6 +11,9 @@ use crate::role_grant::RefusalKind;
 use crate::upgrade::{self, RaiseError};
 use crate::verbs::FINISH_UPGRADE;
 
+/// The reason with which a leader without feature levels refuses the request.
+const UNKNOWN_REQUEST: &str = "the leader does not know this request";
+
 /// The leader's answer, as sent between nodes.
 #[derive(Serialize, Deserialize)]
 enum FinishUpgradeAnswer {
@@ -32,6 +35,15 @@ async fn finish_here<R: Runtime>(driver: &Driver<R>) -> FinishUpgradeAnswer {
     }
 }
 
+/// Names the nodes that the upgrade waits for, in place of a leader that is one of them and does not know the request.
+fn refusal_for_old_leader<R: Runtime>(driver: &Driver<R>) -> FinishUpgradeAnswer {
+    let waiting = upgrade::status(driver).and_then(|status| upgrade::waiting(&status));
+    FinishUpgradeAnswer::Refused {
+        kind: RefusalKind::Refused,
+        why: waiting.unwrap_or_else(|| "the leader runs an older version".to_owned()),
+    }
+}
+
 /// The leader's answer to another node.
 pub(super) async fn answer<R: Runtime>(driver: &Driver<R>) -> Bytes {
     let answer = finish_here(driver).await;
@@ -50,16 +62,15 @@ impl<R: Runtime> NodeAdmin<R> {
         });
         let answer = if knows_levels || self.driver.consensus.view().leads {
             match self.ask_other_leader(FINISH_UPGRADE, Bytes::new()).await? {
+                // This node had not heard of the leader or its version yet.
+                Some(FinishUpgradeAnswer::Refused { why, .. }) if why == UNKNOWN_REQUEST => {
+                    refusal_for_old_leader(&self.driver)
+                }
                 Some(answer) => answer,
                 None => finish_here(&self.driver).await,
             }
         } else {
-            // The leader itself is one of those that the upgrade waits for, and does not know this request.
-            let waiting = upgrade::status(&self.driver).and_then(|status| upgrade::waiting(&status));
-            FinishUpgradeAnswer::Refused {
-                kind: RefusalKind::Refused,
-                why: waiting.unwrap_or_else(|| "the leader runs an older version".to_owned()),
-            }
+            refusal_for_old_leader(&self.driver)
         };
         match answer {
             FinishUpgradeAnswer::Finished(finished) => Ok(finished),
