@@ -8,7 +8,6 @@ use revoada_jobspec::host_options;
 use serde_json::Value;
 
 use crate::call::{AuditedChange, NomadAnswer, NomadCall};
-use crate::jobs::job_not_found;
 use crate::json::{RequestFields, id_of, merged};
 use crate::permission::{JOB_DISPATCH, JOB_SCALE, JOBS, NomadPermission};
 use crate::refusal::NomadRefusal;
@@ -159,7 +158,7 @@ pub(crate) async fn scale(call: &mut NomadCall, body: Body, id: &str) -> NomadAn
         false => {
             let versions = call.server.versions.write().await;
             let state = call.newest().await?;
-            let version = state.newest_version(&job).ok_or_else(job_not_found)?;
+            let version = state.newest_version(&job).ok_or_else(NomadRefusal::job_not_found)?;
             if version.job.group(&group).is_some_and(|now| count > Some(now.count)) {
                 call.require_host_access(&job, &host_options(&version.job)).await?;
             }

@@ -13,14 +13,10 @@ use crate::read::ReadView;
 use crate::refusal::NomadRefusal;
 use crate::{allocations, deployments, render};
 
-pub(crate) fn job_not_found() -> NomadRefusal {
-    NomadRefusal::not_found("job not found")
-}
-
 fn named_job(view: &ReadView) -> Result<(&Arc<JobRecord>, &Arc<JobVersion>), NomadRefusal> {
     let (key, state) = (view.key(), &view.state);
     let job = state.get::<JobRecord>(&key).zip(state.newest_version(&key));
-    job.ok_or_else(job_not_found)
+    job.ok_or_else(NomadRefusal::job_not_found)
 }
 
 pub(crate) fn list(view: &ReadView) -> NomadAnswer {

@@ -16,6 +16,7 @@ mod call;
 mod client;
 mod cluster;
 mod deployments;
+mod event_stream;
 mod events;
 mod filter;
 mod job_changes;

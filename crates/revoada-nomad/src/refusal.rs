@@ -57,6 +57,10 @@ impl NomadRefusal {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, ErrorKind::Invalid, "Invalid method")
     }
 
+    pub fn job_not_found() -> Self {
+        Self::not_found("job not found")
+    }
+
     pub fn no_route() -> Self {
         Self::not_found("404 page not found")
     }

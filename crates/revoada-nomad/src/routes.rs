@@ -31,8 +31,8 @@ use crate::query::{NomadQuery, decoded};
 use crate::read::{ReadRoute, ReadSubject, ReadView};
 use crate::refusal::NomadRefusal;
 use crate::{
-    JobsCluster, acl, agent, allocations, client, deployments, events, job_changes, jobs, namespaces, nodes, search,
-    submission, variables,
+    JobsCluster, acl, agent, allocations, client, deployments, event_stream, job_changes, jobs, namespaces, nodes,
+    search, submission, variables,
 };
 
 /// The segments that may follow the id of a job.
@@ -255,8 +255,8 @@ fn handler<'a>(
 ) -> Option<BoxFuture<'a, NomadAnswer>> {
     Some(match (method, path) {
         (&Method::PUT | &Method::POST, _) => return put_handler(call, path, body),
-        (&Method::GET, ["event", "stream"]) => Box::pin(events::stream(call)),
-        (&Method::GET, ["agent", "monitor"]) => Box::pin(events::monitor(call)),
+        (&Method::GET, ["event", "stream"]) => Box::pin(event_stream::stream(call)),
+        (&Method::GET, ["agent", "monitor"]) => Box::pin(event_stream::monitor(call)),
         (&Method::GET, ["acl", "token", "self"]) => Box::pin(acl::own_token(call)),
         (&Method::DELETE, ["job", id]) => Box::pin(job_changes::deregister(call, id)),
         (&Method::DELETE, ["var", path]) => Box::pin(variables::change(call, None, path)),

@@ -7,8 +7,8 @@ use super::{EventSubject, WorkEvent};
 use crate::json::{null_if_empty, object_of};
 use crate::render::{self, word_of};
 
-pub(super) const NODE_TOPIC: &str = "Node";
-pub(super) const JOB_TOPICS: [&str; 5] = ["Job", "Evaluation", "Deployment", "Allocation", "Service"];
+pub(crate) const NODE_TOPIC: &str = "Node";
+pub(crate) const JOB_TOPICS: [&str; 5] = ["Job", "Evaluation", "Deployment", "Allocation", "Service"];
 
 impl WorkEvent {
     pub fn topic(&self) -> &'static str {

@@ -5,7 +5,6 @@
 //! scheduler, which each of its rules would have to remember.
 
 mod describe;
-mod stream;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use revoada_core::jobs::{
 use revoada_net::task;
 use tokio::sync::watch;
 
-pub(crate) use stream::{monitor, stream};
+pub(crate) use describe::{JOB_TOPICS, NODE_TOPIC};
 
 use crate::limits::{EVENT_BATCHES_KEPT, EVENTS_KEPT};
 
@@ -31,24 +30,24 @@ enum EventSubject {
     Service(Box<NamespaceService>, RecordIndexes),
 }
 
-struct WorkEvent {
+pub(crate) struct WorkEvent {
     /// Nomad's `Type`.
-    kind: &'static str,
+    pub kind: &'static str,
     subject: EventSubject,
 }
 
 /// The events of one commit.
-struct EventBatch {
-    index: u64,
-    events: Vec<WorkEvent>,
+pub(crate) struct EventBatch {
+    pub index: u64,
+    pub events: Vec<WorkEvent>,
 }
 
 #[derive(Default)]
-struct KeptEvents {
-    batches: VecDeque<Arc<EventBatch>>,
+pub(crate) struct KeptEvents {
+    pub batches: VecDeque<Arc<EventBatch>>,
     count: usize,
     /// The index of the newest batch that was dropped.
-    dropped_index: u64,
+    pub dropped_index: u64,
 }
 
 impl KeptEvents {
@@ -84,6 +83,11 @@ impl EventBuffer {
             }
         });
         Self(buffer)
+    }
+
+    /// Returns a receiver of the kept events.
+    pub fn subscribe(&self) -> watch::Receiver<KeptEvents> {
+        self.0.clone()
     }
 }
 

@@ -15,9 +15,8 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::describe::{JOB_TOPICS, NODE_TOPIC};
-use super::{EventBatch, KeptEvents, WorkEvent};
 use crate::call::{NomadAnswer, NomadCall, parse_id};
+use crate::events::{EventBatch, JOB_TOPICS, KeptEvents, NODE_TOPIC, WorkEvent};
 use crate::json::{merged, object_of, time_of};
 use crate::limits::{EVENT_TOPICS_MAX, EVENTS_PER_LINE_MAX, STREAM_HEARTBEAT};
 use crate::permission::NomadPermission;
@@ -176,7 +175,7 @@ async fn listen(call: &NomadCall, selection: EventSelection, index: u64, needed:
     } else {
         JSON
     };
-    let kept = call.server.events.0.clone();
+    let kept = call.server.events.subscribe();
     let next_index = index.max(kept.borrow().dropped_index + 1);
     let listener = EventListener {
         call: NomadCall {
