@@ -21,6 +21,7 @@ use revoada_store::admin::{
 };
 use serde::Serialize;
 
+use super::changed_by::ChangedBy;
 use super::error::ClientError;
 use super::http::{BufferedAnswer, Client, OutgoingRequest};
 use super::message::{
@@ -29,7 +30,6 @@ use super::message::{
     Target, VERSION_HEADER, WatchResources,
 };
 use super::path::PathBuilder;
-use super::versions::ChangedBy;
 use super::watch::Watch;
 
 impl Client {

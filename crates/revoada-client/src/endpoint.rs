@@ -9,7 +9,7 @@ use hyper::http::Uri;
 use revoada_core::error::ErrorKind;
 use revoada_core::host_port::{HostAndPort, without_brackets};
 
-use super::login::{ClusterLogin, LoginCredential};
+use super::credential::{ClusterLogin, LoginCredential};
 
 /// The port of an https endpoint that names none.
 const PORT_DEFAULT: u16 = 443;

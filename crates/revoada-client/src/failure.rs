@@ -13,7 +13,7 @@ use revoada_store::StoreError;
 use revoada_store::admin::AdminError;
 use serde::{Deserialize, Serialize};
 
-use super::message::AppliedResource;
+use super::applied::AppliedResource;
 
 /// The greatest number of causes in an error.
 const CAUSES_MAX: usize = 16;

@@ -11,10 +11,13 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
+mod applied;
 pub mod audit;
 mod calls;
 pub mod certs;
+mod changed_by;
 pub mod content;
+mod credential;
 mod endpoint;
 pub mod engine_login;
 mod error;

@@ -11,10 +11,11 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use revoada_core::limits::APPLY_DOCUMENTS_MAX;
 use revoada_core::resource::{ResourceFormat, ResourceRef};
-use revoada_store::{ApplyAction, ApplyResult, WatchEvent};
+use revoada_store::WatchEvent;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::versions::ChangedBy;
+pub use crate::applied::AppliedResource;
+use crate::changed_by::ChangedBy;
 
 /// The header that carries the revision of an answer whose body is a document.
 pub const REVISION_HEADER: &str = "revoada-revision";
@@ -56,43 +57,6 @@ pub struct ApplyDocuments {
 pub struct AppliedDocuments {
     /// One for each resource, in input order.
     pub results: Vec<AppliedResource>,
-}
-
-/// The result of applying one resource.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AppliedResource {
-    /// Its group; empty for the core group.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub group: String,
-    /// Its kind.
-    pub kind: String,
-    /// Its namespace; empty for a resource that has none.
-    pub namespace: String,
-    /// Its name.
-    pub name: String,
-    /// The action that was taken.
-    pub action: ApplyAction,
-    /// The revision of its last change.
-    pub revision: u64,
-}
-
-impl From<&ApplyResult> for AppliedResource {
-    fn from(applied: &ApplyResult) -> Self {
-        let ResourceRef {
-            group,
-            kind,
-            namespace,
-            name,
-        } = applied.reference.clone();
-        Self {
-            group,
-            kind,
-            namespace,
-            name,
-            action: applied.action,
-            revision: applied.revision,
-        }
-    }
 }
 
 /// The address of a resource, in which the group may be omitted.

@@ -21,10 +21,10 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::credential::LoginCredential;
 use super::endpoint::Endpoint;
 use super::error::ClientError;
 use super::failure::Failure;
-use super::login::LoginCredential;
 
 /// Silence on a TCP connection before each probe.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(3);
