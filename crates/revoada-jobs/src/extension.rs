@@ -21,9 +21,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::limits::{EXTENSION_NODES_TRIED_MAX, EXTENSION_REQUESTS_MAX, FAILED_NODE_PAUSE};
-use crate::links::WorkLane;
+use crate::links::{WorkLane, WorkLinks};
 use crate::roster::WorkStanding;
-use crate::service::JobsService;
 
 /// Marks the answer of a handler. A node without that handler, such as an older one, answers without it.
 const HANDLED_HEADER: &str = "x-revoada-handled";
@@ -53,6 +52,10 @@ pub(crate) struct WorkExtensions {
 }
 
 impl WorkExtensions {
+    pub fn register(&self, prefix: &'static str, handler: ExtensionHandler) {
+        self.handlers.lock().push((prefix, handler));
+    }
+
     pub fn handler(&self, path: &str) -> Option<ExtensionHandler> {
         let handlers = self.handlers.lock();
         let found = handlers.iter().find(|(prefix, _)| path.starts_with(prefix));
@@ -80,6 +83,29 @@ impl WorkExtensions {
         })
     }
 
+    /// Sends a repeatable request to `nodes` in turn, until the handler of one answers with another status than 503.
+    pub async fn ask(
+        &self,
+        links: &WorkLinks,
+        nodes: Vec<NodeId>,
+        request: &mut (dyn FnMut() -> Request + Send),
+    ) -> io::Result<Response> {
+        let mut unavailable = None;
+        let mut failure = io::Error::other("no trusted node is known");
+        for node in self.order(links.me(), nodes) {
+            match links.send_on(WorkLane::Extensions, node, request()).await {
+                Ok(mut response) => match (response.headers_mut().remove(HANDLED_HEADER), response.status()) {
+                    (Some(_), StatusCode::SERVICE_UNAVAILABLE) => unavailable = Some(response),
+                    (Some(_), _) => return Ok(response),
+                    (None, status) => failure = io::Error::other(format!("a trusted node answered {status}")),
+                },
+                Err(error) => failure = error.into(),
+            }
+            self.failed.lock().insert(node, Instant::now());
+        }
+        unavailable.ok_or(failure)
+    }
+
     fn place(&self, node: NodeId) -> Option<OwnedSemaphorePermit> {
         let mut places = self.places.lock();
         places.retain(|_, free| Arc::strong_count(free) > 1);
@@ -97,35 +123,6 @@ impl WorkExtensions {
         nodes.sort_by_key(|node| failed.contains_key(node));
         nodes.truncate(EXTENSION_NODES_TRIED_MAX);
         nodes
-    }
-}
-
-impl JobsService {
-    /// Passes the requests of other nodes whose paths begin with `prefix`, such as `/content/`, to a handler.
-    pub fn extend(&self, prefix: &'static str, handler: ExtensionHandler) {
-        self.extensions().handlers.lock().push((prefix, handler));
-    }
-
-    /// Sends a request to the handler of a trusted node; from an untrusted node, to one that replicates the log. The nodes take
-    /// turns, and the next one is asked after a failure, so the request has to be repeatable. The answer is a stream.
-    ///
-    /// # Errors
-    /// No node has answered.
-    pub async fn ask_trusted(&self, request: &mut (dyn FnMut() -> Request + Send)) -> io::Result<Response> {
-        let (extensions, mut unavailable) = (self.extensions(), None);
-        let mut failure = io::Error::other("no trusted node is known");
-        for node in extensions.order(self.links().me(), self.roster().trusted()) {
-            match self.links().send_on(WorkLane::Extensions, node, request()).await {
-                Ok(mut response) => match (response.headers_mut().remove(HANDLED_HEADER), response.status()) {
-                    (Some(_), StatusCode::SERVICE_UNAVAILABLE) => unavailable = Some(response),
-                    (Some(_), _) => return Ok(response),
-                    (None, status) => failure = io::Error::other(format!("a trusted node answered {status}")),
-                },
-                Err(error) => failure = error.into(),
-            }
-            extensions.failed.lock().insert(node, Instant::now());
-        }
-        unavailable.ok_or(failure)
     }
 }
 

@@ -3,12 +3,10 @@
 //! The leader decides about each credential again, so a node with an old copy of the users grants nothing. The node that has
 //! the client also does the handshake of a WebSocket, whose bytes then travel in the bodies of an ordinary request.
 
-use std::sync::Arc;
-
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -16,26 +14,23 @@ use futures::StreamExt as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use revoada_attest::NodeId;
-use revoada_core::Digest;
 use revoada_core::error::ErrorKind;
 use revoada_core::jobs::WorkId;
 use revoada_net::task;
 use revoada_nomad::NomadApi;
-use revoada_store::StoreError;
-use revoada_store::access::{AccessControl, AuthenticatedCaller, CallerApi, Credential};
-use serde::{Deserialize, Serialize};
+use revoada_store::access::AuthenticatedCaller;
 use tokio::io::{AsyncWriteExt as _, DuplexStream};
 use tokio::time::Instant;
 
+use crate::caller::{CALLER_HEADER, ForwardedCaller};
 use crate::limits::{LEADER_LOOK, LEADER_WAIT_MAX};
 use crate::links::WorkLinkError;
-use crate::message::{NOT_LEADER, encode, path, read_body, reroot};
+use crate::message::{NOT_LEADER, nomad_refusal, path, read_body, reroot};
 use crate::service::JobsService;
 
 /// The prefix under which the listeners of the native API serve Nomad's.
 pub const NOMAD_PATH: &str = "/v1/nomad";
 
-const CALLER_HEADER: &str = "x-revoada-caller";
 const NODE_HEADER: &str = "x-revoada-node";
 /// The only headers of a client that the leader receives.
 const FORWARDED_HEADERS: [header::HeaderName; 2] = [header::ACCEPT, header::CONTENT_TYPE];
@@ -43,66 +38,6 @@ const FORWARDED_HEADERS: [header::HeaderName; 2] = [header::ACCEPT, header::CONT
 const WEBSOCKET_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The buffer between a client's WebSocket and the request that carries it.
 const WEBSOCKET_BUFFER_BYTES: usize = 32 << 10;
-
-/// Returns a refusal as Nomad's API does, with its kind for revoada's own commands.
-pub fn nomad_refusal(kind: ErrorKind, message: &str) -> Response {
-    let (status, message) = match kind {
-        ErrorKind::Unauthenticated | ErrorKind::Denied => (StatusCode::FORBIDDEN, "Permission denied"),
-        ErrorKind::Invalid => (StatusCode::BAD_REQUEST, message),
-        _ => (StatusCode::INTERNAL_SERVER_ERROR, message),
-    };
-    (status, [("x-revoada-error", kind.name())], message.to_owned()).into_response()
-}
-
-#[derive(Serialize, Deserialize)]
-enum ForwardedCredential {
-    Token(Digest),
-    SshKey(Arc<str>),
-    Certificate(Arc<str>),
-    Uid(u32),
-}
-
-/// A caller that a trusted node has authenticated.
-#[derive(Serialize, Deserialize)]
-pub struct ForwardedCaller {
-    credential: ForwardedCredential,
-    address: Arc<str>,
-    api: CallerApi,
-}
-
-impl ForwardedCaller {
-    fn header(caller: &AuthenticatedCaller) -> Option<HeaderValue> {
-        let credential = match caller.credential().cloned() {
-            Some(Credential::Token(digest)) => ForwardedCredential::Token(digest),
-            Some(Credential::SshKey(key)) => ForwardedCredential::SshKey(key),
-            Some(Credential::Certificate(name)) => ForwardedCredential::Certificate(name),
-            None => ForwardedCredential::Uid(caller.address().strip_prefix("uid ")?.parse().ok()?),
-        };
-        let forwarded = Self {
-            credential,
-            address: caller.address().clone(),
-            api: caller.api(),
-        };
-        BASE64_STANDARD.encode(encode(&forwarded)).parse().ok()
-    }
-
-    /// Takes the caller out of the headers of a trusted node's request, and authenticates it.
-    pub async fn take(headers: &mut HeaderMap, access: &AccessControl) -> Result<AuthenticatedCaller, StoreError> {
-        let json = headers
-            .remove(CALLER_HEADER)
-            .and_then(|value| BASE64_STANDARD.decode(value).ok());
-        let forwarded: Option<Self> = json.and_then(|json| serde_json::from_slice(&json).ok());
-        let forwarded =
-            forwarded.ok_or_else(|| StoreError::unauthenticated("the request does not identify its caller"))?;
-        let credential = match forwarded.credential {
-            ForwardedCredential::Token(digest) => Credential::Token(digest),
-            ForwardedCredential::SshKey(key) => Credential::SshKey(key),
-            ForwardedCredential::Certificate(name) => Credential::Certificate(name),
-            ForwardedCredential::Uid(uid) => return Ok(AuthenticatedCaller::local(uid)),
-        };
-        access.authenticate(credential, forwarded.address, forwarded.api).await
-    }
-}
 
 impl JobsService {
     /// Answers `/v1/status/leader`, which needs no token.

@@ -8,9 +8,11 @@
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
 mod assignment;
+mod caller;
 mod extension;
 mod forwarding;
 mod heartbeat;
+mod image_names;
 mod images;
 mod leader;
 mod limits;
@@ -23,12 +25,12 @@ mod stale;
 mod successor;
 
 pub use extension::{AskingNode, ExtensionHandler};
-pub use forwarding::{NOMAD_PATH, nomad_refusal};
+pub use forwarding::NOMAD_PATH;
 pub use images::images_of_jobs;
-pub use leader::LeaderSettings;
+pub use leader::{LeaderSettings, StaleReads};
+pub use message::nomad_refusal;
 pub use revoada_agent::{AgentSettings, LoopbackRegistry};
 pub use revoada_core::jobs::{HostVolume, WorkId};
 pub use revoada_nomad::JobsMember;
 pub use roster::{WorkRoster, WorkStanding};
 pub use service::{JobsService, JobsSettings};
-pub use stale::StaleReads;

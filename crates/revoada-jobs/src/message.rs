@@ -10,6 +10,7 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use revoada_attest::NodeId;
+use revoada_core::error::ErrorKind;
 use revoada_core::jobs::{AllocationState, JobResource, NodeFingerprint, StringMap, WorkId};
 use revoada_net::http_body::read_within;
 use serde::de::DeserializeOwned;
@@ -81,6 +82,16 @@ pub const NOT_LEADER: StatusCode = StatusCode::MISDIRECTED_REQUEST;
 /// Answers that this node does not lead. It has done nothing with the request.
 pub fn not_leader(leader: Option<NodeId>) -> Response {
     (NOT_LEADER, encode(&leader)).into_response()
+}
+
+/// Returns a refusal as Nomad's API does, with its kind for revoada's own commands.
+pub fn nomad_refusal(kind: ErrorKind, message: &str) -> Response {
+    let (status, message) = match kind {
+        ErrorKind::Unauthenticated | ErrorKind::Denied => (StatusCode::FORBIDDEN, "Permission denied"),
+        ErrorKind::Invalid => (StatusCode::BAD_REQUEST, message),
+        _ => (StatusCode::INTERNAL_SERVER_ERROR, message),
+    };
+    (status, [("x-revoada-error", kind.name())], message.to_owned()).into_response()
 }
 
 pub fn encode(message: &impl Serialize) -> Bytes {

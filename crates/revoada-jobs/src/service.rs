@@ -16,7 +16,7 @@ use revoada_mesh::transport::{ConnectionHandler, NodeTransport};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::extension::{AskingNode, WorkExtensions};
+use crate::extension::{AskingNode, ExtensionHandler, WorkExtensions};
 use crate::heartbeat::AgentLink;
 use crate::leader::{self, LeaderSettings, LeadingTerm};
 use crate::limits::LOCATIONS_MAX;
@@ -145,8 +145,19 @@ impl JobsService {
         &self.0.link.links
     }
 
-    pub(crate) fn extensions(&self) -> &WorkExtensions {
-        &self.0.extensions
+    /// Passes the requests of other nodes whose paths begin with `prefix`, such as `/content/`, to a handler.
+    pub fn extend(&self, prefix: &'static str, handler: ExtensionHandler) {
+        self.0.extensions.register(prefix, handler);
+    }
+
+    /// Sends a request to the handler of a trusted node; from an untrusted node, to one that replicates the log. The nodes take
+    /// turns, and the next one is asked after a failure, so the request has to be repeatable. The answer is a stream.
+    ///
+    /// # Errors
+    /// No node has answered.
+    pub async fn ask_trusted(&self, request: &mut (dyn FnMut() -> Request + Send)) -> io::Result<Response> {
+        let nodes = self.roster().trusted();
+        self.0.extensions.ask(self.links(), nodes, request).await
     }
 
     pub(crate) fn roster(&self) -> &dyn WorkRoster {

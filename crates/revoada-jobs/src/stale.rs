@@ -12,75 +12,17 @@ use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Uri};
 use axum::response::Response;
-use revoada_core::error::ErrorChain;
 use revoada_core::jobs::{WorkCommand, WorkId, WorkOutcome, WorkState};
-use revoada_core::keyspace::Revision;
-use revoada_net::task;
 use revoada_nomad::{JobsCluster, JobsMember, JobsUnavailable, NomadApi, WorkFailure};
-use revoada_store::StoreError;
 use revoada_store::access::AuthenticatedCaller;
-use tokio::sync::{Mutex, watch};
-use tokio::time::Instant;
+use tokio::sync::watch;
 
-use crate::leader::{LeaderSettings, WorkStorage};
-use crate::limits::STALE_STATE_KEPT;
+use crate::leader::LeaderSettings;
 use crate::message::{path, reroot};
 use crate::service::JobsService;
 
 /// The wait of a blocking query. The copy never changes, and the client's next query may find a leader.
 const STALE_WAIT: &str = "wait=1s";
-
-/// A node's copy of the jobs for stale reads. It is empty while the cluster has a leader.
-#[derive(Default)]
-pub struct StaleReads(Arc<Mutex<Option<LoadedJobs>>>);
-
-struct LoadedJobs {
-    revision: Revision,
-    state: Arc<WorkState>,
-    used: Instant,
-}
-
-impl StaleReads {
-    /// Returns the jobs as far as this node has applied the log; none if it does not receive the log.
-    async fn state(&self, settings: &LeaderSettings) -> Option<Arc<WorkState>> {
-        // Readers that come during a load share it.
-        let mut slot = self.0.lock().await;
-        let (view, now_ns) = (settings.keyspace.view_at_hand(), settings.now_ns());
-        let revision = WorkStorage::last_commit(&view)?;
-        let state = match slot.as_ref().filter(|loaded| loaded.revision == revision) {
-            Some(loaded) => loaded.state.clone(),
-            None => {
-                let load = move || {
-                    // It draws no ids, so any seed does.
-                    let mut state = WorkStorage::load(&view, [0; 32])?;
-                    state.take_over(now_ns);
-                    Ok::<_, StoreError>(Arc::new(state))
-                };
-                let failed = |error: &StoreError| tracing::warn!(error = %ErrorChain(error), "a stale read has failed");
-                task::blocking(load).await.inspect_err(failed).ok()?
-            }
-        };
-        let loaded = LoadedJobs {
-            revision,
-            state: state.clone(),
-            used: Instant::now(),
-        };
-        if slot.replace(loaded).is_none() {
-            task::spawn(drop_when_idle(self.0.clone()));
-        }
-        Some(state)
-    }
-}
-
-async fn drop_when_idle(slot: Arc<Mutex<Option<LoadedJobs>>>) {
-    loop {
-        tokio::time::sleep(STALE_STATE_KEPT).await;
-        let is_idle = |loaded: &mut LoadedJobs| loaded.used.elapsed() >= STALE_STATE_KEPT;
-        if slot.lock().await.take_if(is_idle).is_some() {
-            return;
-        }
-    }
-}
 
 impl JobsService {
     /// Answers a stale read, whose path is that for the leader; none if this node has no copy of the jobs.

@@ -23,12 +23,14 @@ use tokio::time::Instant;
 use super::term::{AgentContact, TermState};
 use super::{DEPOSED_HEADER, LeadingTerm, reports};
 use crate::assignment::StreamedAssignment;
-use crate::forwarding::{ForwardedCaller, nomad_refusal};
+use crate::caller::ForwardedCaller;
 use crate::limits::{
     HEARTBEAT_FULL_BYTES, HEARTBEAT_WAIT_MAX, ID_BYTES_MAX, REQUEST_BYTES_MAX, UNTRUSTED_HEARTBEAT_BYTES_MAX,
 };
 use crate::links::RequestSource;
-use crate::message::{Heartbeat, HeartbeatAnswer, ResourceJob, encode, not_leader, path, read_json, reroot};
+use crate::message::{
+    Heartbeat, HeartbeatAnswer, ResourceJob, encode, nomad_refusal, not_leader, path, read_json, reroot,
+};
 use crate::roster::WorkStanding;
 
 /// Returns the allocation of the path `/v1/client/allocation/ID/connect`.

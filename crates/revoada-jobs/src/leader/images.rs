@@ -9,7 +9,7 @@ use revoada_core::jobs::WorkRefused;
 use revoada_nomad::{JobsCluster as _, WorkFailure};
 
 use super::term::TermState;
-use crate::images::images_of_node;
+use crate::image_names::images_of_node;
 use crate::message::{encode, read_json};
 
 impl TermState {

@@ -10,6 +10,7 @@ mod fixtures;
 mod images;
 mod liveness;
 mod reports;
+mod stale_copy;
 mod storage;
 mod term;
 mod untrusted;
@@ -36,6 +37,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::agents::connected_allocation;
 use self::batch::{ExecutedBatch, ExecutedCommand};
+pub use self::stale_copy::StaleReads;
 use self::storage::TakenWorkStorage;
 pub(crate) use self::storage::WorkStorage;
 pub(crate) use self::term::LeadingTerm;
@@ -48,7 +50,6 @@ use crate::limits::{
 };
 use crate::links::WorkLinks;
 use crate::roster::WorkRoster;
-use crate::stale::StaleReads;
 
 /// Marks an answer that was made while this node lost the lead.
 pub(crate) const DEPOSED_HEADER: &str = "x-revoada-deposed";
