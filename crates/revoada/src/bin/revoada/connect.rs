@@ -13,18 +13,19 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use revoada::client::{Client, ClientError, ClientOptions, Endpoint, EndpointError};
+use revoada::client::{Client, ClientError, Endpoint, EndpointError};
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::MemberLiveness;
 use revoada_store::admin::{ClusterStatus, NodeStatus, QuorumState};
 use tokio::time::Instant;
 
-use crate::commands::confirm::confirm;
+use crate::confirm::confirm;
 use crate::failure::CliError;
 use crate::local::folder::LocalClusterFolder;
 use crate::local::machine::MachineFolders;
 use crate::local::record::LocalClusterRecord;
 use crate::logins::{ActiveLogin, ClusterChoice, ClusterSource, ContextFolder, read_token};
+use crate::node_client::{NodeProbeFailure, on_one_line, options};
 use crate::output::{FormattedOutput, note};
 
 /// Time that a node has to answer before the next one is asked too.
@@ -100,14 +101,6 @@ pub struct RespondingNode {
     pub client: Client,
     /// Its status.
     pub status: ClusterStatus,
-}
-
-/// Returns the timeouts of commands. A connection on this machine succeeds at once or not at all.
-pub fn options() -> ClientOptions {
-    ClientOptions {
-        connect_timeout: Duration::from_secs(2),
-        ..ClientOptions::default()
-    }
 }
 
 impl CommandContext {
@@ -498,15 +491,6 @@ pub fn is_elsewhere_possible(error: &ClientError) -> bool {
     }
 }
 
-/// A node that did not return its status.
-#[derive(Debug)]
-pub struct NodeProbeFailure {
-    /// The name of the node.
-    pub name: String,
-    /// The error of the request.
-    pub error: ClientError,
-}
-
 /// Asks nodes for their status until one answers from inside a working cluster.
 pub async fn probe(candidates: &[CandidateNode]) -> Result<RespondingNode, Vec<NodeProbeFailure>> {
     let ask = async |name: &str, endpoint: &Endpoint| {
@@ -664,17 +648,6 @@ fn context_fails(name: &str, mut failures: Vec<NodeProbeFailure>) -> CliError {
         .hint("if its addresses or its CA have changed, run `revoada login URL` again; see also `revoada context list`")
 }
 
-/// Joins an error and its causes on one line, without repetitions.
-pub fn on_one_line(error: &ClientError) -> String {
-    let mut parts = vec![error.to_string()];
-    parts.extend(error.causes());
-    // A cause may begin with the words of the part before it.
-    parts.reverse();
-    parts.dedup_by(|before, after| after.starts_with(before.as_str()));
-    parts.reverse();
-    parts.join(": ")
-}
-
 #[cfg(test)]
 mod tests {
     use revoada::client::Failure;
@@ -698,19 +671,5 @@ mod tests {
         let both = vec![failed(ErrorKind::Unavailable), failed(ErrorKind::Unauthenticated)];
         assert_eq!(context_fails("lab", both).code(), 5);
         assert_eq!(context_fails("lab", vec![failed(ErrorKind::Unavailable)]).code(), 3);
-    }
-
-    #[test]
-    fn a_cause_that_says_the_same_again_is_said_once() {
-        let mut failure = Failure::new(ErrorKind::Unavailable, "this node could not start");
-        failure.causes = vec!["this node could not start".to_owned(), "no space left".to_owned()];
-        let error = ClientError::Refused(failure.clone());
-        assert_eq!(on_one_line(&error), "this node could not start: no space left");
-        failure.causes[0].push_str(": cannot write");
-        let error = ClientError::Refused(failure);
-        assert_eq!(
-            on_one_line(&error),
-            "this node could not start: cannot write: no space left"
-        );
     }
 }

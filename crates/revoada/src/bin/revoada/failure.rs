@@ -11,7 +11,7 @@ use revoada::client::{ClientError, Failure};
 use revoada_core::error::ErrorKind;
 use serde_json::json;
 
-use crate::output::printable;
+use crate::printable::printable;
 
 /// The result of a command.
 pub type CommandOutcome = Result<CommandExit, CliError>;

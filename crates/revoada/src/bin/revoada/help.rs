@@ -7,7 +7,7 @@
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory as _, ValueEnum as _};
 
-use crate::arguments::Arguments;
+use crate::commands::arguments::Arguments;
 use crate::output::OutputFormat;
 
 /// The groups of `revoada --help`, each with its commands in order.

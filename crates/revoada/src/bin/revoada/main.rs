@@ -8,14 +8,16 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used))]
 
-mod arguments;
 mod commands;
+mod confirm;
 mod connect;
 mod failure;
 mod help;
 mod local;
 mod logins;
+mod node_client;
 mod output;
+mod printable;
 #[expect(
     unsafe_code,
     reason = "the compiler cannot know that unmapped pages of a file return unchanged"
@@ -34,7 +36,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use arguments::{Arguments, CliCommand, GlobalFlags};
+use commands::arguments::{self, Arguments, CliCommand, GlobalFlags};
 use connect::CommandContext;
 use failure::{CliError, CommandOutcome};
 use local::folder::LocalClusterFolder;

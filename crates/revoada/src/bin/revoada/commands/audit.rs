@@ -22,8 +22,9 @@ use revoada_store::audit::{AuditLine, AuditQuery};
 use serde::Serialize;
 
 use super::kinds;
-use crate::connect::{CommandContext, RespondingNode, on_one_line};
+use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::node_client::on_one_line;
 use crate::output::{OutputFormat, TextStyle, note, paint};
 
 /// Polling interval for new lines.

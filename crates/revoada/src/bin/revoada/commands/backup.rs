@@ -125,7 +125,7 @@ fn failed(error: BackupError) -> CliError {
 
 async fn once(context: &CommandContext, arguments: &BackupArguments, keep: usize) -> Result<Backup, CliError> {
     let cluster = context.find().await?.status.cluster;
-    let writer = arguments.writer.clone().unwrap_or_else(machine);
+    let writer = arguments.writer.clone().unwrap_or_else(system::hostname);
     let folder = BackupFolder::new(&arguments.to, &cluster.name, &cluster.digest, &writer);
     // Before the download, so that a folder that cannot be written to costs nobody a snapshot.
     let taken_ms = system::clock()();
@@ -190,9 +190,4 @@ fn show(context: &CommandContext, backup: &Backup, deleted: Vec<PathBuf>) -> Res
             byte_size(shown.bytes)
         )
     })
-}
-
-/// The machine's name.
-fn machine() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

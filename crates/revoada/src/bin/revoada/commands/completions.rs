@@ -3,7 +3,7 @@
 use clap::{Args, CommandFactory as _};
 use clap_complete::Shell;
 
-use crate::arguments::Arguments;
+use super::arguments::Arguments;
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 

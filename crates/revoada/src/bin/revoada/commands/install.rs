@@ -12,9 +12,9 @@ use rustix::fs::Mode;
 use serde_json::json;
 use tokio::process::Command;
 
+use super::installation::Installation;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::installation::Installation;
 use crate::local::machine::{CONFIG_FOLDER, DATA_FOLDER, MachineFolders};
 use crate::local::service;
 use crate::output::note;

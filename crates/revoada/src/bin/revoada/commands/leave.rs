@@ -10,12 +10,13 @@ use revoada_store::admin::RoleRequest;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::confirm::confirm;
 use super::last_copies;
-use crate::connect::{self, CommandContext};
+use crate::confirm::confirm;
+use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::jobs;
 use crate::local::machine::{MachineFolders, remove};
+use crate::node_client;
 
 /// Time limit for another node to replace this one.
 const LEAVE_LIMIT: Duration = Duration::from_secs(180);
@@ -78,7 +79,7 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
     )
     .await?;
     if !arguments.force && !folders.was_removed() {
-        let client = Client::new(Endpoint::socket(folders.control()), connect::options())?;
+        let client = Client::new(Endpoint::socket(folders.control()), node_client::options())?;
         let explain = |error: ClientError| match error.kind() {
             ErrorKind::Unavailable => CliError::from(error).hint(format!(
                 "a removal needs a quorum; if only this node is cut off, run `revoada remove {name}` on another node, \

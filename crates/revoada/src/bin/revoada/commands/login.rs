@@ -16,14 +16,15 @@ use revoada_store::access::login::LoginInfo;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::confirm::confirm;
 use super::context::{describe, warn_if_hidden};
-use crate::connect::{CommandContext, options};
+use crate::confirm::confirm;
+use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::logins::{
     ContextFolder, EngineSetUp, SavedContext, SavedCredential, SshKeySource, forget_engine_logins, is_name_character,
     set_up_engines,
 };
+use crate::node_client::options;
 use crate::output::note;
 
 /// The most characters of a user's or a cluster's name in the name of a context.

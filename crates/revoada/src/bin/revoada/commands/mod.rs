@@ -2,6 +2,7 @@
 
 pub mod api_token;
 pub mod apply;
+pub mod arguments;
 pub mod audit;
 mod backend_gaps;
 pub mod backup;
@@ -12,7 +13,6 @@ pub mod chain;
 pub mod check;
 pub mod cluster_file;
 pub mod completions;
-pub mod confirm;
 pub mod content;
 pub mod context;
 mod declaration_file;
@@ -29,6 +29,7 @@ pub mod health;
 pub mod history;
 pub mod init;
 pub mod install;
+mod installation;
 mod interruption;
 pub mod job;
 pub mod join;
@@ -70,7 +71,7 @@ pub mod watch;
 use futures::future::{LocalBoxFuture, ready};
 use revoada_store::admin::RoleRequest;
 
-use crate::arguments::CliCommand;
+use self::arguments::CliCommand;
 use crate::connect::CommandContext;
 use crate::failure::CommandOutcome;
 

@@ -13,12 +13,13 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::job;
-use crate::connect::{CommandContext, FoundLocalCluster, options};
+use crate::connect::{CommandContext, FoundLocalCluster};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::{LocalClusterRecord, NodeEntry};
 use crate::local::{jobs, start};
+use crate::node_client::options;
 use crate::output::note;
 
 /// Time limit for a started node to answer on its control socket.

@@ -11,12 +11,13 @@ use revoada_store::admin::{ClusterStatus, NodeStatus, QuorumState};
 use tokio::time::Instant;
 
 use super::process::has_not_booted;
-use crate::connect::{CandidateNode, CommandContext, NodeProbeFailure, RespondingNode, on_one_line, options, probe};
+use crate::connect::{CandidateNode, CommandContext, RespondingNode, probe};
 use crate::failure::CliError;
 use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::LocalClusterRecord;
 use crate::local::start::log_tail;
+use crate::node_client::{NodeProbeFailure, on_one_line, options};
 
 /// Time limit for a node to report why it could not start.
 const EXCUSE_LIMIT: Duration = Duration::from_secs(2);

@@ -21,9 +21,9 @@ use revoada_store::admin::{ClusterStatus, RoleRequest};
 use tokio::process::Child;
 use tokio::time::Instant;
 
-use super::confirm::confirm;
 use super::up::{SHAPES, UpArguments, face_named};
 use super::{api_token, declaration_file, declare, last_copies};
+use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::CliError;
 use crate::local::folder::LocalClusterFolder;

@@ -10,8 +10,9 @@ use revoada_store::admin::untrusted::{LocalUntrustedStatus, UntrustedNodeStatus}
 use revoada_store::admin::{ClusterStatus, NodeStatus, QuorumState};
 
 use super::declare::{self, NEXT_AFTER_REFUSAL};
-use crate::connect::{self, CommandContext};
+use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
+use crate::node_client;
 use crate::output::{TableCell, TextStyle, TextTable, paint};
 
 pub async fn run(context: &CommandContext) -> CommandOutcome {
@@ -34,7 +35,7 @@ pub async fn run(context: &CommandContext) -> CommandOutcome {
 /// Asks the one node of the command for its own status, which only an untrusted node has.
 async fn of_untrusted_node(context: &CommandContext) -> Option<LocalUntrustedStatus> {
     let endpoint = context.candidates().ok()?.pop()?.endpoint;
-    let client = Client::new(endpoint, connect::options()).ok()?;
+    let client = Client::new(endpoint, node_client::options()).ok()?;
     client.local_status().await.ok()
 }
 

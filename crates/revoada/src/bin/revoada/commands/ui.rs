@@ -14,8 +14,9 @@ use revoada_core::roles::MemberLiveness;
 use revoada_store::admin::NodeStatus;
 use serde_json::json;
 
-use crate::connect::{self, CommandContext, is_candidate};
+use crate::connect::{CommandContext, is_candidate};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
+use crate::node_client;
 use crate::output::{OutputFormat, note, printable};
 
 /// Time that a node has to issue a ticket, before the next one is asked.
@@ -94,7 +95,7 @@ fn drawbacks(node: &NodeStatus) -> [bool; 5] {
 async fn ask(endpoint: Endpoint) -> Result<PageTicket, CliError> {
     // Behind a tunnel or a translation of addresses, the browser needs the URL that has just worked.
     let origin = (!matches!(endpoint, Endpoint::Socket(_))).then(|| endpoint.to_string());
-    let client = Client::new(endpoint, connect::options())?;
+    let client = Client::new(endpoint, node_client::options())?;
     match tokio::time::timeout(TICKET_WITHIN, client.page_ticket()).await {
         Ok(Ok(ticket)) => Ok(PageTicket {
             origin: origin.unwrap_or(ticket.origin),

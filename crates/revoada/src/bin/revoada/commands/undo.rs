@@ -5,10 +5,10 @@ use std::io::{self, IsTerminal as _};
 use clap::Args;
 use revoada::client::versions::{UndoChange, UndoneChange};
 
-use super::confirm::confirm;
 use super::history::{changed_by, explain_absence, versioned_target};
 use super::kinds::KindArgument;
 use super::target::NamespaceArguments;
+use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CommandExit, CommandOutcome};
 use crate::output::{OutputFormat, note, printable, render_differences};

@@ -26,8 +26,8 @@ use super::folder::LocalClusterFolder;
 use super::process::LocalNodeProcess;
 use super::service::{self, UNIT};
 use super::start;
-use crate::connect::{self, NodeProbeFailure};
 use crate::failure::CliError;
+use crate::node_client::{self, NodeProbeFailure};
 use crate::output::note;
 
 /// The folder of the configuration, unless `--dir` names another one.
@@ -315,7 +315,7 @@ impl MachineFolders {
                     self.log().display()
                 ),
             });
-        let causes = failures.iter().map(|failed| connect::on_one_line(&failed.error));
+        let causes = failures.iter().map(|failed| node_client::on_one_line(&failed.error));
         error.failure.causes = causes.collect();
         if failures
             .iter()
@@ -415,7 +415,7 @@ impl MachineFolders {
 
     /// A client of the node.
     pub fn client(&self) -> Result<Client, CliError> {
-        Ok(Client::new(Endpoint::socket(self.control()), connect::options())?)
+        Ok(Client::new(Endpoint::socket(self.control()), node_client::options())?)
     }
 
     /// Waits until the other nodes see this one; returns false if they do not within a few seconds.

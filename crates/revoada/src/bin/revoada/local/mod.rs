@@ -14,7 +14,6 @@
 
 pub mod config;
 pub mod folder;
-pub mod installation;
 pub mod jobs;
 pub mod lock;
 pub mod machine;

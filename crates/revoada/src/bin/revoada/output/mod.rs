@@ -19,9 +19,10 @@ pub use differences::render_differences;
 pub use style::{TextStyle, paint};
 #[cfg(test)]
 pub use table::tests::assert_fits;
-pub use table::{TableCell, TextTable, indented_paragraph, printable};
+pub use table::{TableCell, TextTable, indented_paragraph};
 
 use crate::failure::CliError;
+pub use crate::printable::printable;
 
 /// The formats of stdout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

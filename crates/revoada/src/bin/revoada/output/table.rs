@@ -6,9 +6,8 @@
 //!
 //! Control characters in a cell are escaped, because names come from others and a terminal obeys what it is sent.
 
-use revoada_core::text::is_hidden;
-
 use super::style::{TextStyle, paint};
+use crate::printable::printable;
 
 /// Width that a table of usual data fits.
 pub const COLUMNS: usize = 80;
@@ -155,21 +154,6 @@ fn push_row(text: &mut String, cells: &[TableCell], widths: &[usize], colour: bo
         }
     }
     text.push('\n');
-}
-
-/// `text` on one line, without what a terminal would obey.
-pub fn printable(text: &str) -> String {
-    if !text.contains(is_hidden) {
-        return text.to_owned();
-    }
-    let escaped = |c: char| {
-        if is_hidden(c) {
-            c.escape_default().to_string()
-        } else {
-            c.to_string()
-        }
-    };
-    text.chars().map(escaped).collect()
 }
 
 #[cfg(test)]

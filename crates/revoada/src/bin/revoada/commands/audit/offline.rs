@@ -248,7 +248,7 @@ async fn download(
             Ok(page) if page.missed => return Ok(Err("it deleted some during the export; run it again".to_owned())),
             Ok(page) => page,
             Err(error) if super::is_refusal(&error) => return Err(error.into()),
-            Err(error) => return Ok(Err(crate::connect::on_one_line(&error))),
+            Err(error) => return Ok(Err(crate::node_client::on_one_line(&error))),
         };
         file.file().write_all(page.text.as_bytes()).map_err(unwritable)?;
         (has_lines, query.cursor) = (has_lines || !page.text.is_empty(), Some(page.next));

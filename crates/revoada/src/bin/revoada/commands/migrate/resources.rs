@@ -21,7 +21,7 @@ use serde::Serialize;
 use super::MigrateArguments;
 use super::place::{ApplyOutcome, MigrationPace, MigrationPlace, MigrationSide, ResourcesByAddress, SideContent};
 use super::progress::MigrationProgress;
-use crate::commands::confirm::confirm;
+use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::output::note;

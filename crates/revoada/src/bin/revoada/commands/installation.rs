@@ -12,10 +12,10 @@ use clap::CommandFactory as _;
 use clap_complete::Shell;
 use revoada_net::durable_file::{self, DurableFile, FileReaders};
 
-use super::machine::remove;
-use super::service;
-use crate::arguments::Arguments;
+use super::arguments::Arguments;
 use crate::failure::CliError;
+use crate::local::machine::remove;
+use crate::local::service;
 
 const NAME: &str = "revoada";
 
