@@ -6,8 +6,8 @@ use revoada_bridges::containers::{SupervisedSystemdBackend, SupervisedSystemdCon
 use revoada_core::declaration::{BackendSpec, ContainerRuntime, FaceSpec};
 use revoada_host::{BackendFailure, BackendPlace, OpenedBackend};
 
-use super::machine::BackendOpener;
 use super::systemd::{ChosenSystemdBus, bus, of_machine};
+use crate::machine_backend::BackendOpener;
 use crate::{pods, system};
 
 /// Opens the Pods, or waits for another node that serves them.

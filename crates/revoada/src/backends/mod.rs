@@ -7,8 +7,6 @@
 #[cfg(feature = "containers")]
 mod containers;
 #[cfg(feature = "systemd")]
-mod machine;
-#[cfg(feature = "systemd")]
 mod systemd;
 
 use std::collections::{BTreeSet, HashMap};
@@ -28,9 +26,6 @@ use revoada_host::{BackendFailure, BackendPlace, Backends, OpenedBackend};
 use revoada_net::task;
 use revoada_store::{FolderBackend, FolderConfig};
 use tokio::sync::Mutex;
-
-#[cfg(feature = "containers")]
-pub(crate) use machine::MachineBackend;
 
 /// Opens the bridges of this build. The nodes of one program share it, and with it the backends that their machine has
 /// only once.

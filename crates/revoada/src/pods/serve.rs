@@ -31,7 +31,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::EXEC_PROTOCOL;
 use super::wire::{CHUNK_BYTES, Message, messages};
-use crate::backends::MachineBackend;
+use crate::machine_backend::MachineBackend;
 
 /// The Pods of the machine, where this node serves them.
 type MachinePods = Arc<MachineBackend<SupervisedSystemdBackend>>;
