@@ -8,33 +8,37 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::TidyFinding;
 use crate::source::{self, SourceFile};
 
-/// The crates that have no circles, and must not get one.
-const CHECKED: [&str; 11] = [
-    "revoada-agent",
-    "revoada-bridges",
-    "revoada-content",
-    "revoada-faces",
-    "revoada-host",
-    "revoada-jobspec",
-    "revoada-kubernetes",
-    "revoada-net",
-    "revoada-node",
-    "revoada-registry",
-    "revoada-supervise",
+/// The folders of the crates that may have circles.
+const EXEMPT: [&str; 4] = [
+    // A block is hashed and signed in its canonical encoding, which names the fields of the block.
+    "crates/revoada-attest/src/",
+    // The trait `Runtime` names the wire, and the transport is generic over `Runtime`.
+    "crates/revoada-mesh/src/",
+    // Its parts share one `SimCluster`.
+    "crates/revoada-sim/src/",
+    // The task `test` runs the task `docs`, which uses its helpers.
+    "xtask/src/",
 ];
 
 /// For each top-level module, the others that it imports.
 type ModuleImports = BTreeMap<String, BTreeSet<String>>;
 
-/// Reports one circle of each checked crate that has any.
+/// Reports one circle of each library or program that has any and is not exempt.
 pub fn check(files: &[&SourceFile]) -> Vec<TidyFinding> {
-    let finding = |name: &&str| {
-        let folder = format!("crates/{name}/src/");
-        let circle = shortest_circle(&imports(files, &folder))?.join(" → ");
+    let mut folders: BTreeSet<&str> = files.iter().filter_map(|file| root_folder(&file.path)).collect();
+    folders.retain(|folder| !EXEMPT.contains(folder));
+    let finding = |folder: &str| {
+        let circle = shortest_circle(&imports(files, folder))?.join(" → ");
         let what = format!("these modules import each other: {circle}. Move what they share into a module of its own");
         Some(TidyFinding::of(folder, what))
     };
-    CHECKED.iter().filter_map(finding).collect()
+    folders.into_iter().filter_map(finding).collect()
+}
+
+/// Returns the folder of a file that is the root of a library or a program, with its last slash.
+fn root_folder(path: &str) -> Option<&str> {
+    let folder = path.strip_suffix("lib.rs").or_else(|| path.strip_suffix("main.rs"));
+    folder.filter(|folder| folder.ends_with('/'))
 }
 
 fn imports(files: &[&SourceFile], folder: &str) -> ModuleImports {
@@ -46,10 +50,11 @@ fn imports(files: &[&SourceFile], folder: &str) -> ModuleImports {
         let parts: Vec<&str> = path.trim_end_matches("/mod").split('/').collect();
         let code = source::code(&file.text);
         let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        if path == "lib" {
+        let is_root = matches!(path, "lib" | "main");
+        if is_root {
             reexports = modules_of_names(code);
         }
-        if path == "lib" || path.ends_with("pinned") {
+        if is_root || path.starts_with("bin/") || path.ends_with("pinned") {
             continue;
         }
         let roots = ["crate::".to_owned(), "super::".repeat(parts.len())];
@@ -132,9 +137,9 @@ fn circle_through<'a>(imports: &'a ModuleImports, start: &'a str) -> Option<Vec<
 mod tests {
     use super::*;
 
-    fn findings(texts: &[(&str, &str)]) -> Vec<String> {
+    fn findings(name: &str, texts: &[(&str, &str)]) -> Vec<String> {
         let source = |(path, text): &(&str, &str)| SourceFile {
-            path: format!("crates/revoada-node/src/{path}"),
+            path: format!("crates/{name}/src/{path}"),
             text: (*text).to_owned(),
         };
         let files: Vec<SourceFile> = texts.iter().map(source).collect();
@@ -144,26 +149,53 @@ mod tests {
 
     #[test]
     fn a_circle_is_found_through_every_form_of_import() {
-        let found = findings(&[
-            ("a.rs", "use crate::{x::{y, z}, b};"),
-            ("b/mod.rs", "use super::c::Thing;"),
-            ("c/inner.rs", "fn f() { super::super::d::g() }"),
-            ("d.rs", "use crate::Exported;"),
-            ("lib.rs", "mod a;\npub(crate) use a::inner::{Other, Exported};"),
-        ]);
+        let found = findings(
+            "revoada-new",
+            &[
+                ("a.rs", "use crate::{x::{y, z}, b};"),
+                ("b/mod.rs", "use super::c::Thing;"),
+                ("c/inner.rs", "fn f() { super::super::d::g() }"),
+                ("d.rs", "use crate::Exported;"),
+                ("lib.rs", "mod a;\npub(crate) use a::inner::{Other, Exported};"),
+            ],
+        );
         assert!(found[0].contains(": a → b → c → d → a."), "{found:?}");
     }
 
     #[test]
+    fn only_an_exempt_crate_may_have_a_circle() {
+        let texts = [("a.rs", "use crate::b;"), ("b.rs", "use crate::a;"), ("lib.rs", "")];
+        assert_eq!(findings("revoada-new", &texts).len(), 1);
+        assert_eq!(findings("revoada-sim", &texts), [""; 0]);
+    }
+
+    #[test]
+    fn a_program_is_checked_apart_from_its_library() {
+        let texts = [
+            ("bin/tool/a.rs", "use crate::b;"),
+            ("bin/tool/b.rs", "use crate::Imported;"),
+            ("bin/tool/main.rs", "use a::Imported;"),
+            ("lib.rs", ""),
+        ];
+        let found = findings("revoada-new", &texts);
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert!(found[0].contains(": a → b → a."), "{found:?}");
+    }
+
+    #[test]
     fn comments_tests_and_nested_modules_make_no_circle() {
-        let found = findings(&[
-            ("a.rs", "use crate::b;"),
-            (
-                "b.rs",
-                "/// See [`crate::a`].\nuse crate::{c::{x, a}};\n#[cfg(test)]\nmod tests { use crate::a; }",
-            ),
-            ("b/inner.rs", "use super::a;\nuse crate::b::Thing;"),
-        ]);
+        let found = findings(
+            "revoada-new",
+            &[
+                ("a.rs", "use crate::b;"),
+                (
+                    "b.rs",
+                    "/// See [`crate::a`].\nuse crate::{c::{x, a}};\n#[cfg(test)]\nmod tests { use crate::a; }",
+                ),
+                ("b/inner.rs", "use super::a;\nuse crate::b::Thing;"),
+                ("lib.rs", ""),
+            ],
+        );
         assert_eq!(found, [""; 0]);
     }
 }
