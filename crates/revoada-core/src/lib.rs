@@ -18,6 +18,7 @@ pub mod jobs;
 pub mod joining;
 pub mod keyspace;
 pub mod limits;
+mod location;
 pub mod machine;
 pub mod name_order;
 pub mod payloads;

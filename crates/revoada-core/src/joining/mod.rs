@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::declaration::is_name;
 use crate::error::ErrorKind;
 use crate::limits::{JOIN_PERMIT_KEPT_MS, JOIN_PERMITS_MAX};
-use crate::roles::NodeLocation;
+use crate::location::NodeLocation;
 
 /// What the cluster decides about a machine before it joins. The machine chooses the rest.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use revoada_attest::{NodeId, Role, Transition, TransitionKind};
 use serde::{Deserialize, Serialize};
 
-use super::record::{NodeLocation, NodeRecord, PendingRoleChange, Quarantine, QuarantinedBy};
+use super::record::{NodeRecord, PendingRoleChange, Quarantine, QuarantinedBy};
 use crate::error::ErrorKind;
 use crate::joining::JoinPermits;
 use crate::limits::{FLAPPING_LOSSES, FLAPPING_WINDOW_MS, NAME_BYTES_MAX, NODES_MAX};
+use crate::location::NodeLocation;
 use crate::roster::Roster;
 
 /// The committed members of a cluster: part of the replicated state, the same on every node at the same log index.

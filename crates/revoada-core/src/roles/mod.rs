@@ -21,8 +21,9 @@ mod record;
 #[cfg(test)]
 mod tests;
 
+pub use crate::location::NodeLocation;
 pub use machine::{RoleNote, Roles, TransitionRefused};
-pub use record::{NodeLocation, NodeRecord, PendingRoleChange, Quarantine, QuarantinedBy, with_requester};
+pub use record::{NodeRecord, PendingRoleChange, Quarantine, QuarantinedBy, with_requester};
 
 use serde::{Deserialize, Serialize};
 

@@ -6,17 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeState;
 use crate::limits::{FLAPPING_LOSSES, ROLE_CHANGE_INTERVAL_MS};
-
-/// A node's address and its place in the data center, as the node reports them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeLocation {
-    /// The mesh address, `IP:PORT`; empty while it is not known.
-    pub address: String,
-    /// Its zone, for placement.
-    pub zone: Option<String>,
-    /// Its rack, for placement.
-    pub rack: Option<String>,
-}
+use crate::location::NodeLocation;
 
 /// The originator of a quarantine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
