@@ -28,6 +28,7 @@ use super::super::meter::DocumentMeter;
 use super::super::number;
 use super::super::refusal::{ManifestFault, ManifestRefusal};
 use super::super::{ResourceFormat, content};
+use super::check_depth;
 use crate::limits;
 
 /// The attribute that holds a whole object.
@@ -304,9 +305,7 @@ impl<'a> HclReader<'a> {
 
     /// Skips the bracket that opens a list or an object at `depth`.
     fn enter(&mut self, depth: usize) -> Result<(), ManifestFault> {
-        if depth > limits::DOCUMENT_DEPTH_MAX {
-            return Err(ManifestRefusal::TooDeep.at(self.at));
-        }
+        check_depth(depth, self.at)?;
         self.at += 1;
         Ok(())
     }

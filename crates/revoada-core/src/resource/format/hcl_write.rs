@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::hcl::WHOLE;
+use super::pad;
 
 /// Words that are not plain identifiers as keys of an object.
 const RESERVED: &[&str] = &["true", "false", "null", "for", "if", "in", "else", "endif", "endfor"];
@@ -83,10 +84,6 @@ fn write_object(out: &mut String, object: &Map<String, Value>, indent: usize) {
     }
     pad(out, indent);
     out.push('}');
-}
-
-fn pad(out: &mut String, indent: usize) {
-    out.extend(std::iter::repeat_n(' ', indent));
 }
 
 fn is_identifier(key: &str) -> bool {

@@ -11,7 +11,7 @@ use super::super::meter::DocumentMeter;
 use super::super::number;
 use super::super::refusal::{ManifestFault, ManifestRefusal};
 use super::super::{ResourceFormat, content};
-use crate::limits;
+use super::check_depth;
 
 /// The first value of an input that may have more.
 pub(crate) struct ParsedPrefix {
@@ -213,9 +213,7 @@ impl JsonReader<'_> {
 
     /// Skips the bracket that opens a list or an object at `depth`.
     fn enter(&mut self, depth: usize) -> Result<(), ManifestFault> {
-        if depth > limits::DOCUMENT_DEPTH_MAX {
-            return Err(ManifestRefusal::TooDeep.at(self.at));
-        }
+        check_depth(depth, self.at)?;
         self.at += 1;
         Ok(())
     }

@@ -9,3 +9,20 @@ pub(crate) mod yaml;
 pub(crate) mod yaml_scalar;
 pub(crate) mod yaml_unambiguous;
 pub(crate) mod yaml_write;
+
+use super::refusal::{ManifestFault, ManifestRefusal};
+use crate::limits;
+
+/// Refuses the list or object at offset `at` if it is nested too deeply.
+fn check_depth(depth: usize, at: usize) -> Result<(), ManifestFault> {
+    if depth > limits::DOCUMENT_DEPTH_MAX {
+        Err(ManifestRefusal::TooDeep.at(at))
+    } else {
+        Ok(())
+    }
+}
+
+/// Appends `indent` spaces.
+fn pad(out: &mut String, indent: usize) {
+    out.extend(std::iter::repeat_n(' ', indent));
+}

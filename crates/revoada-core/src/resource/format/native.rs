@@ -23,6 +23,7 @@ use serde_json::{Map, Number, Value};
 use super::super::number::{self, Decimal};
 use super::super::refusal::{ManifestFault, ManifestRefusal};
 use super::super::{ResourceFormat, content};
+use super::check_depth;
 use super::json::ParsedPrefix;
 use crate::limits;
 
@@ -195,14 +196,6 @@ fn object(decoder: &mut Decoder<'_>, depth: usize) -> Result<Value, ManifestFaul
         content::insert(&mut object, key, value).map_err(|refusal| refusal.at(key_at))?;
     }
     Ok(Value::Object(object))
-}
-
-fn check_depth(depth: usize, at: usize) -> Result<(), ManifestFault> {
-    if depth > limits::DOCUMENT_DEPTH_MAX {
-        Err(ManifestRefusal::TooDeep.at(at))
-    } else {
-        Ok(())
-    }
 }
 
 /// Returns true if a list or object of `length` (none: until a break) has another entry after `read` of them.

@@ -23,6 +23,7 @@ use serde_saphyr::granit_parser::{Event, Options, Parser, ScalarStyle, ScanError
 use super::super::meter::DocumentMeter;
 use super::super::refusal::{ManifestFault, ManifestRefusal};
 use super::super::{ResourceFormat, content};
+use super::check_depth;
 use super::yaml_scalar::{self, YamlRules};
 use super::yaml_unambiguous::YamlDifferences;
 use crate::limits;
@@ -410,14 +411,6 @@ fn unrepresentable_key(what: &str) -> ManifestRefusal {
     ManifestRefusal::Unrepresentable {
         what: what.to_owned(),
         remedy: "quote the key to make it a string",
-    }
-}
-
-fn check_depth(depth: usize, at: usize) -> Result<(), ManifestFault> {
-    if depth > limits::DOCUMENT_DEPTH_MAX {
-        Err(ManifestRefusal::TooDeep.at(at))
-    } else {
-        Ok(())
     }
 }
 

@@ -6,6 +6,8 @@
 
 use serde_json::{Map, Value};
 
+use super::pad;
+
 /// The longest key that is written in the short form; the parser looks 1024 characters ahead for its colon (YAML §7.4).
 const SIMPLE_KEY_CHARS_MAX: usize = 1000;
 
@@ -99,10 +101,6 @@ fn scalar_key(out: &mut String, key: &str) {
     } else {
         quoted(out, key)
     }
-}
-
-fn pad(out: &mut String, indent: usize) {
-    out.extend(std::iter::repeat_n(' ', indent));
 }
 
 /// Returns true if every reader takes the text, written without quotes on one line, for this string.
