@@ -10,6 +10,7 @@
 mod actions;
 mod assets;
 mod calls;
+mod frame;
 mod limits;
 mod live;
 mod login;
@@ -17,11 +18,14 @@ mod page;
 mod parts;
 mod query;
 mod refusals;
+mod render;
 mod sessions;
+mod state;
 #[cfg(test)]
 mod tests;
 mod text;
 mod views;
 mod visit;
 
-pub use page::{PageSurroundings, WebPage};
+pub use page::WebPage;
+pub use state::PageSurroundings;

@@ -16,29 +16,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{DATA_INTERVAL, ECHO_AFTER, HEARTBEAT_INTERVAL, NODES_INTERVAL, PULSE_INTERVAL};
-use crate::page::WebPageState;
 use crate::sessions::PageLogin;
-
-/// The numbers by which changes are noticed, at one moment.
-#[derive(Clone, Copy)]
-pub struct PagePulse {
-    nodes_digest: u64,
-    revision: u64,
-    taken: Instant,
-}
-
-impl WebPageState {
-    /// Returns a recent pulse, which all streams share.
-    fn pulse(&self) -> PagePulse {
-        let mut last = self.last_pulse.lock();
-        last.take_if(|last| last.taken.elapsed() >= PULSE_INTERVAL);
-        *last.get_or_insert_with(|| PagePulse {
-            nodes_digest: (self.surroundings.nodes_digest)(),
-            revision: (self.surroundings.revision)(),
-            taken: Instant::now(),
-        })
-    }
-}
+use crate::state::{PagePulse, WebPageState};
 
 /// The state of one stream.
 struct LiveStream {

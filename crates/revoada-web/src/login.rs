@@ -18,9 +18,10 @@ use revoada_store::access::AuthenticatedCaller;
 
 use crate::assets;
 use crate::limits::{SESSION_LIFETIME, TICKET_LIFETIME};
-use crate::page::{WebPageState, html};
 use crate::parts::{CommandChip, PageProse};
 use crate::query::PageQuery;
+use crate::render::html;
+use crate::state::WebPageState;
 
 pub const LOGIN_PATH: &str = "/ui/login";
 

@@ -3,35 +3,26 @@
 //! One function decides about every request, in the order of what it needs: nothing, a session, a session and its form token.
 //! Rejected: a layer for each check, with which a new route is open until somebody adds it to the right router.
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
-use askama::DynTemplate;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderName};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
-use axum::response::{Html, IntoResponse as _, Redirect, Response};
+use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::post;
 use parking_lot::Mutex;
-use revoada_client::Failure;
 use revoada_client::ui::UI_TICKETS_PATH;
-use revoada_core::error::ErrorKind;
-use revoada_core::genesis::Genesis;
-use revoada_core::roles::Roles;
-use revoada_store::access::CallerStanding;
-use revoada_store::admin::{ClusterStatus, HealthReport};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 
 use crate::calls::{PageCalls, SharedAnswer};
 use crate::limits::{FORM_BYTES_MAX, FORM_WITHIN, SESSION_LIFETIME, SIMULATIONS_MAX, STREAMS_MAX, TICKET_LIFETIME};
-use crate::live::{self, PagePulse};
 use crate::login::{self, LOGIN_PATH, ask_to_log_in};
 use crate::query::PageQuery;
-use crate::sessions::{LoginTable, PageLogin};
-use crate::{actions, assets, text, visit};
+use crate::sessions::LoginTable;
+use crate::state::{PageSurroundings, SessionRequest, WebPageState};
+use crate::{actions, assets, frame, live};
 
 /// The headers of every response: nothing from elsewhere, no inline code, no frames, no referrer.
 const HEADERS: [(&str, &str); 6] = [
@@ -47,45 +38,8 @@ const HEADERS: [(&str, &str); 6] = [
     ("cross-origin-resource-policy", "same-origin"),
 ];
 
-type PageEntropy = Arc<dyn Fn(&mut [u8]) -> io::Result<()> + Send + Sync>;
-
-/// The node that serves a page. The functions must not block.
-pub struct PageSurroundings {
-    /// Its name.
-    pub node: String,
-    /// The address of its HTTPS listener; without one it issues no tickets.
-    pub address: Option<SocketAddr>,
-    /// The cluster file, with the declaration that it runs.
-    pub genesis: Arc<Genesis>,
-    /// Returns the committed roles.
-    pub roles: Arc<dyn Fn() -> Arc<Roles> + Send + Sync>,
-    /// Returns a number that changes with the roles, the leader and the liveness of any node.
-    pub nodes_digest: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// Returns the keyspace's revision.
-    pub revision: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// Returns the time, in milliseconds since 1970.
-    pub clock_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// Draws secret random bytes.
-    pub entropy: PageEntropy,
-    /// Becomes true when the node stops; streams end then.
-    pub stopping: watch::Receiver<bool>,
-}
-
 /// The web page of one node, with its tickets and sessions.
 pub struct WebPage(Arc<WebPageState>);
-
-pub struct WebPageState {
-    pub surroundings: PageSurroundings,
-    /// Browsers ignore ports in cookies, so the nodes of one machine need different names.
-    pub cookie_name: String,
-    pub tickets: LoginTable,
-    pub sessions: LoginTable,
-    pub streams: Arc<Semaphore>,
-    pub simulations: Arc<Semaphore>,
-    pub last_pulse: Mutex<Option<PagePulse>>,
-    pub status: SharedAnswer<ClusterStatus>,
-    pub health: SharedAnswer<HealthReport>,
-}
 
 impl WebPage {
     /// Makes the page. It starts no task.
@@ -114,38 +68,6 @@ impl WebPage {
     pub fn router(self, api: Router) -> Router {
         Router::new().fallback(serve).with_state((self.0, api))
     }
-}
-
-impl WebPageState {
-    pub fn random(&self) -> Result<[u8; 32], Failure> {
-        let mut random = [0; 32];
-        let drawn = (self.surroundings.entropy)(&mut random);
-        drawn.map_err(|error| Failure::because(ErrorKind::Unavailable, "cannot generate a secret", &error))?;
-        Ok(random)
-    }
-
-    /// Checks a session's credential again, and ends the session if that is revoked. Returns its permissions, or the
-    /// reason why this node cannot know them now; none if there is no such session any more.
-    pub async fn admit(&self, secret: &str) -> Option<Result<CallerStanding, String>> {
-        let login = self.sessions.find(secret)?;
-        match login.caller.check(|standing| Ok(standing.clone())).await {
-            Err(error) if error.kind() == ErrorKind::Unauthenticated => {
-                self.sessions.take(secret);
-                None
-            }
-            checked => Some(checked.map_err(|error| error.to_string())),
-        }
-    }
-}
-
-/// A request of somebody who is logged in.
-pub struct SessionRequest {
-    pub page: Arc<WebPageState>,
-    pub login: Arc<PageLogin>,
-    pub calls: PageCalls,
-    pub query: PageQuery,
-    /// The session's permissions, or the reason why they are not known.
-    pub standing: Result<CallerStanding, String>,
 }
 
 async fn serve(State((page, api)): State<(Arc<WebPageState>, Router)>, request: Request) -> Response {
@@ -205,7 +127,7 @@ async fn route(page: Arc<WebPageState>, api: Router, request: Request) -> Respon
         (_, true) => StatusCode::NOT_FOUND.into_response(),
         ("/ui/chain/export", false) => download(&request.calls, "/v1/chain").await,
         ("/ui/chain/trust", false) => download(&request.calls, "/v1/chain/trust").await,
-        (_, false) => visit::show(request, path, is_refresh).await,
+        (_, false) => frame::show(request, path, is_refresh).await,
     }
 }
 
@@ -224,15 +146,4 @@ async fn read_form(headers: &HeaderMap, body: Body) -> Result<PageQuery, (Status
 
 async fn download(calls: &PageCalls, path: &str) -> Response {
     calls.bytes(path).await.into_response()
-}
-
-/// Renders a whole page.
-pub fn html(status: StatusCode, page: &dyn DynTemplate) -> Response {
-    match page.dyn_render() {
-        Ok(page) => (status, Html(text::visible(page))).into_response(),
-        Err(error) => {
-            tracing::error!(%error, "cannot render a page");
-            StatusCode::INTERNAL_SERVER_ERROR.into_response()
-        }
-    }
 }
