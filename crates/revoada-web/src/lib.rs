@@ -16,6 +16,7 @@ mod live;
 mod login;
 mod page;
 mod parts;
+mod paths;
 mod query;
 mod refusals;
 mod render;

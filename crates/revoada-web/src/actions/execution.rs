@@ -22,10 +22,9 @@ use super::PageAction;
 use crate::calls::{PageCalls, nomad_path, parse};
 use crate::limits::{ACTION_WITHIN, PREPARATION_INTERVAL, PREPARATION_WITHIN};
 use crate::parts::{PageNotice, PageTone};
+use crate::paths::{JobAddress, resource_path};
 use crate::state::SessionRequest;
 use crate::text::listed;
-use crate::views::jobs::JobAddress;
-use crate::views::resource::resource_path;
 
 /// Carries out the action of a request, and leads to a view that shows the result.
 pub async fn perform(request: SessionRequest) -> Response {

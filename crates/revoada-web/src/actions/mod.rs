@@ -23,10 +23,9 @@ pub use execution::perform;
 use crate::calls::parse;
 use crate::limits::READ_WITHIN;
 use crate::parts::{CommandChip, DifferenceList};
+use crate::paths::{JobAddress, reference_in, resource_command, resource_link};
 use crate::query::{PageQuery, link};
 use crate::text::command;
-use crate::views::jobs::JobAddress;
-use crate::views::resource::{reference_in, resource_command, resource_link};
 use crate::visit::{PageView, PageVisit, ViewUpdates};
 
 pub const ACTION_PATH: &str = "/ui/action";

@@ -10,11 +10,12 @@ use revoada_client::nomad_json::{fields, items, number, placement_failures, text
 use revoada_core::text::counted;
 use serde_json::Value;
 
-use super::jobs::{JobAddress, job_badge, read_nomad, state_badge};
+use super::jobs::{job_badge, read_nomad, state_badge};
 use super::problems::{PageProblem, ProblemList};
 use crate::actions::{ActionList, PageAction};
 use crate::limits::SENTENCE_CHARS_MAX;
 use crate::parts::{ListPager, PageTime, StateBadge};
+use crate::paths::JobAddress;
 use crate::query::link;
 use crate::text::cut;
 use crate::visit::{PageView, PageVisit, ViewUpdates};

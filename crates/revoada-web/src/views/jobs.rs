@@ -6,66 +6,13 @@
 use askama::Template;
 use revoada_client::nomad_json::{fields, items, number, text};
 use revoada_client::{Failure, PathBuilder};
-use revoada_core::access::{AccessRequest, AccessVerb};
 use revoada_core::declaration::FaceKind;
-use revoada_core::jobs::DEFAULT_NAMESPACE;
 use serde_json::Value;
 
 use crate::calls::{nomad_path, parse};
 use crate::parts::{CommandChip, ListPager, PageTone, StateBadge};
-use crate::query::{PageQuery, link};
-use crate::text::command;
+use crate::paths::JobAddress;
 use crate::visit::{PageView, PageVisit, ViewUpdates};
-
-/// The name and the namespace of a job.
-#[derive(Clone)]
-pub struct JobAddress {
-    pub name: String,
-    pub namespace: String,
-}
-
-impl JobAddress {
-    pub fn of(query: &PageQuery) -> Self {
-        let namespace = Some(query.get("namespace")).filter(|given| !given.is_empty());
-        Self {
-            name: query.get("name").to_owned(),
-            namespace: namespace.unwrap_or(DEFAULT_NAMESPACE).to_owned(),
-        }
-    }
-
-    /// Returns its namespace; empty for the default one.
-    pub fn namespace_option(&self) -> &str {
-        if self.namespace == DEFAULT_NAMESPACE {
-            ""
-        } else {
-            &self.namespace
-        }
-    }
-
-    pub fn link(&self, path: &str, more: &[(&str, &str)]) -> String {
-        let own = [("name", self.name.as_str()), ("namespace", self.namespace_option())];
-        link(path, &[&own[..], more].concat())
-    }
-
-    /// Returns its path in Nomad's API, or that of a part.
-    pub fn path(&self, part: &[&str]) -> PathBuilder {
-        nomad_path(&[&["job", self.name.as_str()][..], part].concat(), &self.namespace)
-    }
-
-    pub fn command(&self, program: &str) -> String {
-        command(program, &[&self.name], &[("-n", self.namespace_option())])
-    }
-
-    pub fn request(&self, verb: AccessVerb) -> AccessRequest<'_> {
-        AccessRequest {
-            verb,
-            group: "nomad.revoada.dev",
-            resource: "jobs",
-            namespace: &self.namespace,
-            name: &self.name,
-        }
-    }
-}
 
 pub fn runs_jobs(visit: &PageVisit) -> bool {
     visit.request.page.surroundings.genesis.declaration().face().kind() == FaceKind::Nomad

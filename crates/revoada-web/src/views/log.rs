@@ -10,9 +10,9 @@ use revoada_client::nomad_json::{number, text};
 use revoada_core::error::ErrorKind;
 use serde_json::Value;
 
-use super::jobs::JobAddress;
 use crate::calls::nomad_path;
 use crate::limits::{LOG_BYTES_MAX, LOG_LINES_MAX};
+use crate::paths::JobAddress;
 use crate::text::{command, without_colours};
 use crate::visit::{PageView, PageVisit, ViewUpdates};
 

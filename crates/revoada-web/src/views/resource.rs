@@ -4,9 +4,9 @@
 //! masking its document, which needs a second list of the fields that are public.
 
 use askama::Template;
+use revoada_client::Failure;
 use revoada_client::message::REVISION_HEADER;
 use revoada_client::versions::{ListedVersion, ListedVersions};
-use revoada_client::{Failure, PathBuilder};
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::{ResourceFormat, ResourceRef, render_content};
 use revoada_core::versions::{ContentDifferences, VersionAction, is_secret};
@@ -16,54 +16,10 @@ use crate::actions::{ActionList, PageAction};
 use crate::calls::{off_thread, parse};
 use crate::limits::DOCUMENT_CHARS_MAX;
 use crate::parts::{DifferenceList, PageNotice, PageTime, PageTone, StateBadge, value_text};
-use crate::query::{PageQuery, link};
-use crate::text::{command, cut};
+use crate::paths::{reference_in, resource_command, resource_path};
+use crate::query::link;
+use crate::text::cut;
 use crate::visit::{PageView, PageVisit, ViewUpdates};
-
-pub fn reference_in(query: &PageQuery) -> ResourceRef {
-    let [group, kind, namespace, name] = ["group", "kind", "namespace", "name"].map(|part| query.get(part).to_owned());
-    ResourceRef {
-        group,
-        kind,
-        namespace,
-        name,
-    }
-}
-
-/// Returns `KIND.GROUP`, or `KIND` in the core group.
-pub fn qualified_kind(kind: &str, group: &str) -> String {
-    if group.is_empty() {
-        kind.to_owned()
-    } else {
-        format!("{kind}.{group}")
-    }
-}
-
-pub fn resource_link(path: &str, of: &ResourceRef, more: &[(&str, &str)]) -> String {
-    let own = [
-        ("kind", &of.kind),
-        ("group", &of.group),
-        ("namespace", &of.namespace),
-        ("name", &of.name),
-    ];
-    link(
-        path,
-        &[&own.map(|(name, value)| (name, value.as_str()))[..], more].concat(),
-    )
-}
-
-/// Returns a resource's path below a route of the API.
-pub fn resource_path(route: &str, of: &ResourceRef, last_segment: Option<&str>) -> PathBuilder {
-    let path = PathBuilder::new(route).segment(&of.kind).segment(&of.name);
-    let path = last_segment.into_iter().fold(path, PathBuilder::segment);
-    path.parameter("group", Some(&of.group))
-        .parameter("namespace", Some(&of.namespace))
-}
-
-pub fn resource_command(program: &str, of: &ResourceRef, if_revision: &str) -> String {
-    let options = [("-n", of.namespace.as_str()), ("--if-revision", if_revision)];
-    command(program, &[&qualified_kind(&of.kind, &of.group), &of.name], &options)
-}
 
 struct VersionRow {
     revision: u64,

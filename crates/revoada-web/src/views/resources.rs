@@ -11,10 +11,10 @@ use revoada_client::{Failure, PathBuilder};
 use revoada_core::resource::ResourceRef;
 use serde_json::Value;
 
-use super::resource::{qualified_kind, resource_link};
 use crate::calls::parse;
 use crate::limits::{ROWS_MAX, SEARCH_STEP, SEARCH_STEPS_MAX, SUMMARY_ITEMS_MAX};
 use crate::parts::{ListPager, PageNotice, PageTime};
+use crate::paths::{qualified_kind, resource_link};
 use crate::query::link;
 use crate::text::command;
 use crate::visit::{PageView, PageVisit, ViewUpdates};
