@@ -28,8 +28,8 @@ pub use events::{ClusterEvent, ClusterEventKind, ClusterEvents};
 pub use problems::{NodeOutage, NodeProblem, NodeQuarantine};
 
 use crate::audit::{AuditPage, AuditQuery};
-use crate::backend::HealthCheck;
 use crate::error::{BoxedCause, OutcomeUnknown, Unavailable, from_conditions};
+use crate::health::HealthCheck;
 
 /// State of the cluster's Raft quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use revoada_core::resource::{KindSelector, LabelSelector, Resource, ResourceRef};
-use serde::{Deserialize, Serialize};
 
 use crate::capability::Capabilities;
 use crate::error::StoreError;
-use crate::versions::ResourceAuthor;
+use crate::health::BackendHealth;
+use crate::resources::{ApplyResult, KindFilter, StoredResource};
+use crate::version_log::ResourceAuthor;
 use crate::watch::{WatchRequest, WatchStream};
 
 /// Resources to apply, and the conditions for it.
@@ -59,42 +60,6 @@ impl ApplyRequest {
     }
 }
 
-/// Effect of an apply on one resource.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ApplyAction {
-    /// The resource did not exist.
-    Created,
-    /// The content has changed.
-    Updated,
-    /// The content was the same already, in whatever format; the stored document stays as it was. A document of the
-    /// native format is unchanged only if it is the same byte for byte.
-    Unchanged,
-}
-
-impl ApplyAction {
-    /// The name used in every output.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Created => "created",
-            Self::Updated => "updated",
-            Self::Unchanged => "unchanged",
-        }
-    }
-}
-
-/// Result of an apply for one resource.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ApplyResult {
-    /// The resource.
-    pub reference: ResourceRef,
-    /// Effect of the apply.
-    pub action: ApplyAction,
-    /// The revision of the resource's last change: of this apply, or of an earlier one if it is unchanged. In a dry run
-    /// that would change something, the store's revision at that time.
-    pub revision: u64,
-}
-
 /// Revision and consistency of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReadOptions {
@@ -122,58 +87,6 @@ impl ReadOptions {
             revision: Some(revision),
             stale: false,
         }
-    }
-}
-
-/// A resource as it is stored.
-#[derive(Debug, Clone, PartialEq)]
-pub struct StoredResource {
-    /// The resource.
-    pub resource: Resource,
-    /// The revision that created it (this time, if it was deleted before).
-    pub create_revision: u64,
-    /// The revision of its last change.
-    pub revision: u64,
-    /// Number of changes since it was created; the creation itself is 1.
-    pub version: u64,
-}
-
-/// Filter for kinds of resources, in lists and watches.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub struct KindFilter {
-    /// The group: empty for the core group, none for any.
-    pub group: Option<String>,
-    /// The kind, exactly as written; none for any.
-    pub kind: Option<String>,
-}
-
-impl KindFilter {
-    /// Every kind.
-    pub const ANY: Self = Self {
-        group: None,
-        kind: None,
-    };
-
-    /// Exactly this kind of this group.
-    pub fn of(group: impl Into<String>, kind: impl Into<String>) -> Self {
-        Self {
-            group: Some(group.into()),
-            kind: Some(kind.into()),
-        }
-    }
-
-    /// This kind, in whichever group.
-    pub fn named(kind: impl Into<String>) -> Self {
-        Self {
-            group: None,
-            kind: Some(kind.into()),
-        }
-    }
-
-    /// Returns true if `reference` passes the filter.
-    pub fn matches(&self, reference: &ResourceRef) -> bool {
-        self.group.as_ref().is_none_or(|group| *group == reference.group)
-            && self.kind.as_ref().is_none_or(|kind| *kind == reference.kind)
     }
 }
 
@@ -249,56 +162,6 @@ pub struct RestoreResult {
     pub entries: u64,
 }
 
-/// Result of one health check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HealthCheck {
-    /// Its name, in kebab-case.
-    pub name: String,
-    /// The check passed.
-    pub ok: bool,
-    /// The finding, as text for people.
-    pub detail: String,
-}
-
-impl HealthCheck {
-    /// Marks a warning in its detail, which nodes and clients of every version forward and show.
-    const WARNING_PREFIX: &'static str = "warning: ";
-
-    /// Makes a check that reports a problem but passes, so that it stops neither restarts nor load balancers.
-    pub fn warning(name: &str, problem: &str) -> Self {
-        Self {
-            name: name.to_owned(),
-            ok: true,
-            detail: format!("{}{problem}", Self::WARNING_PREFIX),
-        }
-    }
-
-    /// Returns true if the check passes with a warning.
-    pub fn is_warning(&self) -> bool {
-        self.ok && self.detail.starts_with(Self::WARNING_PREFIX)
-    }
-}
-
-/// Health of a backend.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BackendHealth {
-    /// The checks; the backend is healthy when all are ok.
-    pub checks: Vec<HealthCheck>,
-    /// The number of resources.
-    pub resource_count: u64,
-    /// The number of watches that are open.
-    pub subscriber_count: u64,
-    /// Age of the newest state that a stale read returns, in milliseconds; 0 where writes are visible at once.
-    pub freshness_ms: u64,
-}
-
-impl BackendHealth {
-    /// Returns true if every check is ok.
-    pub fn is_healthy(&self) -> bool {
-        self.checks.iter().all(|check| check.ok)
-    }
-}
-
 /// A store of resources.
 ///
 /// To ensure correctness:
@@ -320,7 +183,7 @@ pub trait StoreBackend: Send + Sync {
     /// Creates or updates resources, each in its own transaction, in order, stopping at the first that fails; if any
     /// was applied before it, the error is `PartlyApplied`.
     ///
-    /// A resource that is [`ApplyAction::Unchanged`] takes no revision.
+    /// A resource that is [`Unchanged`](crate::ApplyAction::Unchanged) takes no revision.
     ///
     /// Errors: `AlreadyExists` (`if_revision` 0), `Conflict`, `Invalid`, `Exhausted`, `OutcomeUnknown`.
     async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError>;

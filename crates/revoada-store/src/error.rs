@@ -16,8 +16,8 @@ use std::fmt;
 use revoada_core::error::ErrorKind;
 use revoada_core::resource::ResourceRef;
 
-use crate::backend::ApplyResult;
 use crate::capability::Capability;
+use crate::resources::ApplyResult;
 
 /// The cause of a condition, as another component reported it.
 pub type BoxedCause = Box<dyn Error + Send + Sync + 'static>;

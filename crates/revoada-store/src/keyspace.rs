@@ -21,8 +21,8 @@ use revoada_core::keyspace::{
 use revoada_core::planted::{Bug, is_planted};
 use revoada_core::snapshot::{SnapshotContent, section};
 
-use crate::backend::HealthCheck;
 use crate::error::{BoxedCause, Exhausted, OutcomeUnknown, StoreError, Unavailable, from_conditions};
+use crate::health::HealthCheck;
 use crate::keyspace_backend::{LoginSecret, SnapshotSection};
 use crate::limits::WATCH_EVENTS_MAX;
 

@@ -20,11 +20,14 @@ pub mod conformance;
 mod error;
 mod folder;
 mod group;
+mod health;
 mod keyspace;
 mod keyspace_backend;
 mod kubernetes_config;
 pub mod limits;
 mod local;
+mod resources;
+mod version_log;
 // For revoada's own crates. In `revoada-net` it would bring TLS and HTTP into this one.
 #[doc(hidden)]
 pub mod locked_file;
@@ -48,6 +51,7 @@ pub use group::{
     DoublingHistogram, GroupChange, GroupChangeError, GroupChanged, GroupMember, GroupMemberState, GroupMetrics,
     MoveLeaderError, PeerMetrics, RaftGroup, RoundTripTimes, SyncTimes, TrafficBytes, TrafficCounters,
 };
+pub use health::{BackendHealth, HealthCheck};
 pub use keyspace::{
     Consistency, KeyEventStream, KeyEvents, Keyspace, KeyspaceError, KeyspaceRoom, SnapshotExtras, watch_keys,
 };
@@ -61,6 +65,7 @@ pub use log_options::LogOptions;
 pub use memory::{MemoryBackend, MemoryKeyspace};
 pub use mirror::{MirrorKeyspace, ObservedResource};
 pub use quota::{InvalidQuota, Quota};
+pub use resources::{ApplyAction, ApplyResult, KindFilter, StoredResource};
 pub use watch::{WatchEvent, WatchRequest, WatchStream};
 
 /// The name of [`StoredResource`] in the first release.

@@ -20,8 +20,8 @@ use revoada_core::keyspace::{
 use revoada_core::resource::{RESOURCE_PREFIX, Resource, ResourceRef, key, parse_key, stored};
 
 use crate::audit::MillisClock;
-use crate::backend::HealthCheck;
 use crate::error::Unavailable;
+use crate::health::HealthCheck;
 use crate::keyspace::{Consistency, Keyspace, KeyspaceError};
 use crate::local::{LocalKeyspace, Volatile};
 

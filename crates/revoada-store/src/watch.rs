@@ -9,8 +9,8 @@ use std::pin::Pin;
 use futures::Stream;
 use revoada_core::resource::LabelSelector;
 
-use crate::backend::{KindFilter, StoredResource};
 use crate::error::StoreError;
+use crate::resources::{KindFilter, StoredResource};
 
 /// Resources to watch, and the position to start from.
 #[derive(Debug, Clone, Default)]

@@ -21,11 +21,12 @@ use super::control::AccessControl;
 use super::page_token;
 use crate::audit::AuditTrail;
 use crate::backend::{
-    ApplyAction, ApplyRequest, ApplyResult, BackendHealth, DeleteResult, KindFilter, ListRequest, ReadOptions,
-    ResourcePage, RestoreResult, SnapshotResult, StoreBackend, StoredResource,
+    ApplyRequest, DeleteResult, ListRequest, ReadOptions, ResourcePage, RestoreResult, SnapshotResult, StoreBackend,
 };
 use crate::capability::Capabilities;
 use crate::error::{NotFound, PartlyApplied, StoreError};
+use crate::health::BackendHealth;
+use crate::resources::{ApplyAction, ApplyResult, KindFilter, StoredResource};
 use crate::versions::ResourceVersions;
 use crate::watch::{WatchRequest, WatchStream};
 

@@ -18,8 +18,8 @@ use revoada_core::resource::{Resource, ResourceFormat, ResourceRef, stored};
 use super::caller::AuthenticatedCaller;
 use super::control::{AccessControl, changed_at};
 use super::state::{AccessState, key_of};
-use crate::backend::{ApplyAction, ApplyResult};
 use crate::error::StoreError;
+use crate::resources::{ApplyAction, ApplyResult};
 
 /// A write of one object.
 #[derive(Debug, Clone)]

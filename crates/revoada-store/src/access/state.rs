@@ -8,7 +8,7 @@ use revoada_core::keyspace::{KeyEntry, KeyRange, KeyspaceView, RangeQuery, Revis
 use revoada_core::resource::{ResourceRef, key, parse_key, stored};
 use serde::{Deserialize, Serialize};
 
-use crate::backend::StoredResource;
+use crate::resources::StoredResource;
 
 /// Returns the key of an object.
 pub(super) fn key_of(reference: &ResourceRef) -> Bytes {

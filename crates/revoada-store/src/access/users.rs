@@ -27,8 +27,8 @@ pub use snapshot::SnapshotUsers;
 pub use tokens::{TOKEN_PREFIX, token_id};
 
 use super::{AccessControl, AccessState, AccessWrite, AuthenticatedCaller, CallerStanding, PlannedAccessChange};
-use crate::backend::{ApplyAction, ApplyResult};
 use crate::error::{NotFound, StoreError};
+use crate::resources::{ApplyAction, ApplyResult};
 
 /// Length of the digest that ends the name of a binding, in hex digits.
 const BINDING_DIGEST_CHARS: usize = 8;

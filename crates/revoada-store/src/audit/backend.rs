@@ -19,11 +19,12 @@ use super::log::{AuditLog, AuditLogFailed};
 use super::record::{AuditActor, AuditRecord, is_refusal};
 use crate::access::AccessControl;
 use crate::backend::{
-    ApplyAction, ApplyRequest, ApplyResult, BackendHealth, DeleteResult, HealthCheck, KindFilter, ListRequest,
-    ReadOptions, ResourcePage, RestoreResult, SnapshotResult, StoreBackend, StoredResource,
+    ApplyRequest, DeleteResult, ListRequest, ReadOptions, ResourcePage, RestoreResult, SnapshotResult, StoreBackend,
 };
 use crate::capability::Capabilities;
 use crate::error::StoreError;
+use crate::health::{BackendHealth, HealthCheck};
+use crate::resources::{ApplyAction, ApplyResult, KindFilter, StoredResource};
 use crate::watch::{WatchRequest, WatchStream};
 
 /// A backend that records its operations, on behalf of one caller.

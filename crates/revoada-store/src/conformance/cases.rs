@@ -9,11 +9,12 @@ use revoada_core::resource::{KindSelector, ResourceFormat};
 use super::dialect::TestedBackend;
 use super::fixtures::{apply, apply_expecting, as_given_in, ensure, ensure_eq, ensure_kind, next, ok};
 use super::{CaseResult, ConformanceCase};
-use crate::backend::{ApplyAction, ApplyRequest, KindFilter, ListRequest, ReadOptions};
+use crate::backend::{ApplyRequest, ListRequest, ReadOptions};
 use crate::capability::Capability::{
     AnyKind, CompareAndSet, ReadAtRevision, Restore, Snapshot, Verbatim, Watch, WatchResume,
 };
 use crate::error::StoreError;
+use crate::resources::{ApplyAction, KindFilter};
 use crate::watch::{WatchEvent, WatchRequest};
 
 macro_rules! cases {

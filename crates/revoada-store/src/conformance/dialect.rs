@@ -13,7 +13,8 @@ use revoada_core::resource::{Resource, ResourceFormat, ResourceRef};
 
 use super::CaseResult;
 use super::fixtures::{ensure, ensure_eq, next};
-use crate::backend::{KindFilter, StoreBackend};
+use crate::backend::StoreBackend;
+use crate::resources::KindFilter;
 use crate::watch::{WatchEvent, WatchStream};
 
 /// Functions by which the suite writes and recognises the resources of a system.

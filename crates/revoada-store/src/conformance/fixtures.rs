@@ -9,8 +9,9 @@ use revoada_core::resource::{Resource, ResourceFormat};
 
 use super::CaseResult;
 use super::dialect::{ResourceDialect, TestedBackend};
-use crate::backend::{ApplyAction, ApplyRequest, ApplyResult};
+use crate::backend::ApplyRequest;
 use crate::error::StoreError;
+use crate::resources::{ApplyAction, ApplyResult};
 use crate::watch::{WatchEvent, WatchStream};
 
 pub(super) fn parse(document: &str, format: ResourceFormat) -> Resource {

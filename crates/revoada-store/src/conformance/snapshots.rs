@@ -5,7 +5,8 @@ use revoada_core::snapshot::verify;
 
 use super::CaseResult;
 use super::fixtures::{data_set, ensure, ensure_eq, ok};
-use crate::backend::{ApplyRequest, KindFilter, ListRequest, StoreBackend};
+use crate::backend::{ApplyRequest, ListRequest, StoreBackend};
+use crate::resources::KindFilter;
 
 /// Applies [`data_set`] to an empty backend and returns the snapshot, with the digest of its resource section: the
 /// same for every backend.

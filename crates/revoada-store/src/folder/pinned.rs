@@ -6,8 +6,9 @@ use std::fs;
 use revoada_core::resource::{Resource, ResourceFormat};
 
 use super::*;
-use crate::backend::{ApplyRequest, KindFilter, ListRequest, StoreBackend};
+use crate::backend::{ApplyRequest, ListRequest, StoreBackend};
 use crate::pinned_file::compare_pinned;
+use crate::resources::KindFilter;
 
 fn open(path: &Path) -> FolderBackend {
     let path = path.to_owned();
@@ -36,7 +37,7 @@ fn files(root: &Path) -> BTreeMap<String, Vec<u8>> {
     files
 }
 
-async fn all(folder: &FolderBackend) -> Vec<crate::backend::StoredResource> {
+async fn all(folder: &FolderBackend) -> Vec<crate::resources::StoredResource> {
     folder.list(ListRequest::of(KindFilter::ANY)).await.unwrap().items
 }
 

@@ -11,9 +11,10 @@ use revoada_core::keyspace::{KeyEntry, KeyRange, KeyspaceView, RangeQuery, Revis
 use revoada_core::resource::{KindSelector, RESOURCE_PREFIX, ResourceRef, key, key_prefix, parse_key};
 
 use super::{give_way, got, unreadable};
-use crate::backend::{KindFilter, ListRequest, ResourcePage, StoredResource};
+use crate::backend::{ListRequest, ResourcePage};
 use crate::error::StoreError;
 use crate::limits::{CONTINUE_TOKEN_CHARS_MAX, LIST_PAGE_ITEMS_MAX, SCAN_ENTRIES_MAX};
+use crate::resources::{KindFilter, StoredResource};
 
 /// Reads one page; `unstated` as for [`ResourceScope::of`].
 pub(super) async fn page(

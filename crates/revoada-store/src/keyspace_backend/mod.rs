@@ -26,14 +26,15 @@ use revoada_core::keyspace::{
 use revoada_core::resource::{KindSelector, RESOURCE_PREFIX, Resource, ResourceRef, key, stored};
 
 use crate::backend::{
-    ApplyAction, ApplyRequest, ApplyResult, BackendHealth, DeleteResult, HealthCheck, ListRequest, ReadOptions,
-    ResourcePage, RestoreResult, SnapshotResult, StoreBackend, StoredResource,
+    ApplyRequest, DeleteResult, ListRequest, ReadOptions, ResourcePage, RestoreResult, SnapshotResult, StoreBackend,
 };
 use crate::capability::{Capabilities, Capability};
 use crate::error::{AlreadyExists, NotFound, PartlyApplied, RevisionCompacted, RevisionConflict, StoreError};
+use crate::health::{BackendHealth, HealthCheck};
 use crate::keyspace::{Consistency, Keyspace, KeyspaceError};
 use crate::limits::{APPLY_RESOURCES_MAX, WATCHES_MAX};
-use crate::versions::ResourceAuthor;
+use crate::resources::{ApplyAction, ApplyResult, StoredResource};
+use crate::version_log::ResourceAuthor;
 use crate::watch::{WatchRequest, WatchStream};
 
 pub use login_secret::{LOGIN_SECRET_BYTES, LoginSecret, renew_login_secret};

@@ -15,10 +15,10 @@ use revoada_core::resource::ResourceRef;
 
 use super::list::ResourceScope;
 use super::{WatchOpen, got};
-use crate::backend::StoredResource;
 use crate::error::StoreError;
 use crate::keyspace::{KeyEventStream, KeyEvents, Keyspace, watch_keys};
 use crate::limits::{SCAN_ENTRIES_MAX, WATCH_BOOKMARK_REVISIONS};
+use crate::resources::StoredResource;
 use crate::watch::{WatchEvent, WatchRequest, WatchStream};
 
 /// Opens a watch. `view` has to be linearizable; `unstated` as for [`ResourceScope::of`].

@@ -8,9 +8,9 @@ use revoada_core::versions::{
     Authorship, ContentDifferences, RecordedVersion, VersionAction, declared_part, fingerprint, is_secret,
 };
 
-use crate::backend::StoredResource;
 use crate::capability::{Capabilities, Capability};
 use crate::error::{RevisionConflict, StoreError};
+use crate::resources::StoredResource;
 
 /// One version of a resource.
 #[derive(Debug, Clone, PartialEq)]

@@ -16,12 +16,13 @@ use tokio::time::timeout;
 
 use super::{ResourceAuthor, ResourceHome};
 use crate::backend::{
-    ApplyAction, ApplyRequest, ApplyResult, BackendHealth, DeleteResult, ListRequest, ReadOptions, ResourcePage,
-    RestoreResult, SnapshotResult, StoreBackend, StoredResource,
+    ApplyRequest, DeleteResult, ListRequest, ReadOptions, ResourcePage, RestoreResult, SnapshotResult, StoreBackend,
 };
 use crate::capability::{Capabilities, Capability};
 use crate::error::StoreError;
+use crate::health::BackendHealth;
 use crate::limits::{VERSION_REPORT_DURATION_MAX, VERSION_REPORTS_AT_ONCE};
+use crate::resources::{ApplyAction, ApplyResult, StoredResource};
 use crate::watch::{WatchRequest, WatchStream};
 
 pub(super) struct ReportingBackend {

@@ -11,10 +11,9 @@ use crate::access::caller::CallerStanding;
 use crate::access::change::{AccessWrite, PlannedAccessChange};
 use crate::access::state::AccessState;
 use crate::access::users::AuthorizedKey;
-use crate::backend::{
-    ApplyRequest, ApplyResult, DeleteResult, KindFilter, ListRequest, ReadOptions, ResourcePage, StoredResource,
-};
+use crate::backend::{ApplyRequest, DeleteResult, ListRequest, ReadOptions, ResourcePage};
 use crate::error::{AlreadyExists, NotFound, RevisionConflict, StoreError};
+use crate::resources::{ApplyResult, KindFilter, StoredResource};
 
 /// Returns true if the filter names a kind of objects, with their group.
 pub(super) fn are_named_by(filter: &KindFilter) -> bool {

@@ -4,8 +4,8 @@ use revoada_core::access::{AccessVerb, PolicyRule};
 use revoada_core::resource::ResourceRef;
 use serde::{Deserialize, Serialize};
 
-use crate::backend::ApplyAction;
 use crate::limits::TOKEN_TTL_MS_DEFAULT;
+use crate::resources::ApplyAction;
 
 /// A request to create a user, or to add to one.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

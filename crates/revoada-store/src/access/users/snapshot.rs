@@ -25,11 +25,12 @@ use crate::access::control::changed_at;
 use crate::access::state::key_of;
 use crate::access::{AccessControl, AccessState, AuthenticatedCaller};
 use crate::backend::{
-    ApplyRequest, ApplyResult, BackendHealth, DeleteResult, ListRequest, ReadOptions, ResourcePage, RestoreResult,
-    SnapshotResult, StoreBackend, StoredResource,
+    ApplyRequest, DeleteResult, ListRequest, ReadOptions, ResourcePage, RestoreResult, SnapshotResult, StoreBackend,
 };
 use crate::capability::Capabilities;
 use crate::error::StoreError;
+use crate::health::BackendHealth;
+use crate::resources::{ApplyResult, StoredResource};
 use crate::watch::{WatchRequest, WatchStream};
 
 /// The users, roles, bindings and tokens of a snapshot. The operator's token is not among them.
