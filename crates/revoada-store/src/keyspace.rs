@@ -23,7 +23,6 @@ use revoada_core::snapshot::{SnapshotContent, section};
 
 use crate::error::{BoxedCause, Exhausted, OutcomeUnknown, StoreError, Unavailable, from_conditions};
 use crate::health::HealthCheck;
-use crate::keyspace_backend::{LoginSecret, SnapshotSection};
 use crate::limits::WATCH_EVENTS_MAX;
 
 /// Error of a keyspace.
@@ -117,6 +116,21 @@ pub enum Consistency {
     Linearizable,
     /// The newest state at hand, without asking other nodes.
     Stale,
+}
+
+/// The length of a [`LoginSecret`], in bytes.
+pub const LOGIN_SECRET_BYTES: usize = 32;
+
+/// The key that signs logins of etcd users.
+pub type LoginSecret = [u8; LOGIN_SECRET_BYTES];
+
+/// A named, opaque section of a snapshot beside the resources. Readers skip names that they do not know.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotSection {
+    /// The name, see `revoada_core::snapshot::section`.
+    pub name: String,
+    /// The content.
+    pub content: Bytes,
 }
 
 /// Content of a snapshot beside the resources. A new cluster can start from it; other readers skip it.

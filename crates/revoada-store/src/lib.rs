@@ -27,6 +27,7 @@ mod kubernetes_config;
 pub mod limits;
 mod local;
 mod resources;
+mod snapshot_users;
 mod version_log;
 // For revoada's own crates. In `revoada-net` it would bring TLS and HTTP into this one.
 #[doc(hidden)]
@@ -53,12 +54,12 @@ pub use group::{
 };
 pub use health::{BackendHealth, HealthCheck};
 pub use keyspace::{
-    Consistency, KeyEventStream, KeyEvents, Keyspace, KeyspaceError, KeyspaceRoom, SnapshotExtras, watch_keys,
+    Consistency, KeyEventStream, KeyEvents, Keyspace, KeyspaceError, KeyspaceRoom, LOGIN_SECRET_BYTES, LoginSecret,
+    SnapshotExtras, SnapshotSection, watch_keys,
 };
 pub use keyspace_backend::{
-    KeyspaceBackend, LOGIN_SECRET_BYTES, LoginSecret, SnapshotSection, VerifiedSnapshot, WholeSnapshot,
-    describe_contents, read_snapshot, renew_login_secret, verify_snapshot, write_etcd_snapshot, write_first_snapshot,
-    write_snapshot,
+    KeyspaceBackend, VerifiedSnapshot, WholeSnapshot, describe_contents, read_snapshot, renew_login_secret,
+    verify_snapshot, write_etcd_snapshot, write_first_snapshot, write_snapshot,
 };
 pub use kubernetes_config::KubernetesConfig;
 pub use log_options::LogOptions;

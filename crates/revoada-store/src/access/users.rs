@@ -21,9 +21,9 @@ use revoada_core::access::{
 use revoada_core::limits::NAME_BYTES_MAX;
 use revoada_core::resource::{Resource, ResourceFormat, ResourceRef};
 
+pub use crate::snapshot_users::SnapshotUsers;
 pub use authorized_key::{AuthorizedKey, AuthorizedKeyError};
 pub use messages::*;
-pub use snapshot::SnapshotUsers;
 pub use tokens::{TOKEN_PREFIX, token_id};
 
 use super::{AccessControl, AccessState, AccessWrite, AuthenticatedCaller, CallerStanding, PlannedAccessChange};

@@ -10,12 +10,7 @@ use cbor4ii::core::enc::Encode;
 use cbor4ii::core::utils::{BufWriter, SliceReader};
 
 use crate::error::StoreError;
-
-/// The length of the secret, in bytes.
-pub const LOGIN_SECRET_BYTES: usize = 32;
-
-/// The key that signs logins.
-pub type LoginSecret = [u8; LOGIN_SECRET_BYTES];
+use crate::keyspace::LoginSecret;
 
 const FIELD: &str = "secret";
 

@@ -37,10 +37,10 @@ use crate::resources::{ApplyAction, ApplyResult, StoredResource};
 use crate::version_log::ResourceAuthor;
 use crate::watch::{WatchRequest, WatchStream};
 
-pub use login_secret::{LOGIN_SECRET_BYTES, LoginSecret, renew_login_secret};
+pub use login_secret::renew_login_secret;
 pub use snapshot::{
-    SnapshotSection, VerifiedSnapshot, WholeSnapshot, describe_contents, read_snapshot, verify_snapshot,
-    write_etcd_snapshot, write_first_snapshot, write_snapshot,
+    VerifiedSnapshot, WholeSnapshot, describe_contents, read_snapshot, verify_snapshot, write_etcd_snapshot,
+    write_first_snapshot, write_snapshot,
 };
 
 /// A backend that keeps resources in a keyspace.

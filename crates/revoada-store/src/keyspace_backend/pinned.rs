@@ -7,9 +7,9 @@ use revoada_core::keyspace::{
 use revoada_core::resource::{Resource, ResourceFormat, key, stored};
 use revoada_core::snapshot::section;
 
-use super::snapshot::{SnapshotSection, WholeSnapshot};
+use super::snapshot::WholeSnapshot;
 use super::*;
-use crate::keyspace::SnapshotExtras;
+use crate::keyspace::{SnapshotExtras, SnapshotSection};
 use crate::pinned_file::compare_pinned;
 
 const LEASE: u64 = 7;

@@ -22,25 +22,16 @@ use revoada_core::snapshot::{
 };
 
 use super::{give_way, login_secret, spaces};
-use crate::access::users::SnapshotUsers;
 use crate::backend::RestoreResult;
 use crate::error::StoreError;
-use crate::keyspace::{Consistency, Keyspace, KeyspaceError, SnapshotExtras};
+use crate::keyspace::{Consistency, Keyspace, KeyspaceError, SnapshotExtras, SnapshotSection};
 use crate::limits::SCAN_ENTRIES_MAX;
+use crate::snapshot_users::SnapshotUsers;
 
 /// Prefix of the keys that Kubernetes writes through the etcd API.
 const KUBERNETES_OBJECTS: &[u8] = b"e/registry/";
 /// Number of leases that a restore revokes at once.
 const REVOCATIONS_IN_FLIGHT: usize = 256;
-
-/// A named, opaque section of a snapshot beside the resources. Readers skip names that they do not know.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SnapshotSection {
-    /// The name, see `revoada_core::snapshot::section`.
-    pub name: String,
-    /// The content.
-    pub content: Bytes,
-}
 
 /// Writes the resources of a view and the extras as a snapshot. With `multiple` the length is padded to a multiple of
 /// so many bytes.

@@ -24,8 +24,9 @@ use revoada_core::keyspace::{
 };
 use revoada_core::limits::{KEY_BYTES_MAX, LEASE_TTL_MS_MAX, LEASES_MAX, SNAPSHOT_PART_BYTES, VALUE_BYTES_MAX};
 
-use super::login_secret::{self, LoginSecret};
+use super::login_secret;
 use crate::error::StoreError;
+use crate::keyspace::LoginSecret;
 use crate::limits::SCAN_ENTRIES_MAX;
 
 /// Encodes the prefixes as a section.

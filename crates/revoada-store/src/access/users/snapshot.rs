@@ -1,9 +1,4 @@
-//! The users, roles, bindings and tokens in a snapshot.
-//!
-//! They are in the cluster's own keyspace whatever the backend is, so they are a section behind what the backend writes: in
-//! CBOR, a list of addresses with their stored documents. No backend reads that section, so a restore keeps the present
-//! users unless a second write replaces them. Rejected: one more [`SnapshotContent`](revoada_core::snapshot::SnapshotContent),
-//! which older versions would refuse.
+//! Adds a cluster's users, roles, bindings and tokens to its snapshots, and restores them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,13 +7,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use revoada_core::FeatureLevel;
-use revoada_core::access::{
-    AccessDocuments, AccessKind, AccessObject, AccessPolicy, AccessRefused, AccessRequest, AccessSubject,
-};
+use revoada_core::access::{AccessDocuments, AccessObject, AccessPolicy, AccessRefused, AccessRequest, AccessSubject};
 use revoada_core::keyspace::{KeyRange, Txn, TxnOp, space};
 use revoada_core::limits::{ACCESS_BYTES_MAX, ACCESS_CHANGE_ATTEMPTS_MAX, ACCESS_OBJECTS_MAX, TXN_OPS_MAX};
 use revoada_core::resource::{KindSelector, ResourceRef, stored};
-use revoada_core::snapshot::{SnapshotAppender, SnapshotItem, SnapshotReader, section};
 use tokio::time::Instant;
 
 use crate::access::control::changed_at;
@@ -31,65 +23,10 @@ use crate::capability::Capabilities;
 use crate::error::StoreError;
 use crate::health::BackendHealth;
 use crate::resources::{ApplyResult, StoredResource};
+use crate::snapshot_users::SnapshotUsers;
 use crate::watch::{WatchRequest, WatchStream};
 
-/// The users, roles, bindings and tokens of a snapshot. The operator's token is not among them.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SnapshotUsers(BTreeMap<ResourceRef, Bytes>);
-
 impl SnapshotUsers {
-    /// Reads a whole snapshot, and returns its users; none if its cluster had none.
-    ///
-    /// # Errors
-    /// `Invalid`.
-    pub fn read(source: &mut (dyn io::Read + Send)) -> Result<Option<Self>, StoreError> {
-        let unread = |error| StoreError::invalid_because("the snapshot cannot be read, and nothing was changed", error);
-        let mut reader = SnapshotReader::open(source).map_err(unread)?;
-        let mut found = None;
-        while let Some(item) = reader.next_item().map_err(unread)? {
-            if let SnapshotItem::Section { name, content } = item
-                && name == section::USERS
-            {
-                found = Some(content);
-            }
-        }
-        reader.finish().map_err(unread)?;
-        found.map(|content| Self::decode(&content)).transpose()
-    }
-
-    /// Decodes the section. The documents are validated only by a restore of them: a newer version may have written some
-    /// that this one refuses, and the rest of the file is still of use.
-    pub(crate) fn decode(section: &[u8]) -> Result<Self, StoreError> {
-        let objects: Vec<(ResourceRef, Bytes)> = cbor4ii::serde::from_slice(section)
-            .map_err(|error| StoreError::invalid_because("the snapshot's users cannot be read", error))?;
-        Ok(Self(objects.into_iter().collect()))
-    }
-
-    /// Counts the users.
-    pub fn count(&self) -> usize {
-        let is_user = |reference: &&ResourceRef| AccessKind::of(reference) == Some(AccessKind::User);
-        self.0.keys().filter(is_user).count()
-    }
-
-    /// Writes a snapshot of `backend` with these users.
-    ///
-    /// # Errors
-    /// As [`StoreBackend::snapshot`].
-    pub async fn write_with(
-        &self,
-        backend: &dyn StoreBackend,
-        sink: &mut (dyn io::Write + Send),
-    ) -> Result<SnapshotResult, StoreError> {
-        const UNWRITTEN: &str = "the snapshot could not be written";
-        let content = cbor4ii::serde::to_vec(Vec::new(), &Vec::from_iter(&self.0))
-            .map_err(|error| StoreError::unavailable_because(UNWRITTEN, error))?;
-        let mut appender = Box::new(SnapshotAppender::new(sink));
-        let written = backend.snapshot(&mut *appender).await?;
-        let finished = appender.finish(section::USERS, &content);
-        finished.map_err(|error| StoreError::unavailable_because(UNWRITTEN, error))?;
-        Ok(written)
-    }
-
     fn validate(&self) -> Result<AccessPolicy, StoreError> {
         const REFUSED: &str = "the snapshot's users cannot be restored";
         let mut documents = AccessDocuments::new();
