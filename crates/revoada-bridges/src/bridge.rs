@@ -21,7 +21,6 @@ use revoada_core::error::ErrorKind;
 use revoada_core::keyspace::{KeyspaceView, ObservedKey};
 use revoada_core::resource::{KindSelector, Resource, ResourceRef, key, parse_key, stored};
 use revoada_core::snapshot::SnapshotContent;
-use revoada_store::limits::APPLY_RESOURCES_MAX;
 use revoada_store::{
     AlreadyExists, ApplyRequest, ApplyResult, BackendHealth, Capabilities, DeleteResult, HealthCheck, KeyspaceBackend,
     KindFilter, ListRequest, MirrorKeyspace, NotFound, PartlyApplied, ReadOptions, ResourcePage, RestoreResult,
@@ -311,23 +310,12 @@ fn expect(reference: &ResourceRef, expected: u64, there: Option<&StoredResource>
 /// The operations of [`StoreBackend`].
 impl BridgeOperations {
     async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
+        request.validate_count()?;
         let ApplyRequest {
             resources,
             if_revision,
             dry_run,
         } = request;
-        if if_revision.is_some() && resources.len() != 1 {
-            return Err(StoreError::invalid(format_args!(
-                "an expected revision applies to one resource, but the request has {}",
-                resources.len()
-            )));
-        }
-        if resources.len() > APPLY_RESOURCES_MAX {
-            return Err(StoreError::exhausted(format_args!(
-                "one apply accepts at most {APPLY_RESOURCES_MAX} resources, but the request has {}",
-                resources.len()
-            )));
-        }
         for resource in &resources {
             let address = resource.reference.check();
             address

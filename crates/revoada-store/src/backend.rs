@@ -14,6 +14,7 @@ use revoada_core::resource::{KindSelector, LabelSelector, Resource, ResourceRef}
 use crate::capability::Capabilities;
 use crate::error::StoreError;
 use crate::health::BackendHealth;
+use crate::limits::APPLY_RESOURCES_MAX;
 use crate::resources::{ApplyResult, KindFilter, StoredResource};
 use crate::version_log::ResourceAuthor;
 use crate::watch::{WatchRequest, WatchStream};
@@ -57,6 +58,25 @@ impl ApplyRequest {
     pub fn dry_run(mut self) -> Self {
         self.dry_run = true;
         self
+    }
+
+    /// Validates the number of resources.
+    ///
+    /// # Errors
+    /// `Invalid` for an expected revision without exactly one resource; `Exhausted` above [`APPLY_RESOURCES_MAX`].
+    pub fn validate_count(&self) -> Result<(), StoreError> {
+        let count = self.resources.len();
+        if self.if_revision.is_some() && count != 1 {
+            return Err(StoreError::invalid(format_args!(
+                "an expected revision applies to one resource, but the request has {count}"
+            )));
+        }
+        if count > APPLY_RESOURCES_MAX {
+            return Err(StoreError::exhausted(format_args!(
+                "one apply accepts at most {APPLY_RESOURCES_MAX} resources, but the request has {count}"
+            )));
+        }
+        Ok(())
     }
 }
 

@@ -32,7 +32,7 @@ use crate::capability::{Capabilities, Capability};
 use crate::error::{AlreadyExists, NotFound, PartlyApplied, RevisionCompacted, RevisionConflict, StoreError};
 use crate::health::{BackendHealth, HealthCheck};
 use crate::keyspace::{Consistency, Keyspace, KeyspaceError};
-use crate::limits::{APPLY_RESOURCES_MAX, WATCHES_MAX};
+use crate::limits::WATCHES_MAX;
 use crate::resources::{ApplyAction, ApplyResult, StoredResource};
 use crate::version_log::ResourceAuthor;
 use crate::watch::{WatchRequest, WatchStream};
@@ -292,23 +292,12 @@ impl<K: Keyspace + ?Sized + 'static> StoreBackend for KeyspaceBackend<K> {
     }
 
     async fn apply(&self, request: ApplyRequest) -> Result<Vec<ApplyResult>, StoreError> {
+        request.validate_count()?;
         let ApplyRequest {
             resources,
             if_revision,
             dry_run,
         } = request;
-        if if_revision.is_some() && resources.len() != 1 {
-            return Err(StoreError::invalid(format_args!(
-                "an expected revision applies to one resource, but the request has {}",
-                resources.len()
-            )));
-        }
-        if resources.len() > APPLY_RESOURCES_MAX {
-            return Err(StoreError::exhausted(format_args!(
-                "one apply accepts at most {APPLY_RESOURCES_MAX} resources, but the request has {}",
-                resources.len()
-            )));
-        }
         resources.iter().try_for_each(|resource| check(&resource.reference))?;
 
         let mut applied = Vec::with_capacity(resources.len());
