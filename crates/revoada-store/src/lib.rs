@@ -16,6 +16,7 @@ pub mod admin;
 pub mod audit;
 mod backend;
 mod capability;
+mod clock;
 pub mod conformance;
 mod error;
 mod folder;
@@ -26,9 +27,6 @@ mod keyspace_backend;
 mod kubernetes_config;
 pub mod limits;
 mod local;
-mod resources;
-mod snapshot_users;
-mod version_log;
 // For revoada's own crates. In `revoada-net` it would bring TLS and HTTP into this one.
 #[doc(hidden)]
 pub mod locked_file;
@@ -40,6 +38,9 @@ mod pinned;
 #[cfg(test)]
 mod pinned_file;
 mod quota;
+mod resources;
+mod snapshot_users;
+mod version_log;
 pub mod versions;
 mod watch;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use revoada_core::keyspace::{KeyspaceOperation, KeyspaceOutcome, KeyspaceView, Revision};
 
-use crate::audit::MillisClock;
 use crate::capability::{Capabilities, Capability};
+use crate::clock::MillisClock;
 use crate::keyspace::{Consistency, Keyspace, KeyspaceError, SnapshotExtras};
 use crate::keyspace_backend::KeyspaceBackend;
 use crate::limits::LEASES_EXPIRED_MAX;

@@ -19,7 +19,7 @@ use revoada_core::keyspace::{
 };
 use revoada_core::resource::{RESOURCE_PREFIX, Resource, ResourceRef, key, parse_key, stored};
 
-use crate::audit::MillisClock;
+use crate::clock::MillisClock;
 use crate::error::Unavailable;
 use crate::health::HealthCheck;
 use crate::keyspace::{Consistency, Keyspace, KeyspaceError};

@@ -19,15 +19,13 @@ use tokio::sync::{mpsc, oneshot};
 use super::file::{AuditFile, OpenAuditError, sync_folder};
 use super::record::{AuditActor, AuditRecord, LOG_ITSELF};
 use super::rotation;
+use crate::clock::MillisClock;
 use crate::limits::{
     AUDIT_FILE_BYTES_MAX, AUDIT_GROUP_LINES_MAX, AUDIT_QUEUE_LINES_MAX, AUDIT_REFUSALS_PER_MINUTE_MAX,
     AUDIT_WAIT_MS_MAX,
 };
 
 const MINUTE_MS: u64 = 60_000;
-
-/// A source of the time in milliseconds since the Unix epoch.
-pub type MillisClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// A line could not be made durable. The log accepts no more lines until it is opened again.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -21,11 +21,12 @@ mod rotation;
 mod tests;
 mod trail;
 
+pub use crate::clock::MillisClock;
 pub use backend::AuditedBackend;
 pub use file::OpenAuditError;
 pub use line::{AuditLine, AuditProblem, AuditVerified, NOTHING_BEFORE, verify, verify_each};
 pub(crate) use log::WeakAuditLog;
-pub use log::{AuditLog, AuditLogFailed, MillisClock};
+pub use log::{AuditLog, AuditLogFailed};
 pub use reader::{AuditCursor, AuditLogKind, AuditPage, AuditQuery, read_page};
 pub(crate) use record::AuditActor;
 pub use rotation::log_files;
