@@ -28,6 +28,12 @@ impl Backoff {
         next
     }
 
+    /// Returns the first pause doubled so many times, up to the longest, for callers that count their attempts themselves.
+    pub fn pause_after(&self, doublings: u32) -> Duration {
+        let factor = 2_u32.saturating_pow(doublings);
+        self.first.saturating_mul(factor).min(self.longest)
+    }
+
     /// Sleeps until the next attempt is due.
     pub async fn wait(&mut self) {
         tokio::time::sleep(self.next_pause()).await;
@@ -50,5 +56,14 @@ mod tests {
         assert_eq!([next(), next(), next(), next(), next()], [1, 2, 4, 5, 5]);
         backoff.reset();
         assert_eq!(backoff.next_pause().as_secs(), 1);
+    }
+
+    #[test]
+    fn a_count_of_doublings_gives_the_same_pauses_and_does_not_overflow() {
+        let mut backoff = Backoff::new(Duration::from_millis(125), Duration::from_secs(300));
+        for doublings in (0..40).chain([u32::MAX]) {
+            let next = backoff.next_pause();
+            assert_eq!(backoff.pause_after(doublings), next);
+        }
     }
 }

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use revoada_core::jobs::{JobType, META_RESTART, RestartPolicy, TaskGroup, TaskSpec};
+use revoada_net::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 
 use super::events::duration_text;
 
 /// The shortest delay before a restart. It doubles with each one in the interval, so that `delay = "0s"` is no storm.
-const DELAY_FLOOR: Duration = Duration::from_millis(125);
-/// The number of times that it doubles.
-const FLOOR_DOUBLINGS_MAX: u32 = 3;
+const DELAY_FLOOR: Backoff = Backoff::new(Duration::from_millis(125), Duration::from_secs(1));
 
 /// The way in which an attempt to run a task has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,8 +99,7 @@ impl RestartCount {
         {
             (self.since_ns, self.count) = (now_ns, 0);
         }
-        // No `Backoff`: the delay follows from the count of restarts.
-        let floor = DELAY_FLOOR * (1 << self.count.min(FLOOR_DOUBLINGS_MAX));
+        let floor = DELAY_FLOOR.pause_after(self.count);
         self.count = self.count.saturating_add(1);
         let after = |ns| Duration::from_nanos(ns).max(floor);
         if self.count <= policy.attempts {

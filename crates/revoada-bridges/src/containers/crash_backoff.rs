@@ -8,11 +8,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use revoada_net::backoff::Backoff;
 use tokio::time::Instant;
 
 use super::status::UnitState;
 use crate::limits::{CONTAINERS_CALM_AFTER, CONTAINERS_CRASH_PAUSE, CONTAINERS_CRASH_PAUSE_MAX};
 use crate::systemd::units::UnitFile;
+
+/// The pauses before the restarts of a container that keeps failing.
+pub(crate) const CRASH_BACKOFF: Backoff = Backoff::new(CONTAINERS_CRASH_PAUSE, CONTAINERS_CRASH_PAUSE_MAX);
 
 /// Returns the name of the drop-in that sets a unit's restart pause.
 pub(crate) fn drop_in(unit: &str) -> String {
@@ -96,15 +100,10 @@ impl CrashLoops {
     }
 }
 
-/// Returns the restart pause after the last of `row` crashes; none for the first. It follows from the number, unlike a
-/// `Backoff`, because systemd's count outlives this process.
+/// Returns the restart pause after the last of `row` crashes; none for the first. It follows from the number, because
+/// systemd's count outlives this process.
 fn pause(row: u32) -> Option<Duration> {
-    let doubled = 2_u32.saturating_pow(row.checked_sub(2)?);
-    Some(
-        CONTAINERS_CRASH_PAUSE
-            .saturating_mul(doubled)
-            .min(CONTAINERS_CRASH_PAUSE_MAX),
-    )
+    Some(CRASH_BACKOFF.pause_after(row.checked_sub(2)?))
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::crash_backoff::{CrashLoops, RestartPauseChange};
+use super::crash_backoff::{CRASH_BACKOFF, CrashLoops, RestartPauseChange};
 use super::engine::{ContainerPhase, EngineContainer};
 use super::prober::{ContainerProber, ProbeResults, ask_and_end};
 use super::reconcile::{self, BringError};
@@ -30,7 +30,7 @@ use super::translate::{
     ContainerProbes, ManifestProblems, PlannedUnit, PodPart, PodPlan, RestartPolicy, TranslatedPod, pod_name, said_by,
     spec_of, translate, unit_of, used_by,
 };
-use crate::limits::{CONTAINERS_CRASH_PAUSE, CONTAINERS_CRASH_PAUSE_MAX, RETRY_PAUSE, RETRY_PAUSE_MAX};
+use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX};
 use crate::systemd::manager::{SystemdClient, UnitOperation};
 
 /// Prober of one running container.
@@ -404,7 +404,7 @@ impl PodKeeper {
         }
         let now = Instant::now();
         let (at, backoff) = self.retry.get_or_insert_with(|| {
-            let mut backoff = Backoff::new(CONTAINERS_CRASH_PAUSE, CONTAINERS_CRASH_PAUSE_MAX);
+            let mut backoff = CRASH_BACKOFF;
             (now + backoff.next_pause(), backoff)
         });
         if now >= *at {
