@@ -17,6 +17,8 @@ use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::transport::NodeTransport;
+use revoada_net::ipv6_table::{self, Ipv6InterfaceAddress};
+use revoada_net::route_table::{self, Ipv4Route};
 use revoada_node::contacts::SeedSource;
 use revoada_node::member::ClusterMember;
 use revoada_node::untrusted::UntrustedNode;
@@ -188,12 +190,6 @@ fn look_among(
     })
 }
 
-/// The kernel's IPv4 routes (proc_pid_net(5)): a header, and a line for each with the interface, and destination and
-/// gateway in hexadecimal digits of the machine's byte order.
-const ROUTES: &str = "/proc/net/route";
-/// The addresses of IPv6 (proc_pid_net(5)): for each the address, the number of its interface, the length of its prefix, its
-/// scope and its flags, all in hexadecimal digits, and the name of the interface.
-const IPV6_ADDRESSES: &str = "/proc/net/if_inet6";
 /// A folder for each network interface; that of a bridge contains a folder `bridge`.
 const INTERFACES: &str = "/sys/class/net";
 
@@ -203,13 +199,13 @@ pub fn has_only_ipv6() -> bool {
 }
 
 fn ipv4_of_machine() -> Option<IpAddr> {
-    let neighbours = neighbours(&fs::read_to_string(ROUTES).ok()?, is_bridge);
+    let neighbours = neighbours(&route_table::read(), is_bridge);
     let mut local = neighbours.into_iter().filter_map(|ip| local_address(ip.into()).ok());
     local.find(|ip| !ip.is_loopback())
 }
 
 fn ipv6_of_machine() -> Option<IpAddr> {
-    permanent(&fs::read_to_string(IPV6_ADDRESSES).ok()?, is_bridge).map(IpAddr::V6)
+    permanent(&ipv6_table::read(), is_bridge).map(IpAddr::V6)
 }
 
 /// Returns true for a bridge, on which containers are.
@@ -218,35 +214,23 @@ fn is_bridge(interface: &str) -> bool {
 }
 
 /// Returns the first address of IPv6 that is valid beyond one network link and does not expire soon.
-fn permanent(addresses: &str, is_bridge: impl Fn(&str) -> bool) -> Option<Ipv6Addr> {
+fn permanent(addresses: &[Ipv6InterfaceAddress], is_bridge: impl Fn(&str) -> bool) -> Option<Ipv6Addr> {
     // IFA_F_TEMPORARY, IFA_F_DEPRECATED and IFA_F_TENTATIVE, and the scope of global addresses.
-    let (passing, global) = (0x61, "00");
-    let mut permanent = addresses.lines().filter_map(|line| {
-        let [address, _, _, scope, flags, interface] = line.split_whitespace().collect::<Vec<_>>()[..] else {
-            return None;
-        };
-        let address = u128::from_str_radix(address, 16).ok()?;
-        let is_passing = u8::from_str_radix(flags, 16).ok()? & passing != 0;
-        (scope == global && !is_passing && !is_bridge(interface)).then(|| Ipv6Addr::from(address))
-    });
-    permanent.next()
+    let (passing, global) = (0x61, 0);
+    addresses
+        .iter()
+        .find(|entry| entry.scope == global && entry.flags & passing == 0 && !is_bridge(&entry.interface))
+        .map(|entry| entry.address)
 }
 
 /// Returns an address in each network of these routes, those behind a gateway first, without the networks of bridges.
-fn neighbours(routes: &str, is_bridge: impl Fn(&str) -> bool) -> Vec<Ipv4Addr> {
-    let address = |text: &str| u32::from_str_radix(text, 16).map(|number| Ipv4Addr::from(number.to_ne_bytes()));
-    let routes = routes.lines().skip(1).filter_map(|line| {
-        let [interface, destination, gateway] = line.split_whitespace().take(3).collect::<Vec<_>>()[..] else {
-            return None;
-        };
-        let (destination, gateway) = (address(destination).ok()?, address(gateway).ok()?);
-        (!is_bridge(interface)).then_some((destination, gateway))
-    });
-    let (direct, routed): (Vec<_>, Vec<_>) = routes.partition(|(_, gateway)| gateway.is_unspecified());
-    let gateways = routed.into_iter().map(|(_, gateway)| gateway);
+fn neighbours(routes: &[Ipv4Route], is_bridge: impl Fn(&str) -> bool) -> Vec<Ipv4Addr> {
+    let routes = routes.iter().filter(|route| !is_bridge(&route.interface));
+    let (direct, routed): (Vec<&Ipv4Route>, Vec<_>) = routes.partition(|route| route.gateway.is_unspecified());
+    let gateways = routed.into_iter().map(|route| route.gateway);
     let direct = direct
         .into_iter()
-        .map(|(network, _)| Ipv4Addr::from(u32::from(network) | 1));
+        .map(|route| Ipv4Addr::from(u32::from(route.destination) | 1));
     gateways.chain(direct).collect()
 }
 
@@ -320,7 +304,7 @@ mod tests {
                       cni0\t0000F40A\t00000000\t0001\n\
                       eth1\t0000630A\t00000000\t0001\n\
                       eth0\t00000000\t0100000A\t0003\n";
-        let found = neighbours(routes, |interface| interface == "cni0");
+        let found = neighbours(&route_table::parse(routes), |interface| interface == "cni0");
         assert_eq!(found, [Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 99, 0, 1)]);
     }
 
@@ -331,9 +315,9 @@ mod tests {
                          fd770000000000000000000000000009 03 40 00 80     cni0\n\
                          fd770000000000000000000000000007 02 40 00 01     eth0\n\
                          fd770000000000000000000000000001 02 40 00 80     eth0\n";
-        let found = permanent(addresses, |interface| interface == "cni0");
+        let found = permanent(&ipv6_table::parse(addresses), |interface| interface == "cni0");
         assert_eq!(found, Some("fd77::1".parse().unwrap()));
-        assert_eq!(permanent("", |_| false), None);
+        assert_eq!(permanent(&[], |_| false), None);
     }
 
     #[tokio::test]

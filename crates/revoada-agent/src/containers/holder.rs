@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use revoada_net::route_table;
 use revoada_net::socket_table::listening_sockets;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
@@ -269,13 +270,9 @@ impl NetworkHolder {
 
 /// Returns the default gateway, which is the machine.
 fn gateway() -> Option<Ipv4Addr> {
-    let routes = std::fs::read_to_string("/proc/net/route").ok()?;
-    routes
-        .lines()
-        .find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-            [_, "00000000", gateway, ..] => Some(u32::from_str_radix(gateway, 16).ok()?.to_ne_bytes().into()),
-            _ => None,
-        })
+    let routes = route_table::read();
+    let default = routes.iter().find(|route| route.destination.is_unspecified())?;
+    Some(default.gateway)
 }
 
 /// Returns the network's own address. No packet is sent.

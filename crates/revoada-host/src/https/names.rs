@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr};
 
 use revoada_core::limits;
+use revoada_net::ipv6_table::{self, Ipv6InterfaceAddress};
 use revoada_store::access::login::CLUSTER_SERVER_NAME;
 use rustls::pki_types::ServerName;
 
@@ -13,8 +14,6 @@ use crate::config::HttpConfig;
 
 /// The kernel's IPv4 routes as a tree, in which `/32 host LOCAL` follows each address of this machine.
 const IPV4_ROUTES: &str = "/proc/net/fib_trie";
-/// The IPv6 addresses of this machine (proc_pid_net(5)): each line begins with one, in hexadecimal digits.
-const IPV6_ADDRESSES: &str = "/proc/net/if_inet6";
 
 /// The names that a node's configuration gives it.
 #[derive(Debug)]
@@ -47,10 +46,10 @@ impl CertificateNames {
     pub fn present(&self, announced: IpAddr) -> Vec<String> {
         let mut addresses = vec![self.listen, announced, Ipv4Addr::LOCALHOST.into()];
         if self.listen.is_unspecified() {
-            let read = |path| fs::read_to_string(path).unwrap_or_default();
+            let ipv4 = fs::read_to_string(IPV4_ROUTES).unwrap_or_default();
             // A listener on all IPv6 addresses has those of IPv4 as well.
-            let ipv6 = self.listen.is_ipv6().then(|| read(IPV6_ADDRESSES));
-            let found = interface_addresses(&read(IPV4_ROUTES), &ipv6.unwrap_or_default());
+            let ipv6 = self.listen.is_ipv6().then(ipv6_table::read);
+            let found = interface_addresses(&ipv4, &ipv6.unwrap_or_default());
             addresses.extend(found.into_iter().take(limits::HTTPS_INTERFACE_ADDRESSES_MAX));
         }
         addresses.retain(|address| !address.is_unspecified());
@@ -63,8 +62,8 @@ impl CertificateNames {
     }
 }
 
-/// Returns the addresses in the texts of [`IPV4_ROUTES`] and [`IPV6_ADDRESSES`], but for those of a single link.
-fn interface_addresses(ipv4: &str, ipv6: &str) -> BTreeSet<IpAddr> {
+/// Returns the addresses in the text of [`IPV4_ROUTES`] and in `ipv6`, but for those of a single link.
+fn interface_addresses(ipv4: &str, ipv6: &[Ipv6InterfaceAddress]) -> BTreeSet<IpAddr> {
     let (mut addresses, mut last) = (BTreeSet::new(), None);
     for line in ipv4.lines().map(str::trim) {
         if let Some(address) = line.strip_prefix("|-- ") {
@@ -73,8 +72,7 @@ fn interface_addresses(ipv4: &str, ipv6: &str) -> BTreeSet<IpAddr> {
             addresses.extend(last);
         }
     }
-    let address = |line: &str| u128::from_str_radix(line.split_whitespace().next()?, 16).ok();
-    let ipv6 = ipv6.lines().filter_map(address).map(Ipv6Addr::from);
+    let ipv6 = ipv6.iter().map(|entry| entry.address);
     addresses.extend(ipv6.filter(|address| !address.is_unicast_link_local()).map(IpAddr::V6));
     addresses
 }
@@ -90,7 +88,10 @@ mod tests {
                     |-- 127.0.0.0\n        /8 host LOCAL\nLocal:\n     |-- 10.0.0.7\n        /32 host LOCAL\n";
         let ipv6 =
             "fe800000000000000000000000000001 02 40 20 80 eth0\nfd000000000000000000000000000007 02 40 00 80 eth0\n";
-        let found: Vec<_> = interface_addresses(ipv4, ipv6).iter().map(IpAddr::to_string).collect();
+        let found: Vec<_> = interface_addresses(ipv4, &ipv6_table::parse(ipv6))
+            .iter()
+            .map(IpAddr::to_string)
+            .collect();
         assert_eq!(found, ["10.0.0.7", "fd00::7"]);
     }
 
