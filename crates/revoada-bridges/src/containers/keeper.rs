@@ -27,8 +27,8 @@ use super::shared::{KeeperChannel, KeeperProgress, PodBackendState};
 use super::status::{self, ContainerState, ContainerTermination, ObservedContainer, UnitState, reason_of};
 use super::store;
 use super::translate::{
-    ContainerProbes, ManifestProblems, PlannedUnit, PodPart, PodPlan, RestartPolicy, TranslatedPod, pod_name, said_by,
-    spec_of, translate, unit_of, used_by,
+    ContainerProbes, ManifestProblems, PlannedUnit, PodPart, PodPlan, PodRestartPolicy, TranslatedPod, pod_name,
+    said_by, spec_of, translate, unit_of, used_by,
 };
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX};
 use crate::systemd::manager::{SystemdClient, UnitOperation};
@@ -264,7 +264,7 @@ impl PodKeeper {
                 );
             }
         } else if status["phase"] == "Running"
-            && self.plan.restart_policy == RestartPolicy::OnFailure
+            && self.plan.restart_policy == PodRestartPolicy::OnFailure
             && self.shared.store.end(&pod_name(&self.pod)).is_some()
             && let Err(error) = self.keep_end(None).await
         {
@@ -398,7 +398,7 @@ impl PodKeeper {
             .filter(never_ran)
             .map(|(unit, _)| unit_of(&unit.name))
             .collect();
-        if self.plan.restart_policy != RestartPolicy::Never || stuck.is_empty() {
+        if self.plan.restart_policy != PodRestartPolicy::Never || stuck.is_empty() {
             self.retry = None;
             return Ok(());
         }

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::engine::{ContainerEngine, ContainerPhase, EngineContainer};
 use super::shared::{KeeperChannel, PodBackendState};
 use super::translate::{
-    ContainerProbe, ContainerProbes, PlannedUnit, ProbeAction, RestartPolicy, StopCommand, unit_of,
+    ContainerProbe, ContainerProbes, PlannedUnit, PodRestartPolicy, ProbeAction, StopCommand, unit_of,
 };
 use crate::limits::{CONTAINERS_STOP_MARGIN, RETRY_PAUSE, RETRY_PAUSE_MAX};
 use crate::systemd::manager::UnitOperation;
@@ -179,7 +179,7 @@ impl ContainerProber {
 }
 
 /// Probes a container until it has to be stopped, and stops it. The restart policy decides if it is started again.
-pub(crate) async fn ask_and_end(prober: ContainerProber, id: String, policy: RestartPolicy) {
+pub(crate) async fn ask_and_end(prober: ContainerProber, id: String, policy: PodRestartPolicy) {
     let (shared, unit) = (Arc::clone(&prober.shared), prober.unit.clone());
     let stop = prober.run().await;
     tracing::info!(container = unit.name, "a probe of the container failed; stopping it");
@@ -209,7 +209,7 @@ pub(crate) async fn ask_and_end(prober: ContainerProber, id: String, policy: Res
     // systemd's `on-failure` does not restart a program that exits with 0 when it is told to stop, but this one was
     // unhealthy.
     let manager = shared.manager.borrow().clone();
-    if let (RestartPolicy::OnFailure, Some(manager)) = (policy, manager) {
+    if let (PodRestartPolicy::OnFailure, Some(manager)) = (policy, manager) {
         let name = unit_of(&unit.name);
         let state = manager.properties(&name).await;
         if state.is_ok_and(|state| state.text("ActiveState") == Some("inactive")) {

@@ -15,7 +15,7 @@ use super::engine::EngineError;
 use super::files::{self, PodFilesError};
 use super::shared::PodBackendState;
 use super::translate::{
-    PlannedFile, PlannedUnit, PodPart, PodPlan, RestartPolicy, pod_name, pod_name_of_unit, said_by, unit_of,
+    PlannedFile, PlannedUnit, PodPart, PodPlan, PodRestartPolicy, pod_name, pod_name_of_unit, said_by, unit_of,
 };
 use crate::systemd::manager::{SystemdClient, UnitOperation};
 use crate::systemd::refusal::ManagerError;
@@ -226,7 +226,7 @@ pub(crate) async fn up(
     }
     // Somebody may have stopped the Pod. One that runs only once is not started again because of that.
     let due = due(shared, pod);
-    let runs_again = plan.restart_policy != RestartPolicy::Never
+    let runs_again = plan.restart_policy != PodRestartPolicy::Never
         || due.exists()
         || !own_folder(shared, pod).join("started").exists();
     let state = manager.properties(&infra).await?;

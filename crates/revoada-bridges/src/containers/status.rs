@@ -8,7 +8,7 @@ use revoada_core::declaration::ContainerRuntime;
 use serde_json::{Value, json};
 
 use super::engine::{ContainerPhase, EngineContainer, last_words};
-use super::translate::{PlannedUnit, PodPart, RestartPolicy};
+use super::translate::{PlannedUnit, PodPart, PodRestartPolicy};
 
 /// Properties that systemd reports for a unit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -167,7 +167,7 @@ pub(crate) fn reason_of(said: &str) -> &'static str {
 
 /// Observations of a Pod besides its containers.
 pub(crate) struct ObservedPod<'a> {
-    pub(crate) policy: RestartPolicy,
+    pub(crate) policy: PodRestartPolicy,
     pub(crate) runtime: ContainerRuntime,
     /// Container that holds the Pod's network.
     pub(crate) infra: Option<&'a EngineContainer>,
@@ -256,14 +256,14 @@ pub(crate) fn of(pod: &ObservedPod<'_>, containers: &[ObservedContainer<'_>]) ->
 }
 
 fn phase(
-    policy: RestartPolicy,
+    policy: PodRestartPolicy,
     inits: &[(&ObservedContainer<'_>, ContainerState)],
     mains: &[(&ObservedContainer<'_>, ContainerState)],
     is_initialized: bool,
 ) -> &'static str {
     let failed = |state: &ContainerState| matches!(state, ContainerState::Ended(end) if end.code != 0);
     if !is_initialized {
-        let is_over = policy == RestartPolicy::Never && inits.iter().any(|(_, state)| failed(state));
+        let is_over = policy == PodRestartPolicy::Never && inits.iter().any(|(_, state)| failed(state));
         return if is_over { "Failed" } else { "Pending" };
     }
     let never_ran = |(container, state): &(&ObservedContainer<'_>, ContainerState)| {
@@ -323,10 +323,10 @@ fn told(container: &ObservedContainer<'_>, state: &ContainerState, runtime: Cont
 
 /// Returns true if the Pod has ended, and its policy does not start it again. The phase alone does not tell:
 /// stopping the units also makes it `Succeeded` or `Failed`.
-pub(crate) fn has_completed(status: &Value, policy: RestartPolicy) -> bool {
+pub(crate) fn has_completed(status: &Value, policy: PodRestartPolicy) -> bool {
     match status["phase"].as_str() {
-        Some("Succeeded") => policy != RestartPolicy::Always,
-        Some("Failed") => policy == RestartPolicy::Never,
+        Some("Succeeded") => policy != PodRestartPolicy::Always,
+        Some("Failed") => policy == PodRestartPolicy::Never,
         _ => false,
     }
 }

@@ -12,7 +12,7 @@ use revoada_store::{Denied, StoreError, Unauthenticated};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
-use super::http::{HttpError, NomadHttpClient, NomadRequest, NomadResponse, NomadResponseStream};
+use super::http::{HttpError, NomadHttpClient, NomadHttpRequest, NomadResponse, NomadResponseStream};
 use crate::limits::{NOMAD_CALL_MAX, NOMAD_PLANS_MAX};
 
 /// Part of Nomad's error for a job that is not at the expected index.
@@ -161,7 +161,7 @@ pub(super) struct JobListStub {
 /// Result of a plan: the effect of registering a job.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct JobPlan {
+pub(super) struct NomadPlanResponse {
     /// Present index of the job; 0 if it does not exist.
     #[serde(default)]
     pub(super) job_modify_index: u64,
@@ -175,7 +175,7 @@ struct JobDiff {
     r#type: String,
 }
 
-impl JobPlan {
+impl NomadPlanResponse {
     /// Returns true if the plan shows no change.
     pub(super) fn is_unchanged(&self) -> bool {
         self.job_modify_index > 0 && self.diff.as_ref().is_some_and(|diff| diff.r#type == "None")
@@ -304,7 +304,12 @@ impl NomadClient {
     }
 
     /// Plans the registration of a job.
-    pub(super) async fn plan(&self, namespace: &str, id: &str, job: &Value) -> Result<JobPlan, NomadApiError> {
+    pub(super) async fn plan(
+        &self,
+        namespace: &str,
+        id: &str,
+        job: &Value,
+    ) -> Result<NomadPlanResponse, NomadApiError> {
         let body = json!({ "Job": job, "Diff": true });
         self.put(&format!("/v1/job/{}/plan", encoded(id)), namespace, &body)
             .await
@@ -430,7 +435,7 @@ impl NomadClient {
         query: &[(&str, &str)],
         body: Option<&Value>,
         within: Duration,
-    ) -> NomadRequest {
+    ) -> NomadHttpRequest {
         let mut target = path.to_owned();
         let region = self.region.iter().map(|region| ("region", &**region));
         for (count, (name, value)) in query.iter().copied().chain(region).enumerate() {
@@ -438,7 +443,7 @@ impl NomadClient {
             // Writing to a string cannot fail.
             let _ = write!(target, "{separator}{name}={}", encoded(value));
         }
-        NomadRequest {
+        NomadHttpRequest {
             method,
             target,
             body: body.map_or_else(Bytes::new, |body| body.to_string().into()),

@@ -58,7 +58,7 @@ pub(super) struct NomadResponse {
 
 /// A request to the agent.
 #[derive(Debug, Clone)]
-pub(super) struct NomadRequest {
+pub(super) struct NomadHttpRequest {
     pub(super) method: Method,
     /// Encoded path and query.
     pub(super) target: String,
@@ -137,7 +137,7 @@ impl NomadHttpClient {
     }
 
     /// Makes a call, and reads the complete response.
-    pub(super) async fn call(&self, call: &NomadRequest) -> Result<NomadResponse, HttpError> {
+    pub(super) async fn call(&self, call: &NomadHttpRequest) -> Result<NomadResponse, HttpError> {
         let _permit = self.permit().await?;
         let answered = async {
             let AnswerHead {
@@ -158,7 +158,7 @@ impl NomadHttpClient {
     }
 
     /// Makes a call with a streamed response; `within` limits the time until its head.
-    pub(super) async fn stream(&self, call: &NomadRequest) -> Result<NomadResponseStream, HttpError> {
+    pub(super) async fn stream(&self, call: &NomadHttpRequest) -> Result<NomadResponseStream, HttpError> {
         let permit = self.permit().await?;
         match timeout(call.within, self.send(call)).await {
             Ok(sent) => sent.map(|AnswerHead { response, .. }| NomadResponseStream { response, permit }),
@@ -174,7 +174,7 @@ impl NomadHttpClient {
         permit.ok_or_else(|| self.not_sent(format!("all {HTTP_CONNECTIONS_MAX} connections are in use")))
     }
 
-    async fn send(&self, call: &NomadRequest) -> Result<AnswerHead, HttpError> {
+    async fn send(&self, call: &NomadHttpRequest) -> Result<AnswerHead, HttpError> {
         let request = self.request(call)?;
         // A call is never made twice: most of them change something.
         let sent = self.connections.send(request, |_| None, || self.connect()).await;
@@ -184,7 +184,7 @@ impl NomadHttpClient {
         })
     }
 
-    fn request(&self, call: &NomadRequest) -> Result<Request<SentBody>, HttpError> {
+    fn request(&self, call: &NomadHttpRequest) -> Result<Request<SentBody>, HttpError> {
         let mut request = Request::builder()
             .method(call.method.clone())
             .uri(&*call.target)

@@ -58,7 +58,7 @@ pub(super) fn place(given: &ResourceRef, namespace: &str) -> Option<ResourceRef>
 
 /// Form of a job in a resource.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum JobSpec<'a> {
+pub(super) enum ResourceJobSpec<'a> {
     /// Text in HCL.
     Hcl(&'a str),
     /// Object of Nomad's API.
@@ -66,7 +66,7 @@ pub(super) enum JobSpec<'a> {
 }
 
 /// Validates a job and returns its `spec`. `namespace` is the served one, `*` for all.
-pub(super) fn spec<'a>(resource: &'a Resource, namespace: &str) -> Result<JobSpec<'a>, StoreError> {
+pub(super) fn spec<'a>(resource: &'a Resource, namespace: &str) -> Result<ResourceJobSpec<'a>, StoreError> {
     let reference = &resource.reference;
     let refuse = |why: String| {
         Err(StoreError::invalid(format_args!(
@@ -86,9 +86,9 @@ pub(super) fn spec<'a>(resource: &'a Resource, namespace: &str) -> Result<JobSpe
         }
     }
     match &resource.content["spec"] {
-        Value::String(text) => Ok(JobSpec::Hcl(text)),
+        Value::String(text) => Ok(ResourceJobSpec::Hcl(text)),
         // Both `nomad job inspect` and `nomad job run -json` wrap the job in this field.
-        Value::Object(object) => Ok(JobSpec::Object(match object.get("Job") {
+        Value::Object(object) => Ok(ResourceJobSpec::Object(match object.get("Job") {
             Some(Value::Object(job)) if object.len() == 1 => job,
             _ => object,
         })),
@@ -145,10 +145,10 @@ fn applied_metadata(text: &str) -> Option<Map<String, Value>> {
 }
 
 /// Returns the source text that Nomad should store with the job.
-pub(super) fn submission(spec: &JobSpec<'_>) -> JobSubmission {
+pub(super) fn submission(spec: &ResourceJobSpec<'_>) -> JobSubmission {
     let (source, format) = match spec {
-        JobSpec::Hcl(text) => ((*text).to_owned(), "hcl2"),
-        JobSpec::Object(object) => (Value::Object((*object).clone()).to_string(), "json"),
+        ResourceJobSpec::Hcl(text) => ((*text).to_owned(), "hcl2"),
+        ResourceJobSpec::Object(object) => (Value::Object((*object).clone()).to_string(), "json"),
     };
     JobSubmission {
         source,
@@ -311,7 +311,7 @@ spec: { Type: service, TaskGroups: [{ Name: all }] }
     fn what_was_applied_is_what_is_read() {
         let web = parsed(WEB);
         let spec = spec(&web, "default").unwrap();
-        let JobSpec::Object(object) = &spec else {
+        let ResourceJobSpec::Object(object) = &spec else {
             panic!("{spec:?}")
         };
         let mut there = job(&web, (*object).clone(), None).unwrap();

@@ -22,7 +22,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::AbortHandle;
 
 use super::follow::FollowedNomad;
-use super::job::{self, JobSpec, job_modify_index};
+use super::job::{self, ResourceJobSpec, job_modify_index};
 use crate::bridge::{BridgePeer, BridgeWriteOptions};
 use crate::limits::NOMAD_PLANS_MAX;
 
@@ -64,13 +64,13 @@ impl NomadPeer {
     async fn job(
         &self,
         resource: &Resource,
-        spec: &JobSpec<'_>,
+        spec: &ResourceJobSpec<'_>,
         there: Option<&Resource>,
     ) -> Result<Value, StoreError> {
         let reference = &resource.reference;
         let job = match spec {
-            JobSpec::Object(object) => (*object).clone(),
-            JobSpec::Hcl(text) => {
+            ResourceJobSpec::Object(object) => (*object).clone(),
+            ResourceJobSpec::Hcl(text) => {
                 let parsed = self.followed.nomad.parse(&reference.namespace, text).await;
                 match parsed.map_err(|error| error.of_read(&format!("the spec of {reference}")))? {
                     Value::Object(job) => job,

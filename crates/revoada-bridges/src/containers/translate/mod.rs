@@ -33,7 +33,7 @@ pub(crate) use self::problems::ManifestProblems;
 use self::setting::TranslationContext;
 pub(crate) use self::sources::{PodSources, SourceKind, data_of, used_by};
 use self::spec::{ContainerSpec, ExecAction, without_nulls};
-pub(crate) use self::spec::{PodSpec, RestartPolicy};
+pub(crate) use self::spec::{PodRestartPolicy, PodSpec};
 use self::units::UnitPosition;
 pub(crate) use self::units::{StopCommand, remove, said_by};
 pub(crate) use self::volumes::{HostEntry, PlannedFile, PlannedFolder};
@@ -77,7 +77,7 @@ pub(crate) struct PodPlan {
     pub(crate) folders: Vec<PlannedFolder>,
     /// Host paths that volumes mount.
     pub(crate) host: Vec<HostEntry>,
-    pub(crate) restart_policy: RestartPolicy,
+    pub(crate) restart_policy: PodRestartPolicy,
     pub(crate) host_network: bool,
 }
 

@@ -17,7 +17,7 @@ pub(crate) struct PodSpec {
     pub(crate) init_containers: Vec<ContainerSpec>,
     pub(crate) volumes: Vec<Volume>,
     #[serde(deserialize_with = "unless_empty")]
-    pub(crate) restart_policy: RestartPolicy,
+    pub(crate) restart_policy: PodRestartPolicy,
     pub(crate) termination_grace_period_seconds: Option<u64>,
     #[serde(deserialize_with = "unless_empty")]
     pub(crate) hostname: Option<String>,
@@ -37,7 +37,7 @@ pub(crate) struct PodSpec {
 
 /// Exits of a container after which it is restarted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-pub(crate) enum RestartPolicy {
+pub(crate) enum PodRestartPolicy {
     #[default]
     Always,
     OnFailure,
@@ -116,7 +116,7 @@ pub(crate) struct ContainerSpec {
     pub(crate) env_from: Vec<EnvFrom>,
     pub(crate) ports: Vec<ContainerPort>,
     pub(crate) resources: ResourceRequirements,
-    pub(crate) volume_mounts: Vec<VolumeMount>,
+    pub(crate) volume_mounts: Vec<ContainerVolumeMount>,
     pub(crate) liveness_probe: Option<ProbeSpec>,
     pub(crate) readiness_probe: Option<ProbeSpec>,
     pub(crate) startup_probe: Option<ProbeSpec>,
@@ -199,8 +199,8 @@ pub(crate) struct ResourceRequirements {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct VolumeMount {
+#[serde(rename_all = "camelCase", default, expecting = "struct VolumeMount")]
+pub(crate) struct ContainerVolumeMount {
     pub(crate) name: String,
     pub(crate) mount_path: String,
     pub(crate) sub_path: String,

@@ -15,7 +15,7 @@ use super::image::ImageSettings;
 use super::names::unit_of;
 use super::quoting::{for_shell, script};
 use super::setting::TranslationContext;
-use super::spec::{ContainerSpec, RestartPolicy};
+use super::spec::{ContainerSpec, PodRestartPolicy};
 use crate::limits::{CONTAINERS_PULL_MAX, CONTAINERS_STOP_MARGIN};
 
 /// Default grace period of Kubernetes.
@@ -41,7 +41,7 @@ pub(super) fn infra_unit(
     run: Vec<String>,
     containers: &[String],
     remains: &Path,
-    policy: RestartPolicy,
+    policy: PodRestartPolicy,
 ) -> String {
     let engine = &setting.engine;
     let remains = for_shell(&[remains.to_string_lossy().into_owned()]);
@@ -50,7 +50,11 @@ pub(super) fn infra_unit(
     let infra = for_shell(&remove(setting, &[standing.infra.to_owned()]));
     let clear = script(format!("if [ -e {remains} ]; then {others}; {infra}; fi; : >{remains}"));
     // A Pod that runs only once must not run again because its network container died.
-    let restart = if policy == RestartPolicy::Never { "no" } else { "always" };
+    let restart = if policy == PodRestartPolicy::Never {
+        "no"
+    } else {
+        "always"
+    };
     let name = standing.infra;
     let mut text = format!(
         "[Unit]\nDescription={}\nStartLimitIntervalSec=0\n",
@@ -85,7 +89,7 @@ pub(super) struct ContainerUnitCommands<'a> {
     pub(super) image: ImageSettings,
     /// Additional lines of its unit.
     pub(super) extra: &'a [String],
-    pub(super) policy: RestartPolicy,
+    pub(super) policy: PodRestartPolicy,
     pub(super) stop: &'a StopCommand,
 }
 
@@ -106,9 +110,9 @@ pub(super) fn container_unit(
     } = life;
     let infra = unit_of(standing.infra);
     let restart = match (policy, standing.is_init) {
-        (RestartPolicy::Always, false) => "always",
-        (RestartPolicy::Always, true) | (RestartPolicy::OnFailure, _) => "on-failure",
-        (RestartPolicy::Never, _) => "no",
+        (PodRestartPolicy::Always, false) => "always",
+        (PodRestartPolicy::Always, true) | (PodRestartPolicy::OnFailure, _) => "on-failure",
+        (PodRestartPolicy::Never, _) => "no",
     };
     let mut text = format!(
         "[Unit]\nDescription={}\nStartLimitIntervalSec=0\n",
