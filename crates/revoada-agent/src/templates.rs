@@ -14,6 +14,7 @@ mod parser;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod time_layout;
 mod value;
 
 use std::fs::Permissions;

@@ -9,6 +9,7 @@ use revoada_core::jobs::{JobVariable, NamespaceService, NodeAssignment};
 use revoada_core::timestamp::Timestamp;
 
 use super::limits::RENDER_TIME_MAX;
+use super::time_layout::format_utc;
 use super::value::{Evaluated, GoMap, GoValue};
 use crate::task::TaskContext;
 
@@ -71,29 +72,12 @@ impl<'a> TemplateSources<'a> {
 
     /// Returns the time of the allocation's creation. The current time would restart the task at each rendering.
     pub fn timestamp(&self, layout: Option<&GoValue>) -> Evaluated {
-        let seconds = Duration::from_nanos(self.task.of.allocation.create_ns).as_secs();
-        let time = Timestamp::from_s(seconds).rfc3339();
-        let layout = match layout.map(GoValue::text).transpose()? {
-            None => return Ok(time.into()),
-            Some("unix") => return Ok(seconds.to_string().into()),
-            Some(layout) => layout,
+        let create_ns = self.task.of.allocation.create_ns;
+        let text = match layout.map(GoValue::text).transpose()? {
+            None => Timestamp::from_ns(create_ns).rfc3339_seconds(),
+            Some("unix") => Duration::from_nanos(create_ns).as_secs().to_string(),
+            Some(layout) => format_utc(create_ns, layout)?,
         };
-        let parts = [
-            ("2006", 0..4),
-            ("01", 5..7),
-            ("02", 8..10),
-            ("15", 11..13),
-            ("04", 14..16),
-            ("05", 17..19),
-            ("Z07:00", 19..20),
-        ];
-        let (mut text, mut rest) = (String::new(), layout);
-        while let Some(first) = rest.chars().next() {
-            let part = parts.iter().find(|part| rest.starts_with(part.0));
-            let (letter, after) = rest.split_at(part.map_or(first.len_utf8(), |part| part.0.len()));
-            text += part.map_or(letter, |part| &time[part.1.clone()]);
-            rest = after;
-        }
         Ok(text.into())
     }
 

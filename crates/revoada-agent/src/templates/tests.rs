@@ -142,6 +142,67 @@ fn helpers_return_what_those_of_nomad_do() {
 }
 
 #[test]
+fn a_timestamp_has_every_element_of_a_go_layout() {
+    let at = |create_ns: u64, text: &str| {
+        let spec = json!({"Templates": [{"EmbeddedTmpl": text, "DestPath": "local/x"}]});
+        let sample = SampleTask::changed(spec, |_, allocation| allocation.create_ns = create_ns);
+        assert!(
+            render(&sample.task, &assignment("s3"), &mut Vec::new()).is_ok(),
+            "{text}"
+        );
+        sample.read("t/local/x")
+    };
+    let night = 1_804_378_089_012_340_000;
+    let leap_noon = 1_861_878_645_000_000_000;
+    let day_end = 4_107_628_799_999_999_999;
+    assert_eq!(at(night, "{{ timestamp }}"), "2027-03-07T00:08:09Z");
+    assert_eq!(at(night, "{{ timestamp `unix` }}"), "1804378089");
+    // The expected strings are the output of `time.Format` in Go 1.26.
+    for (create_ns, layout, expected) in [
+        (night, "02 Jan 2006", "07 Mar 2027"),
+        (night, "Monday Mon January 01 1 06", "Sunday Sun March 03 3 27"),
+        (night, "2|_2|__2|002", "7| 7| 66|066"),
+        (night, "15 3 03 4 04 5 05 PM pm", "00 12 12 8 08 9 09 AM am"),
+        (
+            night,
+            "MST -07 -0700 -07:00 -070000 -07:00:00",
+            "UTC +00 +0000 +00:00 +000000 +00:00:00",
+        ),
+        (night, "Z07 Z0700 Z07:00 Z070000 Z07:00:00", "Z Z Z Z Z"),
+        (
+            night,
+            "5.0 5,000 5.9 5,999999 5.0000000000",
+            "9.0 9,012 9 9,01234 9.012340000",
+        ),
+        (
+            night,
+            "Janet Month Mondays é_2006 __2006",
+            "Janet Month Sundays é_2027  66027",
+        ),
+        (night, "2006.01.02 .09 .002 0001", "2027.03.07 .09 .066 0003"),
+        (night, "20060102150405", "20270307000809"),
+        (leap_noon, "02 Jan 2006", "31 Dec 2028"),
+        (leap_noon, "2|_2|__2|002", "31|31|366|366"),
+        (leap_noon, "15 3 03 4 04 5 05 PM pm", "12 12 12 30 30 45 45 PM pm"),
+        (
+            leap_noon,
+            "5.0 5,000 5.9 5,999999 5.0000000000",
+            "45.0 45,000 45 45 45.000000000",
+        ),
+        (day_end, "2|_2|__2|002", "1| 1| 60|060"),
+        (day_end, "15 3 03 4 04 5 05 PM pm", "23 11 11 59 59 59 59 PM pm"),
+        (
+            day_end,
+            "5.0 5,000 5.9 5,999999 5.0000000000",
+            "59.9 59,999 59.9 59,999999 59.999999999",
+        ),
+    ] {
+        let text = format!("{{{{ timestamp `{layout}` }}}}");
+        assert_eq!(at(create_ns, &text), expected, "{layout}");
+    }
+}
+
+#[test]
 fn a_task_reads_its_own_variables_and_services() {
     assert_rendered(&[
         (r#"{{ env "A" }}{{ env "meta.rack" }}[{{ env "PATH" }}]"#, "1r4[]"),
