@@ -422,7 +422,11 @@ export async function verifyChain(bytes, trust) {
   return { blocks, keys, awaiting: unwitnessed.length };
 }
 
-const chain = { version: null, trust: null, bytes: null, verified: null, supplied: '' };
+const chain = { version: null, trust: null, bytes: null, verified: null, supplied: '', isEdited: false };
+
+function onInput({ target }) {
+  if (target.matches('#trust textarea')) chain.isEdited = true;
+}
 
 async function download(path) {
   const response = await fetch(path, { signal: AbortSignal.timeout(2 * SILENCE_MS) });
@@ -436,8 +440,8 @@ async function verified(version) {
   if (chain.version !== version) {
     const bytes = new Uint8Array(await (await download('/ui/chain/export')).arrayBuffer());
     const supplied = await (await download('/ui/chain/trust')).text();
-    // Keys that the reader has pasted stay.
-    if (field.value === chain.supplied) field.value = supplied;
+    // Keys that the reader has pasted stay, even if they equal the node's. So do those that the browser has restored.
+    if (!chain.isEdited && field.value === chain.supplied) field.value = supplied;
     Object.assign(chain, { version, bytes, supplied, trust: null });
     $('#trust').hidden = false;
   }
@@ -509,6 +513,7 @@ async function markBlocks(view) {
 dressCommands(document);
 document.addEventListener('click', onClick);
 document.addEventListener('change', onSwitch);
+document.addEventListener('input', onInput);
 document.addEventListener('submit', onSubmit);
 if ($('#login')) {
   addEventListener('hashchange', logIn);

@@ -277,6 +277,25 @@ const TAMPERING: &str = "
     const errors = await Promise.all(others.map(other => verifyChain(...other).then(() => '', error => error.message)));
     return { problems, errors, digests };";
 
+/// Simulates two changes of the chain and of the node's keys, and between them a paste of the keys that the field has already.
+const PASTING: &str = "
+    const [field, realFetch] = [document.querySelector('textarea'), fetch];
+    const follows = version => new Promise(resolve => {
+        const keys = `${field.value}\\n`;
+        const text = async () => {
+            setTimeout(() => resolve(field.value === keys));
+            return keys;
+        };
+        window.fetch = (path, options) => path === '/ui/chain/trust' ? { ok: true, text } : realFetch(path, options);
+        document.querySelector('#proof').dataset.version = version;
+        document.querySelector('#trust > button').click();
+    });
+    const untouched = await follows('second');
+    field.dispatchEvent(new Event('input', { bubbles: true }));
+    const pasted = await follows('third');
+    window.fetch = realFetch;
+    return { untouched, pasted };";
+
 async fn verifies_the_chain(rig: &WebRig) {
     let browser = &rig.browser;
     rig.open("/ui/chain").await;
@@ -288,6 +307,8 @@ async fn verifies_the_chain(rig: &WebRig) {
         .await;
     assert_eq!(keys, rig.run("chain trust"));
     rig.inspect("chain").await;
+    let replaced = browser.script(PASTING).await;
+    assert_eq!(replaced, json!({"untouched": true, "pasted": false}));
 
     let found = browser.yields(TAMPERING).await;
     let problems = [
