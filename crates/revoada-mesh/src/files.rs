@@ -5,6 +5,8 @@
 //! system. Rejected: the simulation on real files with faults in front. A real file system keeps what was never synced,
 //! so the order of writes and syncs would not be tested at all.
 
+mod reclaimer;
+
 use std::ffi::OsString;
 use std::fmt::Debug;
 use std::fs::{File, OpenOptions};
@@ -18,6 +20,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use revoada_net::durable_file;
+
+use self::reclaimer::SpaceReclaimer;
 
 /// A file system; see the module. All methods block.
 pub trait NodeFileSystem: Send + Sync + Debug {
@@ -38,6 +42,12 @@ pub trait NodeFileSystem: Send + Sync + Debug {
 
     /// Removes a file. Open handles can still read it.
     fn remove(&self, path: &Path) -> io::Result<()>;
+
+    /// Removes a large file as [`Self::remove`] does, but may free its space a little later, so that no write waits for
+    /// that. Nobody may open the file during the call.
+    fn remove_gradually(&self, path: &Path) -> io::Result<()> {
+        self.remove(path)
+    }
 
     /// Makes the names in a folder durable.
     fn sync_folder(&self, folder: &Path) -> io::Result<()>;
@@ -170,18 +180,21 @@ impl Write for SequentialFile {
 pub struct SystemFiles {
     /// Cleared once when the kernel or the file system refuses `RWF_DSYNC`.
     dsync: Arc<AtomicBool>,
+    reclaimer: Arc<SpaceReclaimer>,
 }
 
 impl Default for SystemFiles {
     fn default() -> Self {
         Self {
             dsync: Arc::new(AtomicBool::new(cfg!(target_os = "linux"))),
+            reclaimer: Arc::default(),
         }
     }
 }
 
 impl SystemFiles {
     fn opened(&self, file: File) -> Box<dyn OpenFile> {
+        reclaimer::protect(&file);
         Box::new(SystemFile {
             file,
             dsync: self.dsync.clone(),
@@ -216,6 +229,10 @@ impl NodeFileSystem for SystemFiles {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         std::fs::remove_file(path)
+    }
+
+    fn remove_gradually(&self, path: &Path) -> io::Result<()> {
+        self.reclaimer.remove(path)
     }
 
     fn sync_folder(&self, folder: &Path) -> io::Result<()> {

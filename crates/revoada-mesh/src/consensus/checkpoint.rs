@@ -123,7 +123,7 @@ impl CheckpointFile {
 impl Drop for OnDisk {
     fn drop(&mut self) {
         if self.passing.load(Ordering::Relaxed)
-            && let Err(error) = self.files.remove(&self.path)
+            && let Err(error) = self.files.remove_gradually(&self.path)
         {
             // Harmless: the next start removes it.
             tracing::debug!(path = %self.path.display(), %error, "cannot remove an old checkpoint");

@@ -97,6 +97,11 @@ impl LogFolder {
         self.files.remove(&self.segment_path(number))
     }
 
+    /// Removes a segment while the log is in use; its space may be freed a little later.
+    pub fn remove_segment_gradually(&self, number: u64) -> io::Result<()> {
+        self.files.remove_gradually(&self.segment_path(number))
+    }
+
     /// Writes all of `bytes` at `offset`, durably. After an error they may or may not be on the disk.
     pub fn append(&self, file: &dyn OpenFile, bytes: &[u8], offset: u64) -> io::Result<()> {
         let (mut limit, mut sync_fault) = (bytes.len(), None);

@@ -1,6 +1,6 @@
 //! The engine's second thread: it creates the next segment in advance and removes unneeded ones.
 //!
-//! Both can take milliseconds (a journal commit, freeing 32 MiB of extents), and no write has to wait for them.
+//! Both can take milliseconds (a journal commit, a sync of the folder), and no write has to wait for them.
 //! Rejected: doing them on the writer when it is idle. Under load it never is.
 
 use std::collections::VecDeque;
@@ -128,7 +128,7 @@ impl Drop for SegmentPreparer {
 fn remove(disk: &LogFolder, unwanted: &mut VecDeque<u64>) {
     while let Some(number) = unwanted.front().copied() {
         failpoints::hit(Failpoint::BeforeRemove);
-        let removed = disk.remove_segment(number).and_then(|()| {
+        let removed = disk.remove_segment_gradually(number).and_then(|()| {
             failpoints::hit(Failpoint::AfterRemove);
             disk.sync_folder()
         });
