@@ -69,6 +69,8 @@ struct FencedMachine {
     guard: Option<u64>,
     kubelet: Option<u64>,
     started: u64,
+    /// The node gets no report from its guard.
+    is_guard_missing: bool,
     /// The files in `/run`.
     lease: Option<FenceLease>,
     report: Option<GuardReport>,
@@ -86,6 +88,7 @@ impl SimFences {
                 guard: None,
                 kubelet: None,
                 started: 0,
+                is_guard_missing: false,
                 lease: None,
                 report: None,
             })
@@ -122,6 +125,11 @@ impl SimFences {
         }
         (machine.guard, machine.kubelet, machine.lease, machine.report) = (None, None, None, None);
         self.running.lock().retain(|_, at| *at != place);
+    }
+
+    /// Hides the guard of a machine from its node, or shows it again.
+    pub fn set_guard_missing(&self, place: MachineIndex, is_missing: bool) {
+        self.machines[place].lock().is_guard_missing = is_missing;
     }
 
     /// Returns the first violation.
@@ -277,11 +285,13 @@ impl SimFences {
     }
 }
 
-fn work_key(work: u64) -> Bytes {
+/// Returns the key with the name of the node of a piece of work.
+pub fn work_key(work: u64) -> Bytes {
     Bytes::from(format!("work/{work}"))
 }
 
-fn node_key(name: &str) -> Bytes {
+/// Returns the key with the mark of a node.
+pub fn node_key(name: &str) -> Bytes {
     Bytes::from(format!("fenced/{name}"))
 }
 
@@ -380,6 +390,9 @@ impl MachineGuard for SimGuard {
         let Some(processes) = machine.processes.clone() else {
             return Err("the machine is off".to_owned());
         };
+        if machine.is_guard_missing {
+            return Err("the guard does not report".to_owned());
+        }
         if machine.guard.is_none() {
             machine.started += 1;
             let number = machine.started;
@@ -506,7 +519,7 @@ impl FencedWork for SimPlacement {
 }
 
 /// Returns the session with which a node is marked as out of service, or 0.
-fn mark_of(view: &KeyspaceView, node: &str) -> u64 {
+pub fn mark_of(view: &KeyspaceView, node: &str) -> u64 {
     let version = view.get(&node_key(node));
     let mark = version.and_then(|version| std::str::from_utf8(&version.value).ok()?.parse().ok());
     mark.unwrap_or_default()

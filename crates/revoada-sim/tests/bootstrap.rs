@@ -1,6 +1,8 @@
-//! Scripted faults in the first seconds of a simulated cluster, and unusual declarations.
+//! Scripted faults in the first seconds of a simulated cluster and of fenced machines, and unusual declarations.
 //!
 //! Keep tests that start a cluster out of `src/`: the binary of the unit tests would compile the whole node a second time.
+
+mod fences;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -233,12 +233,7 @@ impl<R: Runtime> Fencing<R> {
         let mut compared = Duration::ZERO;
         loop {
             ticks.tick().await;
-            let Some((_, records)) = self
-                .records()
-                .filter(|(_, records)| self.leading_term() == Some(records.term))
-            else {
-                continue;
-            };
+            let Some(records) = self.led_records() else { continue };
             for (&node, record) in &records.nodes {
                 if record.in_service().is_none() {
                     self.move_work_of((node, record.session), work).await;
@@ -250,6 +245,34 @@ impl<R: Runtime> Fencing<R> {
                     tracing::debug!(why, "cannot compare the nodes that are marked as out of service");
                 }
             }
+        }
+    }
+
+    /// While this node leads: asks the members that are out of service for a new session, which readmits them. A node that
+    /// has lost the file of its session would never ask: the mark keeps all work away from it.
+    pub(super) async fn recall_nodes(&self) {
+        let mut ticks = PeriodicTimer::<R>::every(self.options.timing.hold);
+        loop {
+            ticks.tick().await;
+            let Some(records) = self.led_records() else { continue };
+            let mut requests = Vec::new();
+            for (node, record) in &records.nodes {
+                if record.in_service().is_none() && self.name_of(node).is_some() {
+                    requests.push(self.fence_node(*node));
+                }
+            }
+            // Errors are expected: most of these nodes are down.
+            futures::future::join_all(requests).await;
+        }
+    }
+
+    /// Returns the records if this node leads and they have its term. A cluster that was restored from a snapshot has
+    /// empty ones, and may have marked nodes.
+    fn led_records(&self) -> Option<Arc<FenceRecords>> {
+        let term = self.leading_term()?;
+        match self.records() {
+            Some((_, records)) => (records.term == term).then_some(records),
+            None => Some(Arc::default()),
         }
     }
 
@@ -305,6 +328,10 @@ impl<R: Runtime> Fencing<R> {
             let record = node.and_then(|node| records.nodes.get(&node));
             match record {
                 Some(record) if record.in_service().is_none() && record.session == session => {}
+                // A restored mark may be of a higher session than any since the restore.
+                Some(record) if record.in_service().is_some() && record.session <= session => {
+                    work.readmit(&name, session.saturating_add(1)).await?;
+                }
                 Some(record) => work.readmit(&name, record.session).await?,
                 None => work.readmit(&name, session.saturating_add(1)).await?,
             }

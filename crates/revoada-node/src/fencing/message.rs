@@ -21,7 +21,7 @@ pub(super) enum FenceRequest {
     LoseGuard { node: NodeId, session: u64 },
     /// None of the node's work asks to be fenced any more.
     Release { node: NodeId, session: u64 },
-    /// Sent to a node that is about to get work: answered when the node is fenced.
+    /// Sent to a node that is about to get work, or is out of service: answered when the node is fenced.
     Want,
 }
 

@@ -136,6 +136,7 @@ impl<R: Runtime> Fencing<R> {
                 self.start_sessions(),
                 self.lead(),
                 self.move_work(&*work),
+                self.recall_nodes(),
             );
         })
     }

@@ -292,7 +292,11 @@ impl<R: Runtime> Fencing<R> {
             }
             SessionStep::Renew { session } => self.keep_lease(guard, session, &report).await,
             SessionStep::Leave { session } => {
-                self.remember(guard, Some(session), true).await?;
+                if let Err(why) = self.remember(guard, Some(session), true).await {
+                    // Without a renewal the guard would stop all work of the machine, and a renewal needs no disk.
+                    tracing::debug!(why, "this machine stays fenced for now");
+                    return self.keep_lease(guard, session, &report).await;
+                }
                 let node = self.options.me;
                 self.ask(FenceRequest::Release { node, session }).await?;
                 // The leader has forgotten the session, so nobody starts this work elsewhere.
@@ -312,9 +316,12 @@ impl<R: Runtime> Fencing<R> {
         }
         if self.own.lock().unguarded != Some(session) {
             let node = self.options.me;
-            self.ask(FenceRequest::LoseGuard { node, session }).await?;
+            let answer = self.ask(FenceRequest::LoseGuard { node, session }).await;
             let mut own = self.own.lock();
-            (own.guarded, own.started, own.unguarded) = (None, None, Some(session));
+            // The leader may have committed it even if its answer is lost, so it has to learn of the next guard.
+            (own.guarded, own.started) = (None, None);
+            answer?;
+            own.unguarded = Some(session);
         }
         self.renew_lease(guard, session).await
     }
