@@ -14,7 +14,7 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_core::go_syntax::SECOND_NS;
-use revoada_core::jobs::limits::VARIABLE_BYTES_MAX;
+use revoada_core::jobs::limits::{VARIABLE_BYTES_MAX, VARIABLE_PATH_BYTES_MAX};
 use revoada_core::jobs::{META_ORDERED_INIT, META_RESTART};
 use serde_json::{Value, json};
 
@@ -140,6 +140,11 @@ pub fn job_of_resource(resource: &Value, referenced: &ReferencedDocuments) -> Re
     reader.found.require(
         bytes <= VARIABLE_BYTES_MAX,
         format_args!("the values from Secrets have {bytes} bytes, and the limit is {VARIABLE_BYTES_MAX}"),
+    );
+    let name_max = VARIABLE_PATH_BYTES_MAX + name.len() - "nomad/jobs/".len() - reader.job_id.len();
+    reader.found.require(
+        reader.secrets.is_empty() || name.len() <= name_max,
+        format_args!("with Secrets, metadata.name may have at most {name_max} characters"),
     );
     let job = json!({"ID": reader.job_id, "Namespace": resource["metadata"]["namespace"], "Type": "service", "TaskGroups": [group]});
     reader.found.finish()?;

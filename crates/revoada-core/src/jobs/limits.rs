@@ -12,6 +12,8 @@ pub const JOB_VERSIONS_KEPT: usize = 6;
 pub const DISPATCH_PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// The largest variable, as the sum of its keys and values.
 pub const VARIABLE_BYTES_MAX: usize = 64 << 10;
+/// The longest path of a variable, in bytes.
+pub const VARIABLE_PATH_BYTES_MAX: usize = 128;
 /// The most events of a task that are kept.
 pub const TASK_EVENTS_KEPT: usize = 10;
 /// The longest message of an event, and the longest output of a check.

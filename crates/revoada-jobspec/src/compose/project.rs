@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use revoada_core::jobs::limits::VARIABLE_PATH_BYTES_MAX;
 use revoada_core::jobs::{META_ALIASES, META_DEPENDS_ON, META_GROUP_NAMES, StringMap};
 use serde_json::{Value, json};
 
@@ -66,7 +67,15 @@ pub fn translate(input: ComposeInput<'_>, name: &str, variables: &StringMap, fil
         let mounts = ServiceMounts::read(&mut storage, section, service, &path);
         let ports = container::published_ports(section);
         let mut task = container::task(input, variables, section, &group_name, &ports);
-        secrets.extend(mounts.add_to(&mut task).map(|items| (path, items)));
+        if let Some(items) = mounts.add_to(&mut task) {
+            if path.len() > VARIABLE_PATH_BYTES_MAX {
+                let names_max = VARIABLE_PATH_BYTES_MAX - secrets_path("", "").len();
+                section.get("secrets").refuse(format!(
+                    "need shorter names: those of the project and the service may have at most {names_max} characters together"
+                ));
+            }
+            secrets.insert(path, items);
+        }
         let mut group = json!({"Name": group_name, "Meta": relations.meta(service)});
         if !ports.is_empty() {
             group["Networks"] = json!([ports::network(&ports)]);

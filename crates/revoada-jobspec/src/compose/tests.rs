@@ -345,3 +345,12 @@ fn a_compose_file_is_recognized_in_yaml_and_json() {
     assert!(is_compose_file("services:\n  a: [") && is_compose_file(r#"{"services": {"a": {}}}"#));
     assert!(!is_compose_file("kind: A\nservices: {}\n") && !is_compose_file("a: b"));
 }
+
+#[test]
+fn names_that_are_too_long_for_the_variable_of_their_secrets_are_refused() {
+    let project = ComposeProject::new(&[], &[("K", "v")]);
+    let rest = "services: {a: {image: web, secrets: [k]}}\nsecrets: {k: {environment: K}}";
+    let file = |length| format!("name: {}\n{rest}", "a".repeat(length));
+    project.admit(&file(115));
+    assert!(project.problems(&file(116)).contains("at most 116 characters"));
+}

@@ -289,3 +289,16 @@ fn a_deployment_surges_only_where_a_second_pod_fits() {
     assert_eq!(update(""), Some((1, 1)));
     assert_eq!(update("ports: [{containerPort: 80, hostPort: 8080}]"), Some((1, 0)));
 }
+
+#[test]
+fn a_name_that_is_too_long_for_the_variable_of_its_secrets_is_refused() {
+    let with_name = |of_container, length: usize| {
+        let mut pod = pod("", of_container);
+        pod["metadata"]["name"] = format!("{}.{}", "a".repeat(59), "b".repeat(length - 60)).into();
+        translate(&pod).map(drop).map_err(|error| error.to_string())
+    };
+    let secret = "envFrom: [{secretRef: {name: login}}]";
+    assert_eq!(with_name(secret, 113), Ok(()));
+    assert_eq!(with_name("", 114), Ok(()));
+    assert!(with_name(secret, 114).unwrap_err().contains("at most 113 characters"));
+}

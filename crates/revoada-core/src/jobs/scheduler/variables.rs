@@ -4,7 +4,8 @@ use crate::jobs::{
     DEFAULT_NAMESPACE, JobNamespace, JobStatus, JobVariable, NamespacedName, StringMap, WorkRefused, WorkState, limits,
 };
 
-const NAME_BYTES_MAX: usize = 128;
+/// The longest path of a variable, and the longest name of a namespace.
+const NAME_BYTES_MAX: usize = limits::VARIABLE_PATH_BYTES_MAX;
 const DESCRIPTION_BYTES_MAX: usize = 256;
 
 fn is_name(text: &str, signs: &str) -> bool {
