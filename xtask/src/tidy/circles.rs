@@ -9,13 +9,15 @@ use super::TidyFinding;
 use crate::source::{self, SourceFile};
 
 /// The folders of the crates that may have circles.
-const EXEMPT: [&str; 4] = [
+const EXEMPT: [&str; 5] = [
     // A block is hashed and signed in its canonical encoding, which names the fields of the block.
     "crates/revoada-attest/src/",
     // The trait `Runtime` names the wire, and the transport is generic over `Runtime`.
     "crates/revoada-mesh/src/",
     // Its parts share one `SimCluster`.
     "crates/revoada-sim/src/",
+    // In the released API, `access::CallerBackends` has an `audit::AuditTrail`, which takes an `access::AccessControl`.
+    "crates/revoada-store/src/",
     // The task `test` runs the task `docs`, which uses its helpers.
     "xtask/src/",
 ];
