@@ -3,9 +3,10 @@
 //! An assignment is all of the node's work, so the agent only compares. Rejected: orders to start and to stop, of which
 //! a lost one would be lost for good.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -14,6 +15,7 @@ use revoada_core::fencing::{BootTime, FenceTiming};
 use revoada_core::jobs::{
     Allocation, AllocationState, ClientStatus, DesiredStatus, JobVersion, NodeAssignment, NodeFingerprint, WorkId,
 };
+use revoada_net::backoff::Backoff;
 use revoada_net::byte_stream::ByteStream;
 use revoada_net::task;
 use tokio::sync::watch;
@@ -29,6 +31,9 @@ use crate::supervisor::halt;
 use crate::supervisor::protocol::LeaseDeadlines;
 use crate::task::AllocationContext;
 use crate::{driver_detection, fingerprint, folders, signals};
+
+/// The first and the longest pause before the agent tries again to kill the tasks of a stray.
+const HALT_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// The leader's permission to run exclusive allocations.
 #[derive(Debug, Clone)]
@@ -54,6 +59,9 @@ struct AgentPrivate {
     leased: Mutex<BTreeMap<WorkId, LeaseDeadlines>>,
     /// The allocations whose folders it found without a readable record, until the first assignment.
     strays: Mutex<Vec<WorkId>>,
+    /// The strays whose tasks may still run. They have no state, because a terminal one lets an exclusive replacement
+    /// start. The agent holds this lock while it publishes states without a runner.
+    halting: Mutex<BTreeSet<WorkId>>,
     /// It takes no more assignments.
     leaving: CancellationToken,
     tasks: TaskTracker,
@@ -121,6 +129,7 @@ impl NodeAgent {
         let private = Arc::new(AgentPrivate {
             leased: Mutex::default(),
             strays: Mutex::default(),
+            halting: Mutex::default(),
             leaving: CancellationToken::new(),
             tasks: TaskTracker::new(),
             runtime: tokio::runtime::Handle::current(),
@@ -179,6 +188,8 @@ impl NodeAgent {
             }
         }
         self.delete_strays();
+        let halting = self.private.halting.lock();
+        absent.retain(|id, _| !halting.contains(id));
         let runners: Vec<WorkId> = self.shared.runners.lock().keys().copied().collect();
         self.shared.states.send_if_modified(|states| {
             let others = states.extract_if(.., |id, _| runners.binary_search(id).is_err());
@@ -203,22 +214,50 @@ impl NodeAgent {
     fn delete_strays(&self) {
         let mut strays = std::mem::take(&mut *self.private.strays.lock());
         strays.retain(|id| self.shared.runner(*id).is_none());
-        if strays.is_empty() {
-            return;
+        for id in strays {
+            self.private.halting.lock().insert(id);
+            self.spawn(Box::pin(self.clone().delete_stray(id)));
         }
+    }
+
+    /// Stops the tasks of a stray, and then publishes its end and deletes its folders.
+    async fn delete_stray(self, id: WorkId) {
+        let mut backoff = HALT_RETRY;
+        loop {
+            let folder = self.shared.settings.folder.clone();
+            let Err(error) = task::blocking(move || halt::halt(&folder, &[id], true)).await else {
+                break;
+            };
+            tracing::warn!(allocation = %id, error = %ErrorChain(&error), "cannot stop an unknown allocation");
+            let waited = self.shared.detached.run_until_cancelled(backoff.wait()).await;
+            if waited.is_none() || self.shared.runner(id).is_some() {
+                return;
+            }
+        }
+        self.publish_halted(id);
         let folder = self.shared.settings.folder.clone();
         let delete = move || {
-            halt::halt(&folder, &strays, true)?;
-            strays.iter().try_for_each(|id| {
-                folders::delete(&folders::of_allocation(&folder, *id))?;
-                folders::delete(&folders::of_runtime(&folder, *id))
-            })
+            folders::delete(&folders::of_allocation(&folder, id))?;
+            folders::delete(&folders::of_runtime(&folder, id))
         };
-        self.spawn(Box::pin(async {
-            if let Err(error) = task::blocking(delete).await {
-                tracing::warn!(error = %ErrorChain(&error), "cannot delete the folder of an unknown allocation");
-            }
-        }));
+        if let Err(error) = task::blocking(delete).await {
+            tracing::warn!(error = %ErrorChain(&error), "cannot delete the folder of an unknown allocation");
+        }
+    }
+
+    /// Publishes the state of a stray whose tasks have exited, if the assignment has it.
+    fn publish_halted(&self, id: WorkId) {
+        let mut halting = self.private.halting.lock();
+        halting.remove(&id);
+        let assignment = Arc::clone(&self.shared.assignment.borrow());
+        if self.shared.runner(id).is_none()
+            && let Some(allocation) = assignment.allocations.iter().find(|each| each.id == id)
+            && let Some(state) = state_without_runner(allocation)
+        {
+            self.shared
+                .states
+                .send_modify(|states| drop(states.insert(id, Arc::new(state))));
+        }
     }
 
     /// Renews the lease of exclusive allocations. Those start only with one, and never run again once it has run out.

@@ -247,6 +247,21 @@ tests! {
         assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
     }
 
+    async fn a_stopped_allocation_without_a_record_ends_only_after_its_task(bench) {
+        let group = json!({"Tasks": [task("t", STUBBORN, json!({"KillTimeout": 500 * MS}))]});
+        let id = bench.run_with("service", group, |new| new.exclusive = true);
+        let pids = bench.lease_until_started(id).await;
+        bench.agent.detach().await;
+        std::fs::remove_file(bench.settings.folder.join(format!("run/{id}/allocation.json"))).unwrap();
+        bench.resume().await;
+        bench.change(id, |old| old.desired = DesiredStatus::Stop);
+        // A further assignment does not end it either.
+        bench.assign();
+        bench.ends(id, Complete).await;
+        assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
+        eventually("the folder is deleted", || !bench.folder(id).exists()).await;
+    }
+
     async fn an_exclusive_task_does_not_start_with_a_file_as_its_watchdog(bench) {
         bench.agent.detach().await;
         let file = bench.place.path().join("plain-file");
