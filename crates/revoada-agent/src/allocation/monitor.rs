@@ -247,11 +247,10 @@ impl TaskRunner {
                 .chain(sent.lease.map(|lease| lease.kill_at_ms))
                 .min();
             let overdue_ms = due_ms.map(|due_ms| due_ms.saturating_add(OVERDUE_MS));
-            if let Some(run) = monitor
-                .run
-                .clone()
-                .filter(|_| overdue_ms.is_some_and(|time| boot_time_ms() >= time))
-            {
+            let is_overdue = overdue_ms.is_some_and(|time| boot_time_ms() >= time);
+            if monitor.run.is_none() {
+                self.wake_supervisor(is_overdue).await;
+            } else if is_overdue && let Some(run) = monitor.run.clone() {
                 // The supervisor may be frozen.
                 task::blocking(move || (run.kill(), run.supervisor.signal(Signal::CONT))).await;
             }
@@ -283,6 +282,23 @@ impl TaskRunner {
                 }
             }
         }
+    }
+
+    /// Sends SIGCONT to a supervisor that has not greeted, so that it enforces its lease, and kills an overdue task.
+    ///
+    /// The record only identifies the processes: its lease dates from the task's start. Silence alone kills nothing,
+    /// because the machine may be slow.
+    async fn wake_supervisor(&self, is_overdue: bool) {
+        let folder = self.folder.clone();
+        let wake = move || {
+            if let Some(run) = TaskRun::read(&folder).filter(|run| run.boot == process_table::boot_id()) {
+                if is_overdue && run.exit.is_none() {
+                    run.kill();
+                }
+                run.supervisor.signal(Signal::CONT);
+            }
+        };
+        task::blocking(wake).await;
     }
 
     /// Marks the task as running, and keeps its templates.

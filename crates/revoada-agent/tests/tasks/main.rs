@@ -262,6 +262,17 @@ tests! {
         eventually("the folder is deleted", || !bench.folder(id).exists()).await;
     }
 
+    async fn an_exclusive_task_whose_supervisor_is_frozen_dies_under_the_next_agent(bench) {
+        let id = bench.run_with("service", json!({"Tasks": [task("t", STUBBORN, json!({}))]}), |new| new.exclusive = true);
+        let pids = bench.lease_until_started(id).await;
+        send(&pids[1], Signal::STOP);
+        bench.agent.detach().await;
+        bench.resume().await;
+        bench.assign();
+        bench.ends(id, Lost).await;
+        assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
+    }
+
     async fn an_exclusive_task_does_not_start_with_a_file_as_its_watchdog(bench) {
         bench.agent.detach().await;
         let file = bench.place.path().join("plain-file");
