@@ -11,7 +11,7 @@ use super::submissions::edited;
 use crate::go_syntax::SECOND_NS;
 use crate::jobs::{
     ChildrenSummary, DispatchSpec, JobDocument, JobRecord, JobSpec, JobStatus, JobVersion, NamespacedName, StringMap,
-    WorkOutcome, WorkRefused, WorkState, limits,
+    WorkId, WorkOutcome, WorkRefused, WorkState, limits,
 };
 
 /// The longest `IdPrefixTemplate`, and the longest idempotency token.
@@ -223,7 +223,7 @@ impl WorkState {
         match scheduled_ns {
             Some(time_ns) if !self.take_turn(key, &parent.job, time_ns) => return Ok(WorkOutcome::default()),
             Some(_) => {}
-            None => self.check_room_for_child(key)?,
+            None => self.check_forced_launch(key, &parent.job)?,
         }
         // A second launch within one second takes the next free name.
         let mut second = scheduled_ns.unwrap_or(self.now_ns()) / SECOND_NS;
@@ -253,12 +253,43 @@ impl WorkState {
         }
         let mut children = self.jobs_with_prefix(&key.namespace, format!("{}/periodic-", key.name));
         let prohibits_overlap = job.periodic.as_ref().is_some_and(|periodic| periodic.prohibit_overlap);
-        let is_exclusive = job.task_groups.iter().any(|group| job.is_exclusive(group));
-        let overlaps = children.any(|child| {
-            let mut allocations = self.allocations_of_job(&child.key);
-            ((prohibits_overlap || is_exclusive) && child.status != JobStatus::Dead)
-                || (is_exclusive && allocations.any(|one| one.may_run()))
-        });
+        let overlaps = (prohibits_overlap && children.any(|child| child.status != JobStatus::Dead))
+            || self.exclusive_overlap(key, job).is_some();
         !overlaps && self.check_room_for_child(key).is_ok()
+    }
+
+    /// Refuses a forced launch that would run exclusive work twice, or has no room. As in Nomad, it ignores `prohibit_overlap`.
+    fn check_forced_launch(&self, key: &NamespacedName, job: &JobSpec) -> Result<(), WorkRefused> {
+        let Some(child) = self.exclusive_overlap(key, job) else {
+            return self.check_room_for_child(key);
+        };
+        let advice = if self
+            .get::<JobRecord>(&child)
+            .is_some_and(|record| record.status != JobStatus::Dead)
+        {
+            "wait for it to finish or stop it"
+        } else {
+            "wait until its allocations have stopped or their leases have expired"
+        };
+        Err(WorkRefused::Invalid(format!(
+            "job {:?} is exclusive and its launch {:?} may still run; {advice}, then try again",
+            key.name, child.name
+        )))
+    }
+
+    /// Returns an earlier launch that may still run, even a purged one; none if the job is not exclusive.
+    fn exclusive_overlap(&self, key: &NamespacedName, job: &JobSpec) -> Option<NamespacedName> {
+        if !job.task_groups.iter().any(|group| job.is_exclusive(group)) {
+            return None;
+        }
+        let prefix = format!("{}/periodic-", key.name);
+        for child in self.jobs_with_prefix(&key.namespace, prefix.clone()) {
+            if child.status != JobStatus::Dead || self.allocations_of_job(&child.key).any(|one| one.may_run()) {
+                return Some(child.key.clone());
+            }
+        }
+        let first = (NamespacedName::new(&key.namespace, &prefix), WorkId(0));
+        let (purged, _) = self.memory.sums.exclusive.range(first..).next()?;
+        (purged.namespace == key.namespace && purged.name.starts_with(&prefix)).then(|| purged.clone())
     }
 }

@@ -89,6 +89,8 @@ pub(super) struct AllocationSums {
     pub occupants: OrdMap<(NamespacedName, String, WorkId), u32>,
     /// The live allocations that offer services, by namespace.
     pub serving: OrdSet<(String, WorkId)>,
+    /// The exclusive allocations that may run, by job, which may be purged.
+    pub exclusive: OrdSet<(NamespacedName, WorkId)>,
 }
 
 /// Everything that the scheduler derives from the records. A clone shares all of it.
@@ -277,6 +279,14 @@ impl WorkState {
 
     /// Adds an allocation to the sums, or takes it out. Its node's address has to be the same for both.
     pub(super) fn account(&mut self, allocation: &Allocation, is_added: bool) {
+        if allocation.exclusive && allocation.may_run() {
+            let key = (allocation.job.clone(), allocation.id);
+            if is_added {
+                self.memory.sums.exclusive.insert(key);
+            } else {
+                self.memory.sums.exclusive.remove(&key);
+            }
+        }
         if allocation.state.status.is_terminal() {
             return;
         }

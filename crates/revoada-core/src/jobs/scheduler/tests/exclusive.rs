@@ -286,3 +286,58 @@ fn a_schedule_skips_its_launches_while_an_earlier_one_may_run() {
     bench.converge();
     assert!(launches(&mut bench, 1_240).is_some());
 }
+
+/// Returns a cluster with the periodic job `backup`, and the running allocation of its first launch.
+fn running_backup(exclusive: bool) -> (SchedulerBench, Arc<Allocation>) {
+    let mut bench = SchedulerBench::new(2);
+    let periodic = json!({"Enabled": true, "ProhibitOverlap": true});
+    let nightly = json!({"Type": "batch", "Periodic": periodic, "Meta": {"exclusive": exclusive.to_string()}});
+    bench.send(run("backup", 1, &nightly));
+    bench.send(launch_backup(Some(1_060)));
+    bench.converge();
+    let first = bench.live()[0].clone();
+    (bench, first)
+}
+
+fn launch_backup(second: Option<u64>) -> WorkCommand {
+    WorkCommand::Launch {
+        job: key("backup"),
+        scheduled_ns: second.map(|second| second * SECOND),
+    }
+}
+
+#[test]
+fn a_forced_launch_is_refused_while_an_earlier_one_may_run() {
+    let (mut bench, first) = running_backup(true);
+    let refusal = bench.try_send(launch_backup(None)).unwrap_err().to_string();
+    assert!(refusal.contains(first.job.name.as_str()), "{refusal}");
+    for purge in [false, true] {
+        bench.send(stop(&first.job.name, purge));
+        assert!(bench.try_send(launch_backup(None)).is_err());
+    }
+    bench.converge();
+    assert!(bench.send(launch_backup(None)).job.is_some());
+}
+
+#[test]
+fn a_schedule_skips_its_launches_while_a_purged_one_may_run() {
+    let (mut bench, first) = running_backup(true);
+    // Another job's exclusive work does not count.
+    bench.send(run("db", 1, &json!({"Meta": {"exclusive": "true"}})));
+    bench.send(stop(&first.job.name, true));
+    assert_eq!(bench.send(launch_backup(Some(1_120))).job, None);
+    bench.send(node_status(first.node, WorkNodeStatus::Down));
+    assert_eq!(bench.send(launch_backup(Some(1_180))).job, None);
+    bench.change_leader();
+    assert_eq!(bench.send(launch_backup(Some(1_240))).job, None);
+    bench.send(WorkCommand::FenceNode(first.node));
+    assert!(bench.send(launch_backup(Some(1_300))).job.is_some());
+}
+
+#[test]
+fn a_job_that_is_not_exclusive_overlaps_after_a_purge_or_by_force() {
+    let (mut bench, first) = running_backup(false);
+    bench.send(stop(&first.job.name, true));
+    assert!(bench.send(launch_backup(Some(1_120))).job.is_some());
+    assert!(bench.send(launch_backup(None)).job.is_some());
+}
