@@ -94,8 +94,22 @@ impl GuardLink {
             .map_err(|error| format!("cannot read the guard's report: {error}"))?;
         let is_fresh = |report: &GuardReport| boot_time().since(report.looked) < limits::GUARD_REPORT_MAX;
         match report.filter(is_fresh) {
-            Some(report) => Ok(report),
+            Some(report) => {
+                self.reset_pause_if_steady();
+                Ok(report)
+            }
             None => Err(self.start().await),
+        }
+    }
+
+    /// Forgets earlier failures once a reporting guard is steady, so that its successor starts before the watchdog expires.
+    fn reset_pause_if_steady(&self) {
+        // A report must not wait for a start or a stop.
+        if let Ok(mut attempt) = self.process.try_lock()
+            && let Some((_, since)) = &attempt.process
+            && since.elapsed() >= limits::PROGRAM_STEADY
+        {
+            attempt.retry.reset();
         }
     }
 
@@ -176,5 +190,66 @@ impl GuardLink {
             }
         }
         self.folder.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use revoada_core::fencing::{GuardState, LEASE_VERSION};
+
+    use super::*;
+
+    /// Returns the next pause after three failures and a report of a guard of this age.
+    async fn pause_after_report(age: Duration) -> Duration {
+        let home = tempfile::tempdir().unwrap();
+        let files = GuardedNodeFiles {
+            kubelet: home.path().join("kubelet.pid"),
+            note: home.path().join("note"),
+            watchdog: None,
+        };
+        let link = GuardLink::new(home.path(), home.path(), files).unwrap();
+        let command = DetachedCommand {
+            name: GUARD,
+            file: Path::new("/bin/sleep"),
+            arguments: &["60".to_owned()],
+            fingerprint: "1",
+            version: "1",
+            folder: home.path(),
+            log: &link.log(),
+            environment: &[],
+        };
+        let process = Some((command.start().await.unwrap(), Instant::now() - age));
+        let mut retry = RetryBackoff::default();
+        for _ in 0..3 {
+            retry.failed();
+        }
+        *link.process.lock().await = GuardAttempt { process, retry };
+        let report = GuardReport {
+            lease_version: LEASE_VERSION,
+            // It stays fresh however slowly the test runs.
+            looked: BootTime::since_boot(Duration::from_secs(1 << 32)),
+            state: GuardState::Open,
+            session: None,
+            left: None,
+            problem: None,
+            unprotected: Vec::new(),
+        };
+        link.folder.publish(&report).unwrap();
+        let reported = link.report().await;
+        let mut attempt = link.process.into_inner();
+        attempt.process.take().unwrap().0.end().await;
+        assert_eq!(reported, Ok(report));
+        attempt.retry.failed()
+    }
+
+    #[tokio::test]
+    async fn only_a_steady_guard_resets_the_pause_before_a_restart() {
+        assert!(pause_after_report(Duration::ZERO).await > limits::PROGRAM_RETRY_MIN);
+        assert_eq!(
+            pause_after_report(limits::PROGRAM_STEADY).await,
+            limits::PROGRAM_RETRY_MIN
+        );
     }
 }
