@@ -18,7 +18,7 @@ pub struct BackendSpec {
     /// The kind of the backend, with its settings.
     #[serde(flatten)]
     pub config: BackendConfig,
-    /// An audit log records reads as well as changes; its lines are chained, and synced before a change is acknowledged.
+    /// An audit log records reads as well as changes; its lines are chained, and synced before a resource's change is acknowledged.
     /// It lacks the requests to etcd's API, and has those to Kubernetes only for revoada's users.
     #[serde(default)]
     pub audit: bool,

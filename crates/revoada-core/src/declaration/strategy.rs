@@ -130,7 +130,7 @@ fn is_usual_blob_size(mib: &u32) -> bool {
 #[serde(rename_all = "camelCase", default)]
 #[schemars(deny_unknown_fields)]
 pub struct AttestationStrategy {
-    /// The interval at which witnesses sign the head of the chain. Only the default is served.
+    /// Has no effect: witnesses sign the blocks that they have applied. Only the default is served.
     #[serde(serialize_with = "duration::serialize")]
     #[schemars(with = "DurationText")]
     pub seal_interval: Duration,

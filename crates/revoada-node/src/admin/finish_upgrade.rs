@@ -11,7 +11,7 @@ use crate::role_grant::RefusalKind;
 use crate::upgrade::{self, RaiseError};
 use crate::verbs::FINISH_UPGRADE;
 
-/// The reason with which a leader without feature levels refuses the request.
+/// The reason with which a leader without feature levels refuses the request. Released versions send it, so it cannot change.
 const UNKNOWN_REQUEST: &str = "the leader does not know this request";
 
 /// The leader's answer, as sent between nodes.
