@@ -161,7 +161,7 @@ impl JobsCluster for TermState {
     }
 
     async fn report_dead(&self, node: WorkId) -> Result<WorkOutcome, WorkFailure> {
-        // The reporter vouches that the node's tasks are dead, so exclusive work does not wait for its lease. A node that
+        // The reporter confirms that the node's tasks are dead, so exclusive work does not wait for its lease. A node that
         // shows life refutes that; one that has crashed or is cut off cannot.
         let address = self.key_of(node).and_then(|key| self.roster.address(&key));
         let (asked, timing) = (Instant::now(), self.heartbeats());

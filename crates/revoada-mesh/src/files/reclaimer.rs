@@ -70,6 +70,7 @@ struct RemovedFile {
 impl RemovedFile {
     /// Removes a file, and returns it if it is larger than one piece.
     fn remove(path: &Path) -> io::Result<Option<Self>> {
+        // The removal frees a file that cannot be opened at once, or returns the error.
         let file = OpenOptions::new().write(true).open(path).ok();
         std::fs::remove_file(path)?;
         let large = file.filter(|file| file.metadata().is_ok_and(|metadata| metadata.len() > PIECE_BYTES));

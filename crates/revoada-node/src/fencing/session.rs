@@ -294,7 +294,7 @@ impl<R: Runtime> Fencing<R> {
             SessionStep::Leave { session } => {
                 if let Err(why) = self.remember(guard, Some(session), true).await {
                     // Without a renewal the guard would stop all work of the machine, and a renewal needs no disk.
-                    tracing::debug!(why, "this machine stays fenced for now");
+                    tracing::debug!(why, "this machine stays fenced until it can write its file");
                     return self.keep_lease(guard, session, &report).await;
                 }
                 let node = self.options.me;
