@@ -91,6 +91,7 @@ fn state_without_runner(allocation: &Allocation) -> Option<AllocationState> {
         description: allocation.state.description.clone(),
         tasks: allocation.state.tasks.clone(),
         health: allocation.state.health.clone(),
+        interrupted: allocation.desired == DesiredStatus::Stop,
         ..AllocationState::default()
     };
     state

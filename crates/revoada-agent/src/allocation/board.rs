@@ -386,6 +386,7 @@ impl AllocationBoard {
             } else {
                 self.listening.clone()
             },
+            interrupted: self.progress.is_over && self.progress.ending.is_some_and(|ending| ending.loss().is_none()),
         }
     }
 }

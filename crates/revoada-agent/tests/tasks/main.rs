@@ -161,6 +161,20 @@ tests! {
         assert!(says(&state, "t", "Exit Code: 137, Signal: 9") && !is_alive(&pids[0]) && !is_alive(&pids[2]));
     }
 
+    async fn only_work_that_was_stopped_is_reported_as_interrupted(bench) {
+        let finished = bench.run("batch", &[task("t", ":", json!({}))]);
+        let stopped = bench.run("batch", &[task("t", STAYS, json!({}))]);
+        let group = json!({"Tasks": [task("t", ":", json!({}))]});
+        let unstarted = bench.run_with("batch", group, |new| new.desired = DesiredStatus::Stop);
+        bench.ends(finished, Complete).await;
+        bench.until(stopped, |state| state.status == Running).await;
+        for (id, expected) in [(finished, None), (stopped, Some(true)), (unstarted, Some(true))] {
+            bench.change(id, |old| old.desired = DesiredStatus::Stop);
+            let state = bench.ends(id, Complete).await;
+            assert_eq!(json!(*state)["interrupted"].as_bool(), expected);
+        }
+    }
+
     async fn the_next_agent_adopts_a_task_and_an_empty_assignment_stops_it(bench) {
         let id = bench.run("service", &[task("t", STAYS, json!({}))]);
         let pids = bench.line(id, 0).await;

@@ -475,6 +475,9 @@ pub struct AllocationState {
     pub ready: bool,
     /// The TCP ports inside its network that its job's other groups reach by its group's name.
     pub listening: Vec<u16>,
+    /// It has ended because its node stopped it or never started it. Only reports have this: the leader does not store it.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub interrupted: bool,
 }
 
 /// The verdict on an allocation.

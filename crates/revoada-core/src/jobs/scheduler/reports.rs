@@ -16,8 +16,8 @@ use crate::jobs::{
 
 impl WorkState {
     pub(super) fn report(&mut self, node: WorkId, states: BTreeMap<WorkId, AllocationState>) {
-        for (id, state) in states {
-            let Some(before) = self
+        for (id, mut state) in states {
+            let Some(mut before) = self
                 .get::<Allocation>(&id)
                 .filter(|one| one.node == node && one.may_run())
                 .cloned()
@@ -25,6 +25,12 @@ impl WorkState {
                 continue;
             };
             if !before.state.status.is_terminal() {
+                let is_interrupted = std::mem::take(&mut state.interrupted) && state.status.is_terminal();
+                if is_interrupted && before.desired == DesiredStatus::Run {
+                    // A restore has undone the order to stop it. Stopped again, it is replaced and does not count as
+                    // finished. It is not lost: its replacement would then avoid the node, which may have its data.
+                    before = self.stop_allocation(&before, "alloc was stopped by its node");
+                }
                 self.record_state(&before, state);
             } else if state.status.is_terminal() {
                 self.fence_allocation(&before);

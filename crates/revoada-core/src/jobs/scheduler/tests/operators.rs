@@ -273,3 +273,24 @@ fn a_progress_deadline_that_passed_without_a_leader_restarts() {
     bench.wait(1);
     assert_eq!(version(&bench), 2);
 }
+
+#[test]
+fn work_that_was_stopped_since_a_snapshot_runs_again_after_the_restore() {
+    let report = json!({"status": ClientStatus::Complete, "interrupted": true});
+    let interrupted: AllocationState = serde_json::from_value(report).unwrap();
+    for kind in ["system", "sysbatch", "batch", "service"] {
+        for exclusive in ["false", "true"] {
+            let mut bench = SchedulerBench::new(1);
+            bench.send(run("work", 1, &json!({"Type": kind, "Meta": {"exclusive": exclusive}})));
+            bench.converge();
+            let (mut restored, old) = (bench.clone(), bench.live().remove(0));
+            bench.send(stop("work", false));
+            bench.report(&old, interrupted.clone());
+            assert!(bench.live().is_empty(), "{kind}");
+            restored.change_leader();
+            restored.report(&old, interrupted.clone());
+            let replaced: Vec<_> = restored.live().iter().map(|new| new.previous).collect();
+            assert_eq!(replaced, [Some(old.id)], "{kind}");
+        }
+    }
+}
