@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use revoada_core::jobs::StringMap;
 use revoada_core::jobs::limits::TASKS_OUTLIVE_NODE;
+use revoada_core::limits::{PROGRAM_RETRY_MAX, PROGRAM_STEADY};
 use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
 use rustix::process::Signal;
-use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, timeout};
 
 use super::board::{AllocationBoard, AllocationEnding};
 use super::events::{self, duration_text, event};
@@ -39,11 +40,14 @@ const HEARTBEAT_INTERVAL_MS: u64 = 2_000;
 const OVERDUE_MS: u64 = 1_000;
 /// The first and the longest pause before the agent tries again to reach a supervisor, or to kill what one has left.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
+/// The pauses before the agent replaces a guard. They outgrow the watchdog's timeout, because each start feeds it.
+const GUARD_RETRY: Backoff = Backoff::new(Duration::from_millis(50), PROGRAM_RETRY_MAX);
 
 /// The state of the agent's connection to one supervisor.
 struct RunMonitor {
     link: HelperLink,
-    guard: Option<HelperLink>,
+    /// The run with its newest lease, for the guard.
+    guarded: watch::Sender<Option<TaskRun>>,
     /// The run, as far as it is known.
     run: Option<TaskRun>,
     /// Gets the run and the variables of its templates with the first report.
@@ -77,6 +81,29 @@ impl TaskRunner {
         };
         let _alone = agent.guard_start.lock().await;
         guard::connect(&agent.settings, device).await.map(Some)
+    }
+
+    /// Announces each renewal to the guard, and replaces a guard that has exited. Returns if the task needs none.
+    async fn keep_guard(&self, link: &mut Option<HelperLink>, mut runs: watch::Receiver<Option<TaskRun>>) {
+        let mut backoff = GUARD_RETRY;
+        // A successor that lacks the run would feed the watchdog while the task outlives its lease.
+        drop(runs.wait_for(Option::is_some).await);
+        loop {
+            let since = Instant::now();
+            if let Some(link) = link.as_mut() {
+                announce_until_closed(link, &mut runs).await;
+            }
+            *link = None;
+            if since.elapsed() >= PROGRAM_STEADY {
+                backoff.reset();
+            }
+            backoff.wait().await;
+            match self.guard().await {
+                Ok(None) => return,
+                Ok(next) => *link = next,
+                Err(reason) => self.note("Driver", &reason),
+            }
+        }
     }
 
     /// Has a new supervisor run the task, and returns when that has ended.
@@ -192,14 +219,15 @@ impl TaskRunner {
     async fn monitor_run(
         &self,
         link: HelperLink,
-        guard: Option<HelperLink>,
+        mut guard: Option<HelperLink>,
         run: Option<TaskRun>,
         launch: &TaskLaunch,
     ) -> Option<TaskRun> {
         let (sender, report) = oneshot::channel();
+        let (guarded, runs) = watch::channel(None);
         let mut monitor = RunMonitor {
             link,
-            guard,
+            guarded,
             run,
             running: Some(sender),
         };
@@ -209,17 +237,24 @@ impl TaskRunner {
             }
             pending().await
         };
+        let supervised = Box::pin(async {
+            let ended = tokio::select! {
+                biased;
+                ended = self.follow(&mut monitor) => ended,
+                ended = accompany => ended,
+                ended = async { self.stop_when_due().await; pending().await } => ended,
+            };
+            match (ended, monitor.run.take()) {
+                (None, known @ Some(_)) => self.remains(known).await,
+                (ended, _) => ended,
+            }
+        });
         let ended = tokio::select! {
             biased;
-            ended = self.follow(&mut monitor) => ended,
-            ended = accompany => ended,
-            ended = async { self.stop_when_due().await; pending().await } => ended,
+            ended = supervised => ended,
+            ended = async { self.keep_guard(&mut guard, runs).await; pending().await } => ended,
         };
-        let ended = match (ended, monitor.run) {
-            (None, known @ Some(_)) => self.remains(known).await,
-            (ended, _) => ended,
-        };
-        if let (Some(guard), Some(ended)) = (&mut monitor.guard, &ended) {
+        if let (Some(guard), Some(ended)) = (&mut guard, &ended) {
             guard::announce(guard, ended);
         }
         ended
@@ -379,6 +414,23 @@ impl TaskRunner {
     }
 }
 
+/// Announces a run and each of its changes, until the guard closes the connection.
+async fn announce_until_closed(link: &mut HelperLink, runs: &mut watch::Receiver<Option<TaskRun>>) {
+    loop {
+        let run = runs.borrow_and_update().clone();
+        if let Some(run) = run {
+            guard::announce(link, &run);
+        }
+        let is_closed = tokio::select! {
+            Ok(()) = runs.changed() => false,
+            line = link.receive() => line.is_none(),
+        };
+        if is_closed {
+            return;
+        }
+    }
+}
+
 /// Adds the heartbeat to terms.
 fn with_heartbeat(terms: SupervisorTerms) -> SupervisorTerms {
     let abandon_at_ms = boot_time_ms() + milliseconds(TASKS_OUTLIVE_NODE);
@@ -387,9 +439,9 @@ fn with_heartbeat(terms: SupervisorTerms) -> SupervisorTerms {
 
 impl RunMonitor {
     fn send_terms(&mut self, terms: &SupervisorTerms) {
-        if let (Some(guard), Some(run)) = (&mut self.guard, &mut self.run) {
+        if let Some(run) = &mut self.run {
             run.lease = run.lease.max(terms.lease);
-            guard::announce(guard, run);
+            self.guarded.send_replace(Some(run.clone()));
         }
         self.link
             .offer(&line(&SupervisorOrder::Terms(with_heartbeat(terms.clone()))));

@@ -16,7 +16,7 @@ use revoada_net::unix_socket::ShortSocketPath;
 use serde_json::{Value, json};
 
 /// Time after which a condition that does not hold fails the test.
-const DEADLINE: Duration = Duration::from_secs(40);
+pub const DEADLINE: Duration = Duration::from_secs(40);
 /// A millisecond, as jobs have it.
 pub const MS: u64 = 1_000_000;
 
@@ -236,6 +236,14 @@ impl AgentBench {
         };
         eventually("a line of output", || line().is_some()).await;
         line().unwrap().split(' ').map(str::to_owned).collect()
+    }
+
+    /// Listens on a socket in the agent's folder, instead of a supervisor or a guard.
+    pub fn listen(&self, socket: &str) -> tokio::net::UnixListener {
+        let socket = self.settings.folder.join(socket);
+        drop(std::fs::remove_file(&socket));
+        let short = ShortSocketPath::of(&socket).unwrap();
+        tokio::net::UnixListener::bind(short.path()).unwrap()
     }
 
     /// Gives the supervisor of the task `t` its last sign of life, a second before it gives up.

@@ -11,12 +11,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use bench::{AgentBench, MS, eventually, is_alive, kinds, says, send, task};
+use bench::{AgentBench, DEADLINE, MS, eventually, is_alive, kinds, says, send, task};
 use futures::future::LocalBoxFuture;
 use revoada_core::jobs::ClientStatus::{Complete, Failed, Lost, Pending, Running};
 use revoada_core::jobs::{AllocatedPort, DesiredStatus, JobVariable, NamespacedName, PeerAllocation, WorkId};
 use rustix::process::Signal;
 use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 /// Prints its own id, its supervisor's, and that of a daemon, and stays.
 const STAYS: &str = "setsid sleep 100 & echo $$ $PPID $!; exec sleep 100";
@@ -285,6 +286,29 @@ tests! {
         bench.assign();
         bench.ends(id, Lost).await;
         assert!(!is_alive(&pids[0]) && !is_alive(&pids[2]));
+    }
+
+    async fn a_running_task_is_announced_to_the_successor_of_a_crashed_guard(bench) {
+        bench.agent.detach().await;
+        bench.settings.watchdog = Some(bench.place.path().join("no-device"));
+        let guard = bench.listen("guard.socket");
+        bench.resume().await;
+        let id = bench.run_with("service", json!({"Tasks": [task("t", STUBBORN, json!({}))]}), |new| new.exclusive = true);
+        bench.grant(id, Duration::from_secs(600));
+        let greet_and_crash = async |greeting: &str| {
+            let (mut link, _) = guard.accept().await.unwrap();
+            link.write_all(greeting.as_bytes()).await.unwrap();
+            let line = BufReader::new(link).lines().next_line().await.unwrap()?;
+            serde_json::from_str::<serde_json::Value>(&line).ok()
+        };
+        let guards = async {
+            let first = greet_and_crash("ready\n").await.unwrap();
+            assert_eq!(greet_and_crash("the device is busy\n").await, None);
+            let next = greet_and_crash("ready\n").await.unwrap();
+            assert_eq!((&next["number"], &next["lease"]), (&first["number"], &first["lease"]));
+        };
+        tokio::time::timeout(DEADLINE, guards).await.unwrap();
+        bench.line(id, 0).await;
     }
 
     async fn an_exclusive_task_does_not_start_with_a_file_as_its_watchdog(bench) {
