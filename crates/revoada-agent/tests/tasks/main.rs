@@ -311,6 +311,21 @@ tests! {
         bench.line(id, 0).await;
     }
 
+    async fn the_next_agent_kills_an_overdue_task_whose_supervisor_never_greets(bench) {
+        let id = bench.run_with("service", json!({"Tasks": [task("t", STUBBORN, json!({}))]}), |new| new.exclusive = true);
+        bench.grant(id, Duration::from_secs(600));
+        let pids = bench.lease_until_started(id).await;
+        bench.agent.detach().await;
+        let _silent = bench.listen(&format!("run/{id}/supervisors/t/socket"));
+        bench.resume().await;
+        bench.assign();
+        bench.grant(id, Duration::from_millis(200));
+        eventually("all have exited", || !pids.iter().any(|pid| is_alive(pid))).await;
+        // The supervisor has only observed the kill.
+        let record = std::fs::read_to_string(bench.settings.folder.join(format!("run/{id}/supervisors/t/run.json"))).unwrap();
+        assert!(record.contains(r#""cause":"itself""#), "{}", record.trim());
+    }
+
     async fn an_exclusive_task_does_not_start_with_a_file_as_its_watchdog(bench) {
         bench.agent.detach().await;
         let file = bench.place.path().join("plain-file");
