@@ -141,7 +141,11 @@ impl NodeAgent {
         for (id, stored) in stored {
             match stored.and_then(|stored| AllocationRunner::new(&agent.shared, stored)) {
                 Some(runner) => agent.add(runner),
-                None => agent.private.strays.lock().push(id),
+                None => {
+                    agent.private.strays.lock().push(id);
+                    let folder = agent.shared.settings.folder.clone();
+                    task::blocking(move || halt::wake(&folder, id)).await;
+                }
             }
         }
         drop(tokio::time::timeout(driver_detection::FIRST_WAIT_MAX, first).await);

@@ -54,18 +54,31 @@ fn holds_within(limit: Duration, condition: &mut dyn FnMut() -> bool) -> bool {
     true
 }
 
-/// Ends the tasks of these allocations, so that the next agent may start them again. Returns the number of those that
-/// ran.
-pub(crate) fn halt(agent: &Path, allocations: &[WorkId], gently: bool) -> io::Result<usize> {
+fn supervisor_folders(agent: &Path, allocations: &[WorkId]) -> Vec<PathBuf> {
     let parents = allocations
         .iter()
         .map(|id| folders::of_runtime(agent, *id).join(folders::SUPERVISORS));
-    let supervisors: Vec<PathBuf> = parents
+    parents
         .flat_map(fs::read_dir)
         .flatten()
         .flatten()
         .map(|entry| entry.path())
-        .collect();
+        .collect()
+}
+
+/// Sends SIGCONT to the supervisors of an allocation that no runner monitors, so that they enforce their deadlines.
+pub(crate) fn wake(agent: &Path, allocation: WorkId) {
+    for folder in supervisor_folders(agent, &[allocation]) {
+        if let Some(run) = TaskRun::read(&folder).filter(|run| run.boot == process_table::boot_id()) {
+            run.supervisor.signal(Signal::CONT);
+        }
+    }
+}
+
+/// Ends the tasks of these allocations, so that the next agent may start them again. Returns the number of those that
+/// ran.
+pub(crate) fn halt(agent: &Path, allocations: &[WorkId], gently: bool) -> io::Result<usize> {
+    let supervisors = supervisor_folders(agent, allocations);
     // All get the order first, so that they stop side by side.
     let mut links = Vec::new();
     for folder in &supervisors {

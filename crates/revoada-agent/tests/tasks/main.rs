@@ -326,6 +326,17 @@ tests! {
         assert!(record.contains(r#""cause":"itself""#), "{}", record.trim());
     }
 
+    async fn an_exclusive_task_without_a_record_and_with_a_frozen_supervisor_dies_with_its_lease(bench) {
+        let id = bench.run_with("service", json!({"Tasks": [task("t", STUBBORN, json!({}))]}), |new| new.exclusive = true);
+        let pids = bench.lease_until_started(id).await;
+        send(&pids[1], Signal::STOP);
+        bench.agent.detach().await;
+        std::fs::remove_file(bench.settings.folder.join(format!("run/{id}/allocation.json"))).unwrap();
+        // The node is cut off, so no assignment arrives.
+        bench.resume().await;
+        eventually("all have exited", || !pids.iter().any(|pid| is_alive(pid))).await;
+    }
+
     async fn an_exclusive_task_does_not_start_with_a_file_as_its_watchdog(bench) {
         bench.agent.detach().await;
         let file = bench.place.path().join("plain-file");
