@@ -57,6 +57,8 @@ pub struct GuardLink {
 struct GuardAttempt {
     process: Option<(DetachedProcess, Instant)>,
     retry: RetryBackoff,
+    /// The guard has reported after [`limits::PROGRAM_STEADY`], or as one that an earlier process of the node started.
+    is_steady: bool,
 }
 
 impl GuardLink {
@@ -106,30 +108,43 @@ impl GuardLink {
     fn reset_pause_if_steady(&self) {
         // A report must not wait for a start or a stop.
         if let Ok(mut attempt) = self.process.try_lock()
-            && let Some((_, since)) = &attempt.process
-            && since.elapsed() >= limits::PROGRAM_STEADY
+            && attempt
+                .process
+                .as_ref()
+                .is_none_or(|(_, since)| since.elapsed() >= limits::PROGRAM_STEADY)
         {
+            attempt.is_steady = true;
             attempt.retry.reset();
         }
     }
 
-    /// Starts the guard, unless its process exists. Returns the reason why there is no report yet.
+    /// Starts the guard, or replaces one that is hung. Returns the reason why there is no report yet.
     async fn start(&self) -> String {
         let Some(arguments) = ARGUMENTS.get() else {
             return "this program has no guard: run the node with the program `revoada`".to_owned();
         };
         let mut attempt = self.process.lock().await;
+        if attempt.is_steady && attempt.process.is_none() {
+            let inherited = DetachedProcess::adopt(GUARD, &self.home).ok().flatten();
+            attempt.process = inherited.map(|process| (process, Instant::now()));
+        }
         if let Some((process, since)) = &attempt.process {
             if !process.has_ended() {
-                if since.elapsed() > limits::GUARD_PROOF_MAX * 2 {
-                    process.kill();
+                if !attempt.is_steady && since.elapsed() <= limits::GUARD_PROOF_MAX * 2 {
+                    return "the guard is starting".to_owned();
+                }
+                process.kill();
+                // It holds the watchdog until it has exited.
+                if timeout(limits::GUARD_REPORT_MAX, process.ended()).await.is_err() {
                     return "the guard is hung; replacing it".to_owned();
                 }
-                return "the guard is starting".to_owned();
             }
             attempt.process = None;
-            attempt.retry.failed();
+            if !attempt.is_steady {
+                attempt.retry.failed();
+            }
         }
+        attempt.is_steady = false;
         if !attempt.retry.is_due() {
             let reason = detached::last_line(&self.log());
             return format!("the guard has exited: {reason}");
@@ -201,9 +216,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the next pause after three failures and a report of a guard of this age.
-    async fn pause_after_report(age: Duration) -> Duration {
-        let home = tempfile::tempdir().unwrap();
+    /// Returns a link after three failures and a report of a guard of this age; without an age, of an inherited guard.
+    async fn link_after_report(home: &tempfile::TempDir, age: Option<Duration>) -> GuardLink {
         let files = GuardedNodeFiles {
             kubelet: home.path().join("kubelet.pid"),
             note: home.path().join("note"),
@@ -220,12 +234,14 @@ mod tests {
             log: &link.log(),
             environment: &[],
         };
-        let process = Some((command.start().await.unwrap(), Instant::now() - age));
-        let mut retry = RetryBackoff::default();
-        for _ in 0..3 {
-            retry.failed();
+        let process = command.start().await.unwrap();
+        if let Some(age) = age {
+            let mut attempt = link.process.lock().await;
+            attempt.process = Some((process, Instant::now() - age));
+            for _ in 0..3 {
+                attempt.retry.failed();
+            }
         }
-        *link.process.lock().await = GuardAttempt { process, retry };
         let report = GuardReport {
             lease_version: LEASE_VERSION,
             // It stays fresh however slowly the test runs.
@@ -237,10 +253,38 @@ mod tests {
             unprotected: Vec::new(),
         };
         link.folder.publish(&report).unwrap();
-        let reported = link.report().await;
+        assert_eq!(link.report().await, Ok(report));
+        link
+    }
+
+    #[tokio::test]
+    async fn one_missing_report_replaces_a_steady_or_inherited_guard() {
+        // The successor is this program, which lists no tests and exits.
+        provide_guard(&["--list"]);
+        for (age, is_replaced) in [
+            (Some(limits::PROGRAM_STEADY), true),
+            (None, true),
+            (Some(Duration::ZERO), false),
+        ] {
+            let home = tempfile::tempdir().unwrap();
+            let link = link_after_report(&home, age).await;
+            let hung = DetachedProcess::adopt(GUARD, home.path()).unwrap().unwrap();
+            let noted = || std::fs::read(home.path().join("guard.pid")).unwrap();
+            let before = noted();
+            link.folder.clear();
+            link.report().await.unwrap_err();
+            let found = [hung.has_ended(), noted() != before];
+            hung.end().await;
+            assert_eq!(found, [is_replaced; 2], "{age:?}");
+        }
+    }
+
+    /// Returns the next pause after the report of a guard of this age.
+    async fn pause_after_report(age: Duration) -> Duration {
+        let home = tempfile::tempdir().unwrap();
+        let link = link_after_report(&home, Some(age)).await;
         let mut attempt = link.process.into_inner();
         attempt.process.take().unwrap().0.end().await;
-        assert_eq!(reported, Ok(report));
         attempt.retry.failed()
     }
 
