@@ -178,9 +178,12 @@ pub enum ConsensusOpenError {
 pub use crate::log::LogStats;
 
 /// Consensus on one node. Clones share everything.
-pub struct Consensus<R: Runtime = Tokio> {
+pub struct Consensus<R: Runtime = Tokio>(Arc<SharedConsensus<R>>);
+
+/// The parts that the clones of a [`Consensus`] share.
+pub struct SharedConsensus<R: Runtime> {
     /// Stops the background tasks when the last clone is dropped.
-    keeping: Arc<(DropGuard, SeatListenerGuard)>,
+    _guards: (DropGuard, SeatListenerGuard),
     /// Raft's task has panicked, and so cannot report its end itself.
     gone: Arc<AtomicBool>,
     epochs: Arc<EpochGuard<R>>,
@@ -204,26 +207,15 @@ pub struct Consensus<R: Runtime = Tokio> {
 
 impl<R: Runtime> Clone for Consensus<R> {
     fn clone(&self) -> Self {
-        Self {
-            keeping: self.keeping.clone(),
-            gone: self.gone.clone(),
-            epochs: self.epochs.clone(),
-            leader_contact: self.leader_contact.clone(),
-            heartbeat: self.heartbeat,
-            me: self.me,
-            raft: self.raft.clone(),
-            shared: self.shared.clone(),
-            log: self.log.clone(),
-            checkpoints: self.checkpoints.clone(),
-            proposer: self.proposer.clone(),
-            reads: self.reads.clone(),
-            peers: self.peers.clone(),
-            on_their_way: self.on_their_way.clone(),
-            renewals: self.renewals.clone(),
-            names: self.names.clone(),
-            declaration: self.declaration.clone(),
-            answering: self.answering.clone(),
-        }
+        Self(self.0.clone())
+    }
+}
+
+impl<R: Runtime> std::ops::Deref for Consensus<R> {
+    type Target = SharedConsensus<R>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
     }
 }
 
@@ -344,11 +336,11 @@ impl<R: Runtime> OpenedConsensus<R> {
         seats.listen(config.id, move |may_stand| standing.runtime_config().elect(may_stand));
         let (stop, uptime) = (CancellationToken::new(), Uptime::begin());
         let leader_contact = Arc::new(parking_lot::Mutex::new(LeaderContact::nobody()));
-        let consensus = Consensus {
+        let consensus = SharedConsensus {
             me: config.id,
             gone: Arc::default(),
             epochs: Arc::new(EpochGuard::new(raft.clone(), shared.clone(), seats.clone(), first_term)),
-            keeping: Arc::new((stop.clone().drop_guard(), SeatListenerGuard(seats))),
+            _guards: (stop.clone().drop_guard(), SeatListenerGuard(seats)),
             proposer: Proposer::start(
                 raft.clone(),
                 peers.clone(),
@@ -399,7 +391,7 @@ impl<R: Runtime> OpenedConsensus<R> {
         );
         R::detach(stop.clone().run_until_cancelled_owned(renewals));
         R::detach(stop.run_until_cancelled_owned(keeper.run(config.snapshot_interval, config.checkpoints)));
-        Ok(consensus)
+        Ok(Consensus(Arc::new(consensus)))
     }
 }
 
