@@ -3,6 +3,7 @@
 //! Their text form is lower-case hex (a contract of the command line), and binary formats hold the raw bytes. Each
 //! meaning has its own type, instead of one `[u8; 32]`, so that a digest can never be taken for a key.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
@@ -20,7 +21,7 @@ pub struct ParseHexError {
 macro_rules! fixed_bytes {
     ($(#[$doc:meta])* $name:ident, $bytes:literal, $what:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Copy, PartialEq, Eq, Hash)]
         pub struct $name([u8; $bytes]);
 
         impl $name {
@@ -40,6 +41,24 @@ macro_rules! fixed_bytes {
             /// Returns the first eight hex characters: enough for a person to distinguish two, never for a decision.
             pub fn short(&self) -> String {
                 self.to_string()[..8].to_owned()
+            }
+        }
+
+        impl Ord for $name {
+            /// Compares the bytes. The first one nearly always decides, which spares maps the call of `memcmp`.
+            #[inline]
+            fn cmp(&self, other: &Self) -> Ordering {
+                match self.0[0].cmp(&other.0[0]) {
+                    Ordering::Equal if self != other => self.0.cmp(&other.0),
+                    order => order,
+                }
+            }
+        }
+
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
             }
         }
 
@@ -152,6 +171,17 @@ impl From<u64> for NodeId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_are_ordered_like_their_bytes() {
+        let with = |(index, byte)| std::array::from_fn(|at| if at == index { byte } else { 7 });
+        let all: [[u8; 32]; 6] = [(0, 7), (0, 0), (0, 255), (1, 0), (31, 0), (31, 255)].map(with);
+        for left in all {
+            for right in all {
+                assert_eq!(NodeId(left).partial_cmp(&NodeId(right)), Some(left.cmp(&right)));
+            }
+        }
+    }
 
     #[test]
     fn only_hex_digits_of_the_right_number_are_an_id() {

@@ -5,7 +5,7 @@
 //! could not commit their new ones.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::fmt::{self, Write};
 use std::net::SocketAddr;
 use std::str::FromStr;
 
@@ -84,8 +84,9 @@ impl FromStr for SignedAddress {
     type Err = InvalidSignedAddress;
 
     fn from_str(text: &str) -> Result<Self, InvalidSignedAddress> {
-        let parts: Vec<&str> = text.split(' ').collect();
-        let [address, generation, sequence, signature] = parts[..] else {
+        let mut parts = text.splitn(4, ' ');
+        let [Some(address), Some(generation), Some(sequence), Some(signature)] = std::array::from_fn(|_| parts.next())
+        else {
             return Err(InvalidSignedAddress);
         };
         let number = |text: &str| text.parse().map_err(|_| InvalidSignedAddress);
@@ -102,7 +103,9 @@ impl FromStr for SignedAddress {
 
 impl From<SignedAddress> for String {
     fn from(signed: SignedAddress) -> Self {
-        signed.to_string()
+        let mut text = Self::with_capacity(3 * Signature::BYTES);
+        write!(text, "{signed}").expect("a string takes every write");
+        text
     }
 }
 

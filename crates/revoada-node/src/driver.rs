@@ -487,7 +487,7 @@ impl<R: Runtime> Driver<R> {
 
     /// Returns the term in which this node leads and may act.
     pub fn acts_in(&self) -> Result<u64, StepError> {
-        let raft = self.consensus.view();
+        let raft = self.consensus.summary();
         if raft.leads || is_planted(Bug::ActsWhenDeposed) {
             Ok(raft.term)
         } else {

@@ -351,8 +351,8 @@ impl SimCluster {
     /// Returns the leader: of the nodes that take themselves for it, the one with the highest term.
     pub fn leader(&self) -> Option<MachineIndex> {
         let leaders = self.all_running().into_iter().filter_map(|(place, running)| {
-            let view = running.consensus().view();
-            view.leads.then_some((view.term, place))
+            let raft = running.consensus().summary();
+            raft.leads.then_some((raft.term, place))
         });
         leaders.max().map(|(_, place)| place)
     }

@@ -147,18 +147,23 @@ impl ArcWake for Task {
     }
 }
 
-/// Wakers by the time of their timers. A cancelled timer stays in the heap until its time: most timers are time-outs,
-/// cancelled long before, and searching for them would cost more than skipping them.
+/// Wakers by the time of their timers. Most timers are time-outs, cancelled long before their time. Searching for each
+/// would cost more than removing them all at once, whenever the heap has doubled.
 #[derive(Default)]
 struct Timers {
     heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
     wakers: Vec<Option<Waker>>,
     free: Vec<usize>,
+    /// The length of the heap after the last removal of cancelled timers.
+    swept: usize,
 }
 
 impl Timers {
     /// Adds a timer, and returns its slot, which is valid until it fires.
     fn add(&mut self, at: u64, timer: u64, waker: Waker) -> usize {
+        if self.heap.len() > 2 * self.swept {
+            self.remove_cancelled();
+        }
         let place = match self.free.pop() {
             Some(place) => {
                 self.wakers[place] = Some(waker);
@@ -171,6 +176,17 @@ impl Timers {
         };
         self.heap.push(Reverse((at, timer, place)));
         place
+    }
+
+    fn remove_cancelled(&mut self) {
+        self.heap.retain(|Reverse((_, _, place))| {
+            let is_set = self.wakers[*place].is_some();
+            if !is_set {
+                self.free.push(*place);
+            }
+            is_set
+        });
+        self.swept = self.heap.len();
     }
 
     /// Returns the time of the first timer that is not cancelled.

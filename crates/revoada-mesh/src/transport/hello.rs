@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 use crate::addresses::SignedAddress;
 use crate::disk_id::{DiskId, PresentedDisk};
 
+/// Room for a usual hello, so that its buffer need not grow.
+const HELLO_BYTES: usize = 768;
+
 /// The first message of a node on a connection: its identity and the state of its log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
@@ -127,7 +130,8 @@ pub trait ConnectionGate: Send + Sync + 'static {
 }
 
 pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    cbor4ii::serde::to_vec(Vec::new(), value).expect("a hello has no map with unencodable keys and memory never fails")
+    cbor4ii::serde::to_vec(Vec::with_capacity(HELLO_BYTES), value)
+        .expect("a hello has no map with unencodable keys and memory never fails")
 }
 
 pub(super) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Option<T> {
