@@ -6,12 +6,13 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use revoada_core::fencing::{BootTime, FenceLease, GuardReport};
+use revoada_core::fencing::{BootTime, FenceLease, GuardReport, GuardState};
 use revoada_core::limits;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::folder::{GuardFolder, boot_time};
+use super::watchdog::RESET_WITHIN;
 use crate::detached::{self, DetachedCommand, DetachedProcess};
 use crate::retry::RetryBackoff;
 
@@ -95,13 +96,28 @@ impl GuardLink {
             .report()
             .map_err(|error| format!("cannot read the guard's report: {error}"))?;
         let is_fresh = |report: &GuardReport| boot_time().since(report.looked) < limits::GUARD_REPORT_MAX;
-        match report.filter(is_fresh) {
-            Some(report) => {
+        match report {
+            Some(report) if is_fresh(&report) => {
                 self.reset_pause_if_steady();
                 Ok(report)
             }
-            None => Err(self.start().await),
+            Some(last) if self.is_reset_due(&last) => {
+                Err("the guard has failed after its lease expired; waiting for the watchdog".to_owned())
+            }
+            _ => Err(self.start().await),
         }
+    }
+
+    /// Returns true if work may have outlived its lease under a silent guard. A successor would restart the watchdog's timer.
+    fn is_reset_due(&self, last: &GuardReport) -> bool {
+        let now = boot_time();
+        let is_expired = |lease: FenceLease| now.since(lease.sent) >= lease.timing.kill;
+        let is_overdue = match last.state {
+            GuardState::Closed => false,
+            GuardState::Killing => true,
+            GuardState::Open | GuardState::Stopping => self.folder.lease().ok().flatten().is_some_and(is_expired),
+        };
+        self.files.watchdog.is_some() && is_overdue && now.since(last.looked) < RESET_WITHIN
     }
 
     /// Forgets earlier failures once a reporting guard is steady, so that its successor starts before the watchdog expires.
@@ -212,7 +228,7 @@ impl GuardLink {
 mod tests {
     use std::time::Duration;
 
-    use revoada_core::fencing::{GuardState, LEASE_VERSION};
+    use revoada_core::fencing::LEASE_VERSION;
 
     use super::*;
 
@@ -276,6 +292,30 @@ mod tests {
             let found = [hung.has_ended(), noted() != before];
             hung.end().await;
             assert_eq!(found, [is_replaced; 2], "{age:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_guard_that_fails_while_it_kills_is_left_to_the_watchdog() {
+        provide_guard(&["--list"]);
+        for (state, silent_seconds, is_replaced) in [
+            (GuardState::Killing, 1, false),
+            (GuardState::Killing, 10, true),
+            (GuardState::Open, 1, true),
+            (GuardState::Closed, 1, true),
+        ] {
+            let home = tempfile::tempdir().unwrap();
+            let mut link = link_after_report(&home, None).await;
+            link.files.watchdog = Some(home.path().join("no-device"));
+            let hung = DetachedProcess::adopt(GUARD, home.path()).unwrap().unwrap();
+            let mut report = link.report().await.unwrap();
+            let looked = boot_time().since(BootTime::since_boot(Duration::from_secs(silent_seconds)));
+            (report.state, report.looked) = (state, BootTime::since_boot(looked));
+            link.folder.publish(&report).unwrap();
+            link.report().await.unwrap_err();
+            let has_ended = hung.has_ended();
+            hung.end().await;
+            assert_eq!(has_ended, is_replaced, "{state:?}");
         }
     }
 

@@ -37,7 +37,7 @@ use mounts::PodVolumes;
 use node::WatchedNode;
 pub use protection::prefer_this_process;
 use termination::TerminationRequest;
-pub use watchdog::{ResetTimer, WatchdogDevice};
+pub use watchdog::{RESET_WITHIN, ResetTimer, WatchdogDevice};
 
 /// Everything that a guard needs to know.
 #[derive(Debug)]

@@ -12,6 +12,9 @@ use rustix::ioctl::{Getter, Updater, ioctl, opcode};
 
 /// The longest timeout with which the machine is reset before its lease has ended.
 const TIMEOUT_SECONDS: i32 = 4;
+/// Time without feeding after which a machine that still runs has no running timer. It exceeds two timeouts, because the
+/// kernel feeds the device once more when its user dies.
+pub const RESET_WITHIN: Duration = Duration::from_secs(10);
 /// Interval at which it is fed.
 const FED: Duration = Duration::from_secs(1);
 /// Written before closing, this stops the timer.
