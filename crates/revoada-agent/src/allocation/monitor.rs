@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use revoada_core::jobs::StringMap;
 use revoada_core::jobs::limits::TASKS_OUTLIVE_NODE;
-use revoada_core::limits::{PROGRAM_RETRY_MAX, PROGRAM_STEADY};
 use revoada_core::timestamp::milliseconds;
 use revoada_net::backoff::Backoff;
 use revoada_net::task;
+use revoada_supervise::guard::RESET_WITHIN;
 use rustix::process::Signal;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::board::{AllocationBoard, AllocationEnding};
 use super::events::{self, duration_text, event};
@@ -40,8 +40,8 @@ const HEARTBEAT_INTERVAL_MS: u64 = 2_000;
 const OVERDUE_MS: u64 = 1_000;
 /// The first and the longest pause before the agent tries again to reach a supervisor, or to kill what one has left.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
-/// The pauses before the agent replaces a guard. They outgrow the watchdog's timeout, because each start feeds it.
-const GUARD_RETRY: Backoff = Backoff::new(Duration::from_millis(50), PROGRAM_RETRY_MAX);
+/// The pauses before the agent replaces a guard. They stay short: another task's guard must learn of this run in time.
+const GUARD_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// The state of the agent's connection to one supervisor.
 struct RunMonitor {
@@ -74,13 +74,16 @@ impl TaskRunner {
     }
 
     /// Connects to the guard, if the task is exclusive and the node has a watchdog.
-    async fn guard(&self) -> Result<Option<HelperLink>, String> {
+    ///
+    /// A new guard restarts the watchdog's timer, so none starts while any allocation of the node needs the reset.
+    async fn guard(&self, starts_missing: bool) -> Result<Option<HelperLink>, String> {
         let (agent, is_exclusive) = (&self.of.agent, self.of.context().allocation.exclusive);
         let Some(device) = agent.settings.watchdog.as_ref().filter(|_| is_exclusive) else {
             return Ok(None);
         };
         let _alone = agent.guard_start.lock().await;
-        guard::connect(&agent.settings, device).await.map(Some)
+        let may_start = || starts_missing && !agent.all_runners().iter().any(|runner| runner.read(&is_reset_due));
+        guard::connect(&agent.settings, device, &may_start).await.map(Some)
     }
 
     /// Announces each renewal to the guard, and replaces a guard that has exited. Returns if the task needs none.
@@ -89,16 +92,12 @@ impl TaskRunner {
         // A successor that lacks the run would feed the watchdog while the task outlives its lease.
         drop(runs.wait_for(Option::is_some).await);
         loop {
-            let since = Instant::now();
             if let Some(link) = link.as_mut() {
                 announce_until_closed(link, &mut runs).await;
             }
             *link = None;
-            if since.elapsed() >= PROGRAM_STEADY {
-                backoff.reset();
-            }
             backoff.wait().await;
-            match self.guard().await {
+            match self.guard(true).await {
                 Ok(None) => return,
                 Ok(next) => *link = next,
                 Err(reason) => self.note("Driver", &reason),
@@ -115,7 +114,7 @@ impl TaskRunner {
             template_env,
         } = prepared;
         let failed = |message| StartFailure::recoverable("Driver Failure", message);
-        let guard = self.guard().await.map_err(failed)?;
+        let guard = self.guard(true).await.map_err(failed)?;
         let program = &task.of.settings.program;
         let started = HelperLink::start(program, "supervise", &self.folder, self.folder.join(SOCKET)).await;
         let mut link = started.map_err(|error| match error.kind() {
@@ -152,7 +151,8 @@ impl TaskRunner {
     /// was none.
     pub async fn attach(&self) -> Option<TaskRun> {
         if let Some(link) = self.connect().await {
-            let guard = self.guard().await.inspect_err(|reason| self.note("Driver", reason));
+            // `keep_guard` starts a missing guard, or reports the failure, once the lease of the run is known.
+            let guard = self.guard(false).await;
             if let Some(ended) = self
                 .monitor_run(link, guard.ok().flatten(), None, &TaskLaunch::default())
                 .await
@@ -412,6 +412,15 @@ impl TaskRunner {
             drop(timeout(delay, self.of.until(is_urgent)).await);
         }
     }
+}
+
+/// Returns true if a task may have outlived its lease, and the watchdog may be about to reset the machine.
+fn is_reset_due(board: &AllocationBoard) -> bool {
+    let lease = board.lease.filter(|_| board.is_lease_used && !board.is_dead());
+    lease.is_some_and(|lease| {
+        let reset_by_ms = lease.starve_at_ms.saturating_add(milliseconds(RESET_WITHIN));
+        (lease.kill_at_ms..reset_by_ms).contains(&boot_time_ms())
+    })
 }
 
 /// Announces a run and each of its changes, until the guard closes the connection.

@@ -31,23 +31,31 @@ const GREETING_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(5)
 /// The greeting of a guard that holds the watchdog. Any other is the reason why it does not.
 const READY: &str = "ready";
 
-/// Connects to the guard, and starts it if there is none. Only one call may run at a time.
-pub(crate) async fn connect(settings: &AgentSettings, device: &Path) -> Result<HelperLink, String> {
+/// Connects to the guard, and starts it if there is none and `may_start` agrees. Only one call may run at a time.
+pub(crate) async fn connect(
+    settings: &AgentSettings,
+    device: &Path,
+    may_start: &(dyn Fn() -> bool + Sync),
+) -> Result<HelperLink, String> {
     let socket = settings.folder.join(SOCKET);
     let greeted = async {
         // One that exits just now closes the connection, after it has closed the device.
         if let Some(mut link) = HelperLink::connect(&socket).await?
             && let Some(greeting) = link.receive().await
         {
-            return Ok((link, greeting));
+            return Ok(Some((link, greeting)));
+        }
+        if !may_start() {
+            return Ok(None);
         }
         let mut link = HelperLink::start(&settings.program, "guard", device, socket).await?;
         let greeting = link.receive().await.ok_or(io::ErrorKind::UnexpectedEof)?;
-        io::Result::Ok((link, greeting))
+        io::Result::Ok(Some((link, greeting)))
     };
     let reason = match tokio::time::timeout(GREETING_TIME_MAX, greeted).await {
-        Ok(Ok((link, greeting))) if greeting == READY => return Ok(link),
-        Ok(Ok((_, reason))) => reason,
+        Ok(Ok(Some((link, greeting)))) if greeting == READY => return Ok(link),
+        Ok(Ok(Some((_, reason)))) => reason,
+        Ok(Ok(None)) => return Err("an exclusive task has outlived its lease; waiting for the watchdog".to_owned()),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "its guard is not responding".to_owned(),
     };

@@ -311,6 +311,24 @@ tests! {
         bench.line(id, 0).await;
     }
 
+    async fn no_guard_starts_while_a_task_outlives_its_lease(bench) {
+        let group = json!({"Tasks": [task("t", STUBBORN, json!({}))]});
+        let id = bench.run_with("service", group, |new| new.exclusive = true);
+        bench.lease_until_started(id).await;
+        bench.agent.detach().await;
+        let record = std::fs::read(bench.settings.folder.join(format!("run/{id}/supervisors/t/run.json"))).unwrap();
+        let mut run: serde_json::Value = serde_json::from_slice(&record).unwrap();
+        run["lease"] = json!({"kill_at_ms": 1, "starve_at_ms": 1_u64 << 50});
+        // This supervisor never reports an exit.
+        let supervisor = bench.listen(&format!("run/{id}/supervisors/t/socket"));
+        bench.settings.watchdog = Some(bench.place.path().join("no-device"));
+        bench.resume().await;
+        let (mut link, _) = tokio::time::timeout(DEADLINE, supervisor.accept()).await.unwrap().unwrap();
+        link.write_all(format!("{}\n", json!({"running": [run, {}]})).as_bytes()).await.unwrap();
+        let state = bench.until(id, |state| says(state, "t", "watchdog")).await;
+        assert!(says(&state, "t", "outlived its lease"), "{state:#?}");
+    }
+
     async fn the_next_agent_kills_an_overdue_task_whose_supervisor_never_greets(bench) {
         let id = bench.run_with("service", json!({"Tasks": [task("t", STUBBORN, json!({}))]}), |new| new.exclusive = true);
         bench.grant(id, Duration::from_secs(600));
