@@ -133,6 +133,7 @@ impl<R: Runtime> Fencing<R> {
             futures::join!(
                 self.ask_for_work(&*work),
                 self.keep_session(&*guard),
+                self.keep_guard(&*guard),
                 self.start_sessions(),
                 self.lead(),
                 self.move_work(&*work),

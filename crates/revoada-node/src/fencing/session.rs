@@ -1,7 +1,7 @@
 //! The session of this node: it arms itself when its work asks for that, and renews its lease.
 //!
-//! Three loops run side by side, so that no slow API delays a renewal: one asks for work, one keeps the session, and one
-//! tells the leader that the guard has a lease.
+//! Four loops run side by side, so that no slow API delays a renewal: one asks for work, one keeps the session, one keeps
+//! the guard running, and one tells the leader that the guard has a lease.
 
 use std::mem::discriminant;
 use std::time::Duration;
@@ -21,6 +21,8 @@ use super::{FENCE, FencedWork, Fencing, MachineGuard};
 const KEPT: u32 = 6;
 /// Number of renewals for which a guard may be missing, as after a crash, before the leader learns of it.
 const GUARD_MISSED: u32 = 3;
+/// Interval at which the guard is checked. The watchdog's timeout does not grow with the lease, so neither does this.
+const GUARD_CHECK: Duration = Duration::from_millis(250);
 
 /// The demand of a node's work for a session.
 #[derive(Clone, Copy)]
@@ -35,6 +37,8 @@ pub(super) struct SessionDemand {
 pub(super) struct OwnFence<R: Runtime> {
     /// The contents of the file; none if the node is not fenced.
     note: Option<FenceNote>,
+    /// The guard has to run.
+    needs_guard: bool,
     /// The session of which the guard has a lease.
     guarded: Option<u64>,
     /// The session of which the leader knows that.
@@ -120,6 +124,7 @@ impl<R: Runtime> OwnFence<R> {
             // It is known once the work has been asked.
             is_wanted: note.is_some(),
             note,
+            needs_guard: false,
             guarded: None,
             started: None,
             unwanted_since: None,
@@ -235,6 +240,18 @@ impl<R: Runtime> Fencing<R> {
         }
     }
 
+    /// Replaces a crashed or hung guard before the watchdog resets the machine, however long a renewal takes.
+    pub(super) async fn keep_guard(&self, guard: &dyn MachineGuard) {
+        loop {
+            R::sleep(GUARD_CHECK).await;
+            let needs_guard = self.own.lock().needs_guard;
+            if needs_guard {
+                // `keep_session` reports a failure.
+                drop(guard.report().await);
+            }
+        }
+    }
+
     /// Returns the time until the next check. It is short while the node is not fenced yet, because a caller waits for that.
     fn pause(&self, is_settled: bool) -> Duration {
         let renew = self.options.timing.renew;
@@ -258,6 +275,7 @@ impl<R: Runtime> Fencing<R> {
         if note.is_none() && !wants.is_wanted {
             return Ok(FencedState::Free);
         }
+        self.own.lock().needs_guard = true;
         let report = match guard.report().await {
             Ok(report) => report,
             Err(why) => {
@@ -300,6 +318,7 @@ impl<R: Runtime> Fencing<R> {
                 let node = self.options.me;
                 self.ask(FenceRequest::Release { node, session }).await?;
                 // The leader has forgotten the session, so nobody starts this work elsewhere.
+                self.own.lock().needs_guard = false;
                 guard.stop().await;
                 self.forget().await?;
                 Ok(FencedState::Free)
