@@ -272,19 +272,20 @@ impl WorkState {
             "wait until its allocations have stopped or their leases have expired"
         };
         Err(WorkRefused::Invalid(format!(
-            "job {:?} is exclusive and its launch {:?} may still run; {advice}, then try again",
+            "job {:?} is or was exclusive and its launch {:?} may still run; {advice}, then try again",
             key.name, child.name
         )))
     }
 
-    /// Returns an earlier launch that may still run, even a purged one; none if the job is not exclusive.
+    /// Returns an earlier launch that may still run, even a purged one, if it or the job is exclusive.
     fn exclusive_overlap(&self, key: &NamespacedName, job: &JobSpec) -> Option<NamespacedName> {
-        if !job.task_groups.iter().any(|group| job.is_exclusive(group)) {
-            return None;
-        }
+        let is_exclusive = |job: &JobSpec| job.task_groups.iter().any(|group| job.is_exclusive(group));
         let prefix = format!("{}/periodic-", key.name);
         for child in self.jobs_with_prefix(&key.namespace, prefix.clone()) {
-            if child.status != JobStatus::Dead || self.allocations_of_job(&child.key).any(|one| one.may_run()) {
+            let version = self.newest_version(&child.key);
+            let counts = is_exclusive(job) || version.is_some_and(|version| is_exclusive(&version.job));
+            let may_run = || self.allocations_of_job(&child.key).any(|one| one.may_run());
+            if counts && (child.status != JobStatus::Dead || may_run()) {
                 return Some(child.key.clone());
             }
         }

@@ -335,6 +335,23 @@ fn a_schedule_skips_its_launches_while_a_purged_one_may_run() {
 }
 
 #[test]
+fn a_launch_stays_exclusive_after_its_parent_drops_the_flag() {
+    let (mut bench, first) = running_backup(true);
+    bench.send(run(
+        "backup",
+        1,
+        &json!({"Type": "batch", "Periodic": {"Enabled": true}}),
+    ));
+    assert_eq!(bench.send(launch_backup(Some(1_120))).job, None);
+    bench.send(stop(&first.job.name, true));
+    assert!(bench.try_send(launch_backup(None)).is_err());
+    bench.converge();
+    for second in [1_180, 1_240] {
+        assert!(bench.send(launch_backup(Some(second))).job.is_some());
+    }
+}
+
+#[test]
 fn a_job_that_is_not_exclusive_overlaps_after_a_purge_or_by_force() {
     let (mut bench, first) = running_backup(false);
     bench.send(stop(&first.job.name, true));
