@@ -119,6 +119,21 @@ fn a_declaration_with_errors_exits_1_with_all_findings() {
 }
 
 #[test]
+fn an_unsupported_value_does_not_hide_the_errors_of_the_backend() {
+    let text =
+        DECLARATION.replace("homelab-3node", "{name: lab, placement: latency-aware}") + "backend: {kind: memory}\n";
+    let verdict = Folder::new()
+        .run_with(&["check", "-", "-o", "json"], text.as_bytes())
+        .json();
+    let findings = verdict["findings"].as_array().unwrap();
+    let paths: Vec<&str> = findings
+        .iter()
+        .map(|finding| finding["path"].as_str().unwrap())
+        .collect();
+    assert_eq!(paths, ["strategy.placement", "backend.kind"]);
+}
+
+#[test]
 fn check_and_up_refuse_the_same_api() {
     let folder = Folder::new();
     let text = DECLARATION.replace("kind: pure-raft", "kind: nomad") + "backend: {kind: nomad-http}\n";

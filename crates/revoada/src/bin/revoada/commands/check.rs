@@ -49,7 +49,7 @@ pub fn run(context: &CommandContext, arguments: &CheckArguments) -> CommandOutco
     }
     let file = arguments.file.as_deref();
     let file = file.ok_or_else(|| CliError::invalid("name a declaration: `revoada check FILE`"))?;
-    let verdict = with_support(with_credentials(with_programs(read(file)?)));
+    let verdict = judge(file, check_for_start)?;
     let colour = context.out.colour();
     context.out.value(&verdict, || render(&verdict, colour))?;
     Ok(CommandExit::of_answer(verdict.declaration.is_some()))
@@ -79,33 +79,44 @@ fn judge(file: &Path, judge: Judge) -> Result<DeclarationValidation, CliError> {
     })
 }
 
-/// Adds the errors in the folder of Kubernetes components that a declaration names, if it names one.
-fn with_programs(mut verdict: DeclarationValidation) -> DeclarationValidation {
-    let face = verdict.declaration.as_ref().map(|declaration| &declaration.face().spec);
-    if let Some(face @ FaceSpec::Kubernetes { programs: Some(_), .. }) = face {
-        let (findings, _) = revoada::node::look_for_programs(face);
-        verdict.declaration.take_if(|_| !findings.is_empty());
-        verdict.findings.extend(findings);
+/// Validates the declaration of a new cluster, and adds the errors that would keep its nodes from starting.
+fn check_for_start(
+    bytes: &[u8],
+    format: Option<DeclarationFormat>,
+) -> Result<DeclarationValidation, DeclarationSyntaxError> {
+    let mut verdict = declaration::check(bytes, format)?;
+    // The rules for an existing cluster tolerate unsupported values, so these do not hide the errors below.
+    if let Some(usable) = declaration::check_existing(bytes, format)?.declaration {
+        let mut errors = program_errors(&usable.face().spec);
+        errors.extend(credential_errors(&usable.backend().config));
+        errors.extend(support_error(&usable));
+        verdict.declaration.take_if(|_| !errors.is_empty());
+        verdict.findings.extend(errors);
     }
-    verdict
+    Ok(verdict)
 }
 
-/// Adds the errors for half a credential of etcd, with which no node can start. The declaration's own rules allow it,
+/// Returns the errors in the folder of Kubernetes components that an API names, if it names one.
+fn program_errors(face: &FaceSpec) -> Vec<DeclarationFinding> {
+    let FaceSpec::Kubernetes { programs: Some(_), .. } = face else {
+        return Vec::new();
+    };
+    let (findings, _folder) = revoada::node::look_for_programs(face);
+    findings
+}
+
+/// Returns the errors for half a credential of etcd, with which no node can start. The declaration's own rules allow it,
 /// because the log of a cluster may contain such a change.
-fn with_credentials(mut verdict: DeclarationValidation) -> DeclarationValidation {
-    let backend = verdict
-        .declaration
-        .as_ref()
-        .map(|declaration| &declaration.backend().config);
-    let Some(BackendConfig::Etcd {
+fn credential_errors(backend: &BackendConfig) -> Vec<DeclarationFinding> {
+    let BackendConfig::Etcd {
         cert,
         key,
         user,
         password_file,
         ..
-    }) = backend
+    } = backend
     else {
-        return verdict;
+        return Vec::new();
     };
     let pairs = [
         [("cert", cert), ("key", key)],
@@ -120,26 +131,18 @@ fn with_credentials(mut verdict: DeclarationValidation) -> DeclarationValidation
         )),
         _ => None,
     });
-    let findings: Vec<_> = halves.collect();
-    verdict.declaration.take_if(|_| !findings.is_empty());
-    verdict.findings.extend(findings);
-    verdict
+    halves.collect()
 }
 
-/// Adds the error that this build cannot start the declared cluster, with its smallest number of nodes.
-fn with_support(mut verdict: DeclarationValidation) -> DeclarationValidation {
-    let declaration = verdict.declaration.as_ref();
-    let unserved = declaration.and_then(|declaration| revoada::node::unserved(declaration, nodes_min(declaration)));
-    if let Some(message) = unserved {
-        verdict.declaration = None;
-        verdict.findings.push(DeclarationFinding::new(
-            FindingCode::NotServed,
-            "backend.kind",
-            message,
-            "the backend openraft supports every topology, and the APIs pure-raft, etcd, kubernetes and nomad",
-        ));
-    }
-    verdict
+/// Returns the error that this build cannot start the declared cluster, with its smallest number of nodes.
+fn support_error(declaration: &ClusterDeclaration) -> Option<DeclarationFinding> {
+    let message = revoada::node::unserved(declaration, nodes_min(declaration))?;
+    Some(DeclarationFinding::new(
+        FindingCode::NotServed,
+        "backend.kind",
+        message,
+        "the backend openraft supports every topology, and the APIs pure-raft, etcd, kubernetes and nomad",
+    ))
 }
 
 /// Returns the number of nodes below which a declared cluster does not start.
@@ -212,7 +215,7 @@ mod tests {
                 "{{apiVersion: revoada.dev/v1, kind: Cluster, name: a, strategy: homelab-3node, face: {{kind: pure-raft}}, \
                  topology: {{kind: quorum-3m}}, backend: {{kind: etcd, endpoints: ['etcd:2379'], {fields}}}}}"
             );
-            let verdict = with_credentials(declaration::check(text.as_bytes(), Some(DeclarationFormat::Yaml)).unwrap());
+            let verdict = check_for_start(text.as_bytes(), Some(DeclarationFormat::Yaml)).unwrap();
             assert_eq!(verdict.declaration.is_some(), verdict.findings.is_empty());
             Vec::from_iter(verdict.findings.into_iter().map(|finding| finding.path))
         };
