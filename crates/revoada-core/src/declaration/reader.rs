@@ -182,15 +182,20 @@ impl DeclarationReader {
 
     /// Records every unknown field.
     pub(super) fn finish(&mut self, object: ObjectReader<'_>) {
-        for (name, _) in object.fields.unwrap_or_default() {
+        let fields = object.fields.unwrap_or_default();
+        for (name, _) in fields {
             if object.asked.contains(&name.as_str()) {
                 continue;
             }
             let near = nearest(name, object.asked.iter().copied());
             let known = listed(object.asked.iter().copied());
-            let remedy = near.map_or("remove it".to_owned(), |near| {
-                format!("write {near}, or remove it; the valid fields are {known}")
-            });
+            let remedy = match near {
+                Some(near) if fields.iter().any(|(present, _)| present == near) => {
+                    format!("remove it; the valid fields are {known}")
+                }
+                Some(near) => format!("write {near}, or remove it; the valid fields are {known}"),
+                None => "remove it".to_owned(),
+            };
             let message = format!("{} has no field {}", object.what, quoted(name));
             self.refuse(FindingCode::UnknownField, object.at(name), message, remedy);
         }

@@ -461,18 +461,24 @@ fn a_password_in_an_endpoint_is_not_repeated() {
 }
 
 #[test]
+fn the_remedy_does_not_ask_for_a_field_that_is_present() {
+    for path in ["topology.witness", "strategy.consensus.electionTimout", "strategie"] {
+        let findings = judged(&with(&[(path, json!("a"))])).findings;
+        assert!(
+            findings[0].remedy.starts_with("remove it; the valid fields are "),
+            "{findings:?}"
+        );
+    }
+}
+
+#[test]
 fn the_remedy_for_a_misspelling_names_the_nearest() {
     let cases = [
         ("topology.kind", json!("phalanxx"), "write phalanx;"),
         ("face.kind", json!("kubernets"), "write kubernetes;"),
         ("backend.kind", json!("open-raft"), "write openraft;"),
         ("strategy.placement", json!("zoneaware"), "write zone-aware;"),
-        (
-            "strategy.consensus.electionTimout",
-            json!("1s"),
-            "write electionTimeout,",
-        ),
-        ("strategie", json!({}), "write strategy,"),
+        ("backend.patiant", json!(true), "write patient,"),
         ("apiVersion", json!("v1"), "write revoada.dev/v1;"),
     ];
     for (path, value, remedy) in cases {
