@@ -171,7 +171,7 @@ impl AuditLog {
     /// Returns `Ok` while the log accepts lines. The log of changes always does.
     ///
     /// # Errors
-    /// What made it stop.
+    /// The failure that stopped the log.
     pub fn check(&self) -> Result<(), AuditLogFailed> {
         self.0.state.failed.get().cloned().map_or(Ok(()), Err)
     }

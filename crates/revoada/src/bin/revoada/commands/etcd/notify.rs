@@ -7,7 +7,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 /// Sends `READY=1` to the socket that the variable names; does nothing without one.
 ///
 /// # Errors
-/// Those of the socket.
+/// The message cannot be sent to the socket.
 pub fn ready(socket: Option<&str>) -> io::Result<()> {
     let Some(name) = socket.filter(|name| !name.is_empty()) else {
         return Ok(());

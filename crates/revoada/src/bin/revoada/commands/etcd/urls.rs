@@ -20,10 +20,10 @@ pub struct EtcdUrl {
 }
 
 impl EtcdUrl {
-    /// Reads one.
+    /// Parses a URL.
     ///
     /// # Errors
-    /// A sentence that names the text.
+    /// The string is not a URL of this kind.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (scheme, rest) = text
             .split_once("://")
@@ -66,7 +66,7 @@ impl EtcdUrl {
     /// The address to listen on: an address, or `localhost`.
     ///
     /// # Errors
-    /// A sentence, where the host is another name.
+    /// The host is neither an IP address nor `localhost`.
     pub fn bind(&self) -> Result<SocketAddr, String> {
         if self.host == "localhost" {
             return Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, self.port)));
@@ -99,7 +99,7 @@ impl EtcdUrl {
     /// Returns all addresses of the host.
     ///
     /// # Errors
-    /// A sentence, where the name is not known.
+    /// The host name cannot be resolved.
     pub async fn resolve(&self) -> Result<Vec<SocketAddr>, String> {
         let found = tokio::net::lookup_host((self.host.as_str(), self.port)).await;
         Ok(found
@@ -143,10 +143,10 @@ pub enum EtcdClientUrl {
 }
 
 impl EtcdClientUrl {
-    /// Reads one.
+    /// Parses a URL.
     ///
     /// # Errors
-    /// A sentence that names the text.
+    /// The string is not a URL of this kind.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (secure, rest) = match (text.strip_prefix("unix:"), text.strip_prefix("unixs:")) {
             (Some(rest), _) => (false, rest),

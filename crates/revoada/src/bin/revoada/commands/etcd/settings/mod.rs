@@ -239,7 +239,7 @@ impl EtcdServerSettings {
     /// Returns the addresses on which it listens for members, each with true if it speaks TLS there.
     ///
     /// # Errors
-    /// A sentence.
+    /// The host of a URL is neither an IP address nor `localhost`.
     pub fn peer_listeners(&self) -> Result<Vec<(SocketAddr, bool)>, String> {
         let listener = |url: &EtcdUrl| Ok((url.bind()?, url.secure));
         self.listen_peers.iter().map(listener).collect()
