@@ -76,7 +76,7 @@ pub struct GlobalFlags {
     pub verbose: u8,
 }
 
-/// Every command. Where one has two names, help shows the one that other tools use, and the older one is an alias.
+/// Every command. Where one was renamed, help shows the name that other tools use, and the older one is an alias.
 #[derive(Debug, Subcommand)]
 pub enum CliCommand {
     /// Starts or resumes a cluster on this machine
@@ -208,8 +208,8 @@ Examples:
     /// Quarantines a node: it gets no new Pods, and does not vote
     #[command(after_help = commands::role_request::help("revoada quarantine node-1 --wait"))]
     Quarantine(commands::role_request::OfNode),
-    /// Ends a node's drain or quarantine, so that it can vote again
-    #[command(after_help = commands::role_request::help("revoada restore node-1"))]
+    /// Ends a node's drain or quarantine (alias: uncordon)
+    #[command(alias = "uncordon", after_help = commands::role_request::help("revoada restore node-1"))]
     Restore(commands::role_request::OfNode),
 
     /// Validates a declaration, without a cluster
@@ -374,6 +374,12 @@ mod tests {
             assert!(is_accepted(&format!("revoada {command} {own}")), "{command}");
             assert!(!is_accepted(&format!("revoada {command} {own} {inner}")), "{command}");
         }
+    }
+
+    #[test]
+    fn uncordon_is_an_alias_of_restore() {
+        let parsed = Arguments::try_parse_from(["revoada", "uncordon", "node-1"]).unwrap();
+        assert!(matches!(parsed.command, CliCommand::Restore(_)));
     }
 
     #[test]
