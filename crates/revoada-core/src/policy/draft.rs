@@ -276,7 +276,8 @@ impl<'a> PlanDraft<'a> {
                     let alive = quarantine.alive_since_ms.filter(|_| self.is_alive(&record.id));
                     let alive_ms = alive.map_or(0, |since_ms| self.now_ms.saturating_sub(since_ms));
                     if quarantine.loss_ms.is_none() {
-                        let reason = "an operator ended the loss that made it flapping".to_owned();
+                        let reason =
+                            "no longer flapping: an operator started it, so that failure does not count".to_owned();
                         self.commit(&record, TransitionKind::Restore, Some(record.role), reason);
                     } else if alive_ms >= QUARANTINE_ALIVE_MS {
                         let reason = "alive for 10 minutes".to_owned();

@@ -76,7 +76,7 @@ pub enum OperatorRequestRefused {
         name: String,
     },
     /// It is not alive, and such a node is not promoted.
-    #[error("{name} is not alive: a node that is down is never promoted")]
+    #[error("{name} is down or unreachable")]
     NotAlive {
         /// Its name.
         name: String,

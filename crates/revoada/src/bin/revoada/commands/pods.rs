@@ -20,7 +20,7 @@ use crate::failure::{CliError, CommandExit, CommandOutcome};
 /// A container of a Pod, or tasks of a job.
 #[derive(Debug, Args)]
 pub struct OfPod {
-    /// Name of a Pod; or pod/NAME, job/NAME, deployment/NAME or statefulset/NAME; for `logs` also node/NAME
+    /// Name of a Pod; or pod/NAME, job/NAME, deployment/NAME or statefulset/NAME
     pub pod: String,
     /// Container, task or Compose service, if there are several
     #[arg(short = 'c', long, visible_alias = "task", value_name = "NAME")]
