@@ -36,7 +36,7 @@ impl ComponentConditions {
 
     /// Reports that a part does not work, with the reason and the remedy.
     pub fn fails(&self, part: &'static str, why: &str) {
-        if self.say(part, ProgramState::Failing, why) {
+        if self.set_state(part, ProgramState::Failing, why) {
             tracing::warn!(part, why, "a Kubernetes component is not working on this node");
         }
     }
@@ -52,14 +52,14 @@ impl ComponentConditions {
     }
 
     /// Reports a problem that was repaired, with a remedy in case it comes again. It stays listed for a while.
-    pub fn happened(&self, part: &'static str, what: &str) {
+    pub fn report_repaired(&self, part: &'static str, what: &str) {
         self.fails(part, what);
         let lasts_ms = milliseconds(limits::PROGRAM_STEADY);
         self.until_ms.lock().insert(part, (self.clock_ms)() + lasts_ms);
     }
 
     /// Sets the state of a part and the reason for it. Returns true if that is a change.
-    pub fn say(&self, part: &'static str, state: ProgramState, why: &str) -> bool {
+    pub fn set_state(&self, part: &'static str, state: ProgramState, why: &str) -> bool {
         let detail = &why[..why.floor_char_boundary(limits::PROGRAM_DETAIL_BYTES_MAX)];
         let mut reported = self.reported.lock();
         let before = reported.get(part);
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn what_was_mended_is_told_for_a_while() {
         let (conditions, clock) = conditions();
-        conditions.happened("a", "it was changed");
+        conditions.report_repaired("a", "it was changed");
         assert_eq!(conditions.beside(&[]).len(), 1);
         clock.fetch_add(limits::PROGRAM_STEADY.as_millis() as u64, Ordering::Relaxed);
         assert_eq!(conditions.beside(&[]), []);
@@ -154,9 +154,9 @@ mod tests {
         let (conditions, clock) = conditions();
         conditions.fails("a", "it is taken");
         clock.store(8, Ordering::Relaxed);
-        assert!(!conditions.say("a", ProgramState::Failing, "it is taken"));
-        assert!(conditions.say("a", ProgramState::Failing, "it is taken by b"));
-        conditions.say("c", ProgramState::Unused, &"ä".repeat(limits::PROGRAM_DETAIL_BYTES_MAX));
+        assert!(!conditions.set_state("a", ProgramState::Failing, "it is taken"));
+        assert!(conditions.set_state("a", ProgramState::Failing, "it is taken by b"));
+        conditions.set_state("c", ProgramState::Unused, &"ä".repeat(limits::PROGRAM_DETAIL_BYTES_MAX));
         let reported = conditions.beside(&[]);
         assert_eq!(
             (reported[0].since_ms, reported[0].detail.as_str()),

@@ -106,7 +106,7 @@ impl KubernetesHost {
             // The keys are created, or sealed to this node, within moments of its promotion.
             Err(ComponentStartError::Keys(error)) => {
                 let why = in_full(&error);
-                if self.conditions.say(KUBE_APISERVER, ProgramState::Failing, &why) {
+                if self.conditions.set_state(KUBE_APISERVER, ProgramState::Failing, &why) {
                     tracing::info!(why, "the control plane cannot be started here yet");
                 }
                 None
@@ -215,7 +215,7 @@ impl KubernetesHost {
                      cluster's own CAs (`revoada certs status`)",
                     path.display()
                 );
-                self.conditions.happened(CHANGED_KEYS, &why);
+                self.conditions.report_repaired(CHANGED_KEYS, &why);
             }
         }
         Ok(files.renew(self.now())?)
@@ -297,7 +297,7 @@ impl KubernetesHost {
                     Ok(_) => host.conditions.works(payload.program),
                     Err(why) => {
                         let why = format!("this node could not join the control plane: {why}");
-                        if host.conditions.say(payload.program, ProgramState::Missing, &why) {
+                        if host.conditions.set_state(payload.program, ProgramState::Missing, &why) {
                             tracing::warn!(program = payload.program, why);
                         }
                     }

@@ -61,7 +61,7 @@ pub(super) fn report(host: &KubernetesHost) {
     match host.fencing.state() {
         FencedState::Free => host.conditions.works(FENCE),
         FencedState::Waits(why) => {
-            host.conditions.say(FENCE, ProgramState::NotReady, &why);
+            host.conditions.set_state(FENCE, ProgramState::NotReady, &why);
         }
         FencedState::Fenced => {
             let stop = FenceTiming::of(host.genesis.declaration().strategy().consensus.election_timeout).stop;
@@ -71,7 +71,7 @@ pub(super) fn report(host: &KubernetesHost) {
             };
             let stop = stop.as_secs();
             let why = format!("without a leader for {stop} s, this machine stops all its Pods; {means}");
-            host.conditions.say(FENCE, ProgramState::Ready, &why);
+            host.conditions.set_state(FENCE, ProgramState::Ready, &why);
         }
     }
 }

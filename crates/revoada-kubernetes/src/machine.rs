@@ -165,7 +165,7 @@ impl PodComponents {
                 "{} held another cluster's CA: this node replaced it, and the kubelet's certificates from that cluster",
                 path.join("ca.crt").display()
             );
-            host.conditions.happened("changed-authority", &why);
+            host.conditions.report_repaired("changed-authority", &why);
         } else if self.stored == Some(received.revision) {
             return Ok(folder.is_complete());
         }
@@ -208,7 +208,7 @@ fn report_dns(host: &KubernetesHost, has_dns: bool) {
     }
     let why = "the binary is missing, so Pods cannot resolve the names of Services: add it to the other binaries (see the \
                releases of CoreDNS), or install another DNS and set it as clusterDNS in kubelet.conf.d";
-    host.conditions.say(COREDNS, ProgramState::Unused, why);
+    host.conditions.set_state(COREDNS, ProgramState::Unused, why);
 }
 
 /// Reports a missing container runtime: as a failure on a machine that has run Pods, and as normal on one that never
@@ -224,7 +224,7 @@ fn miss_runtime(host: &KubernetesHost) {
         host.conditions.fails(KUBELET, &why);
     } else {
         let why = format!("{missing}, so this machine runs no Pods: to change that, install containerd, or {other}");
-        host.conditions.say(KUBELET, ProgramState::Unused, &why);
+        host.conditions.set_state(KUBELET, ProgramState::Unused, &why);
     }
 }
 

@@ -68,7 +68,7 @@ struct VersionOutput {
 
 /// Returns the problems with the binaries that an API needs, and their folder if all of them are in the same one. Asks
 /// each for its version, which takes a moment.
-pub fn look(face: &FaceSpec) -> (Vec<DeclarationFinding>, Option<PathBuf>) {
+pub fn look_for_programs(face: &FaceSpec) -> (Vec<DeclarationFinding>, Option<PathBuf>) {
     let Some(programs) = KubernetesBinaries::of(face) else {
         return (Vec::new(), None);
     };

@@ -80,12 +80,12 @@ const RECONCILIATION: &str = "strategy.reconciliation";
 const REQUIRES_SIGNATURE: &str = "face.requiresOperatorSignature";
 
 impl<'a> DeclarationValidator<'a> {
-    fn say(&mut self, code: FindingCode, path: &str, message: impl Into<String>, remedy: impl Into<String>) {
+    fn report(&mut self, code: FindingCode, path: &str, message: impl Into<String>, remedy: impl Into<String>) {
         self.findings.push(DeclarationFinding::new(code, path, message, remedy));
     }
 
-    /// Returns true if the values at all these paths were read.
-    fn read(&self, paths: &[&str]) -> bool {
+    /// Returns true if the values at all these paths were parsed.
+    fn were_parsed(&self, paths: &[&str]) -> bool {
         paths.iter().all(|path| {
             !self.parts.unread.iter().any(|unread| {
                 let below = path.strip_prefix(unread.as_str());
@@ -114,8 +114,8 @@ impl<'a> DeclarationValidator<'a> {
     }
 
     fn name(&mut self, path: &str, name: &str) {
-        if self.read(&[path]) && !is_name(name) {
-            self.say(
+        if self.were_parsed(&[path]) && !is_name(name) {
+            self.report(
                 FindingCode::InvalidValue,
                 path,
                 format!("{} is not a name", quoted(name)),
@@ -143,31 +143,31 @@ impl<'a> DeclarationValidator<'a> {
             ]
         };
         for ((path, given), (_, usual)) in of(strategy).into_iter().zip(of(&prescribed)) {
-            if !self.read(&[path]) {
+            if !self.were_parsed(&[path]) {
                 continue;
             }
             let remedy = format!("write a duration above zero, e.g. {}", duration::text(usual));
             if given > DECLARED_DURATION_MAX {
                 let message = format!("{} is longer than a hundred years", duration::text(given));
-                self.say(FindingCode::NumberOutOfRange, path, message, remedy);
+                self.report(FindingCode::NumberOutOfRange, path, message, remedy);
             } else if given.is_zero() && path != RETENTION {
-                self.say(FindingCode::CadenceZero, path, "it is zero", remedy);
+                self.report(FindingCode::CadenceZero, path, "it is zero", remedy);
             }
         }
-        if strategy.consensus.snapshot_interval == 0 && self.read(&[SNAPSHOT_INTERVAL]) {
+        if strategy.consensus.snapshot_interval == 0 && self.were_parsed(&[SNAPSHOT_INTERVAL]) {
             let remedy = format!(
                 "write a number of entries, e.g. {}",
                 prescribed.consensus.snapshot_interval
             );
-            self.say(FindingCode::CadenceZero, SNAPSHOT_INTERVAL, "it is zero", remedy);
+            self.report(FindingCode::CadenceZero, SNAPSHOT_INTERVAL, "it is zero", remedy);
         }
     }
 
     fn detector(&mut self) {
         let strategy = self.parts.strategy;
         let (failsafe, cadence) = (strategy.membership.failsafe_timeout, strategy.reconciliation);
-        if failsafe >= cadence && self.read(&[FAILSAFE_TIMEOUT, RECONCILIATION]) {
-            self.say(
+        if failsafe >= cadence && self.were_parsed(&[FAILSAFE_TIMEOUT, RECONCILIATION]) {
+            self.report(
                 FindingCode::DetectorOutpacesReconciliation,
                 FAILSAFE_TIMEOUT,
                 format!(
@@ -179,12 +179,12 @@ impl<'a> DeclarationValidator<'a> {
             );
         }
         let phi = strategy.membership.phi_threshold;
-        if !self.read(&[PHI]) {
+        if !self.were_parsed(&[PHI]) {
             return;
         }
         if !phi.is_finite() || phi.is_sign_negative() && phi != 0.0 {
             let message = format!("{phi} is not a finite number of at least zero");
-            self.say(
+            self.report(
                 FindingCode::NumberOutOfRange,
                 PHI,
                 message,
@@ -193,7 +193,7 @@ impl<'a> DeclarationValidator<'a> {
         }
         if !(1.0..=16.0).contains(&phi) {
             let message = format!("{phi} is not between 1 and 16");
-            self.say(
+            self.report(
                 FindingCode::PhiOutOfRange,
                 PHI,
                 message,
@@ -205,8 +205,8 @@ impl<'a> DeclarationValidator<'a> {
     fn consensus(&mut self) {
         let consensus = &self.parts.strategy.consensus;
         let (election, heartbeat) = (consensus.election_timeout, consensus.heartbeat);
-        if heartbeat.saturating_mul(2) > election && self.read(&[ELECTION_TIMEOUT, HEARTBEAT]) {
-            self.say(
+        if heartbeat.saturating_mul(2) > election && self.were_parsed(&[ELECTION_TIMEOUT, HEARTBEAT]) {
+            self.report(
                 FindingCode::HeartbeatTooSlow,
                 HEARTBEAT,
                 format!(
@@ -217,8 +217,8 @@ impl<'a> DeclarationValidator<'a> {
                 "make heartbeat at most half of electionTimeout, e.g. a third: 50ms of 150ms",
             );
         }
-        if election < Duration::from_millis(100) && self.read(&[ELECTION_TIMEOUT]) {
-            self.say(
+        if election < Duration::from_millis(100) && self.were_parsed(&[ELECTION_TIMEOUT]) {
+            self.report(
                 FindingCode::ElectionTimeoutBelowFsync,
                 ELECTION_TIMEOUT,
                 format!(
@@ -229,8 +229,8 @@ impl<'a> DeclarationValidator<'a> {
             );
         }
         let size = consensus.size;
-        if size.is_multiple_of(2) && size > 0 && self.read(&[SIZE]) {
-            self.say(
+        if size.is_multiple_of(2) && size > 0 && self.were_parsed(&[SIZE]) {
+            self.report(
                 FindingCode::ConsensusSizeEven,
                 SIZE,
                 format!(
@@ -252,9 +252,9 @@ impl<'a> DeclarationValidator<'a> {
         } = self.parts;
         if face.requires_operator_signature
             && !strategy.attestation.operator_signature
-            && self.read(&[REQUIRES_SIGNATURE, OPERATOR_SIGNATURE])
+            && self.were_parsed(&[REQUIRES_SIGNATURE, OPERATOR_SIGNATURE])
         {
-            self.say(
+            self.report(
                 FindingCode::SignaturePromiseUnmet,
                 REQUIRES_SIGNATURE,
                 "the API guarantees an operator's signature on every attested change, and the strategy requires none",
@@ -263,7 +263,7 @@ impl<'a> DeclarationValidator<'a> {
         }
         let (kind, backend_kind) = (face.kind(), backend.kind());
         let lacks = backend_kind.lacks(kind);
-        if !lacks.is_empty() && self.read(&["face.kind", "backend.kind"]) {
+        if !lacks.is_empty() && self.were_parsed(&["face.kind", "backend.kind"]) {
             let lacks = listed(lacks.iter().map(|need| need.name()));
             // Other backends have the capabilities that these APIs need, but no node serves them there.
             let needs_raft = matches!(kind, FaceKind::Etcd | FaceKind::Kubernetes | FaceKind::Nomad);
@@ -271,7 +271,7 @@ impl<'a> DeclarationValidator<'a> {
                 .into_iter()
                 .filter(|backend| backend.serves(kind) && (!needs_raft || *backend == BackendKind::Openraft))
                 .map(BackendKind::name);
-            self.say(
+            self.report(
                 FindingCode::FaceBackendMismatch,
                 "backend.kind",
                 format!("the API {kind} needs capabilities that the backend {backend_kind} lacks: {lacks}"),
@@ -301,8 +301,8 @@ impl<'a> DeclarationValidator<'a> {
             _ => return,
         };
         let path = format!("backend.{key}");
-        if of_face != of_backend && self.read(&[&path, &format!("face.{key}")]) {
-            self.say(
+        if of_face != of_backend && self.were_parsed(&[&path, &format!("face.{key}")]) {
+            self.report(
                 FindingCode::SaidTwice,
                 &path,
                 format!("it is {of_backend}, and face.{key} is {of_face}"),
@@ -324,7 +324,7 @@ impl<'a> DeclarationValidator<'a> {
             ),
         ];
         for (path, _) in paths.into_iter().filter(|(_, is_set)| *is_set) {
-            self.say(
+            self.report(
                 FindingCode::InvalidValue,
                 path,
                 "the backend supervised-systemd does not support user units: Pods run under the system's systemd",
@@ -350,10 +350,10 @@ impl<'a> DeclarationValidator<'a> {
     fn endpoints(&mut self, endpoints: &[String]) {
         let path = "backend.endpoints";
         // An item that could not be read has a finding already, and is not in the list.
-        let all_read = self.read(&[path]) && !self.parts.unread.iter().any(|unread| unread.starts_with(path));
+        let all_read = self.were_parsed(&[path]) && !self.parts.unread.iter().any(|unread| unread.starts_with(path));
         if endpoints.is_empty() && all_read {
             let remedy = "write at least one, e.g. [\"http://127.0.0.1:2379\"]";
-            self.say(FindingCode::InvalidValue, path, "there is no endpoint", remedy);
+            self.report(FindingCode::InvalidValue, path, "there is no endpoint", remedy);
         }
         for (nth, endpoint) in endpoints.iter().enumerate().filter(|_| all_read) {
             let path = format!("{path}[{nth}]");
@@ -361,7 +361,7 @@ impl<'a> DeclarationValidator<'a> {
                 // The message does not repeat it: declarations are shown to many people, and logged.
                 let message = "it contains a user name, and perhaps a password, which everybody could read";
                 let remedy = "write the address alone, and set `user` and `passwordFile`";
-                self.say(FindingCode::InvalidValue, &path, message, remedy);
+                self.report(FindingCode::InvalidValue, &path, message, remedy);
             } else {
                 self.usable_text(&path, endpoint);
             }
@@ -371,9 +371,9 @@ impl<'a> DeclarationValidator<'a> {
     /// Checks a path, an address or a foreign name: not empty, and without control characters.
     fn usable_text(&mut self, path: &str, text: &str) {
         let usable = !text.trim().is_empty() && !text.chars().any(char::is_control);
-        if !usable && self.read(&[path]) {
+        if !usable && self.were_parsed(&[path]) {
             let message = format!("{} is empty or has control characters", quoted(text));
-            self.say(
+            self.report(
                 FindingCode::InvalidValue,
                 path,
                 message,
@@ -397,7 +397,7 @@ impl<'a> DeclarationValidator<'a> {
             _ => return true,
         };
         let remedy = "give it at least one voter, at most as many as nodes, and a unique name";
-        self.say(FindingCode::TopologyUnsound, "topology.kind", wrong, remedy);
+        self.report(FindingCode::TopologyUnsound, "topology.kind", wrong, remedy);
         false
     }
 
@@ -405,10 +405,10 @@ impl<'a> DeclarationValidator<'a> {
         let (name, nodes_min) = (topology.name(), topology.nodes_min());
         let voters = topology.voters(nodes_min);
         let size = self.parts.strategy.consensus.size;
-        if self.read(&[SIZE, "topology.witness"]) {
+        if self.were_parsed(&[SIZE, "topology.witness"]) {
             let size_min = if voters > 1 { 3 } else { 1 };
             if size < size_min {
-                self.say(
+                self.report(
                     FindingCode::ConsensusSizeTooSmall,
                     SIZE,
                     format!("{name} requires at least {size_min} initial voters, not {size}"),
@@ -422,7 +422,7 @@ impl<'a> DeclarationValidator<'a> {
                 } else {
                     format!(", or use one of {larger}")
                 };
-                self.say(
+                self.report(
                     FindingCode::TopologyTooSmallForQuorum,
                     "topology.kind",
                     format!("{name} can start with fewer nodes ({nodes_min}) than the {size} initial voters"),
@@ -430,11 +430,11 @@ impl<'a> DeclarationValidator<'a> {
                 );
             }
         }
-        if !self.read(&["topology.witness"]) {
+        if !self.were_parsed(&["topology.witness"]) {
             return;
         }
         if name == "pair" && topology.witness().is_none() {
-            self.say(
+            self.report(
                 FindingCode::PairWithoutWitness,
                 "topology",
                 "a pair without a witness does not tolerate the failure of its voter",
@@ -442,7 +442,7 @@ impl<'a> DeclarationValidator<'a> {
             );
         }
         if losses_survived(voters) == 0 {
-            self.say(
+            self.report(
                 FindingCode::SurvivesNone,
                 "topology.kind",
                 format!(

@@ -110,7 +110,8 @@ fn check_files(folder: &Path, running: &ClusterDeclaration, next: &ClusterDeclar
 
 #[cfg(feature = "kubernetes")]
 fn missing_programs(face: &FaceSpec) -> Vec<DeclarationFinding> {
-    revoada_kubernetes::look_for_programs(face).0
+    let (findings, _folder) = revoada_kubernetes::look_for_programs(face);
+    findings
 }
 
 #[cfg(not(feature = "kubernetes"))]

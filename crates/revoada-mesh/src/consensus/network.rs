@@ -463,7 +463,7 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
                 ) {
                     return;
                 }
-                leader_contact.lock().hear(&request.vote);
+                leader_contact.lock().record_append(&request.vote);
                 if append.as_ref().is_none_or(|(current, _)| *current != call) {
                     append = Some((call, start_append(call, &raft, &answers, &stop)));
                 }

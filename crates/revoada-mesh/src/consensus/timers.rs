@@ -38,7 +38,7 @@ impl<R: Runtime> LeaderContact<R> {
     }
 
     /// Records an append from the leader with this vote.
-    pub fn hear(&mut self, vote: &Vote) {
+    pub fn record_append(&mut self, vote: &Vote) {
         let term = Some(vote.leader_id().term);
         if term >= self.term {
             self.at = InstantOf::<R>::now();

@@ -11,8 +11,8 @@ impl DeclarationValidator<'_> {
     /// Checks the size limit, the upstream registries and the release keys.
     pub(super) fn content(&mut self) {
         let content = &self.parts.strategy.content;
-        if content.blob_mib_max == 0 && self.read(&[BLOB_SIZE]) {
-            self.say(
+        if content.blob_mib_max == 0 && self.were_parsed(&[BLOB_SIZE]) {
+            self.report(
                 FindingCode::NumberOutOfRange,
                 BLOB_SIZE,
                 "it is zero",
@@ -30,15 +30,15 @@ impl DeclarationValidator<'_> {
                     "write a host in lower case, without a path: docker.io, or http://registry.lan:5000",
                 ),
             };
-            if self.read(&[&path]) {
-                self.say(FindingCode::InvalidValue, &path, message, remedy);
+            if self.were_parsed(&[&path]) {
+                self.report(FindingCode::InvalidValue, &path, message, remedy);
             }
         }
         for (index, key) in content.release_keys.iter().enumerate() {
             let path = format!("strategy.content.releaseKeys[{index}]");
-            if !is_minisign_key(key) && self.read(&[&path]) {
+            if !is_minisign_key(key) && self.were_parsed(&[&path]) {
                 let remedy = "write the second line of minisign.pub: 56 characters that begin with RW";
-                self.say(
+                self.report(
                     FindingCode::InvalidValue,
                     &path,
                     "it is not a minisign public key",

@@ -35,16 +35,16 @@ impl DeclarationValidator<'_> {
         };
         let minor = version.strip_prefix("1.").unwrap_or_default();
         let plain = (1..=3).contains(&minor.len()) && minor.bytes().all(|digit| digit.is_ascii_digit());
-        if !plain && self.read(&["face.version"]) {
+        if !plain && self.were_parsed(&["face.version"]) {
             let message = format!("{} is not a Kubernetes version", quoted(version));
             let remedy = "write it as \"1.36\", in quotes";
-            self.say(FindingCode::InvalidValue, "face.version", message, remedy);
+            self.report(FindingCode::InvalidValue, "face.version", message, remedy);
         }
         if let Some(programs) = programs {
             self.usable_text("face.programs", programs);
         }
         if let Some(outside) = outside
-            && self.read(&["face.outside"])
+            && self.were_parsed(&["face.outside"])
         {
             self.outside(outside);
         }
@@ -56,7 +56,7 @@ impl DeclarationValidator<'_> {
         if ranges == [true; 2] && pods.overlaps(services) {
             let path = if pod_cidr.is_some() { POD_CIDR } else { SERVICE_CIDR };
             let message = format!("the ranges of Pods ({pods}) and of Services ({services}) overlap");
-            self.say(
+            self.report(
                 FindingCode::InvalidValue,
                 path,
                 message,
@@ -77,13 +77,13 @@ impl DeclarationValidator<'_> {
         };
         let message = format!("{} is not an address with a port", quoted(text));
         let remedy = "write it as HOST:PORT, such as api.example.org:6444 or [2001:db8::1]:6444";
-        self.say(code, "face.outside", message, remedy);
+        self.report(code, "face.outside", message, remedy);
     }
 
     /// Checks a range; returns true if it is usable or absent.
     fn range(&mut self, path: &str, text: Option<&str>, bits: std::ops::RangeInclusive<u8>) -> bool {
         let Some(text) = text else {
-            return self.read(&[path]);
+            return self.were_parsed(&[path]);
         };
         let taken = |range: AddressRange| {
             TAKEN
@@ -105,7 +105,7 @@ impl DeclarationValidator<'_> {
             Err(_) => format!("{} is not an IPv4 address range", quoted(text)),
         };
         let remedy = "write a range such as 10.200.0.0/16: private addresses that no server in the network has";
-        self.say(FindingCode::InvalidValue, path, message, remedy);
+        self.report(FindingCode::InvalidValue, path, message, remedy);
         false
     }
 
@@ -118,7 +118,7 @@ impl DeclarationValidator<'_> {
                     "the valid names are {}; configure kubelets in kubelet.conf.d on their servers",
                     listed(programs_with_flags())
                 );
-                self.say(FindingCode::UnknownName, &path, message, remedy);
+                self.report(FindingCode::UnknownName, &path, message, remedy);
                 continue;
             }
             for (flag, value) in flags {
@@ -126,14 +126,14 @@ impl DeclarationValidator<'_> {
                 let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
                 if is_set_by_nodes(program, flag) {
                     let message = format!("the nodes set --{flag} of {program} themselves");
-                    self.say(FindingCode::InvalidValue, &path, message, "remove it");
+                    self.report(FindingCode::InvalidValue, &path, message, "remove it");
                 } else if flag.starts_with('-') || flag.is_empty() || !flag.chars().all(is_plain) {
                     let message = format!("{} is not a valid flag name", quoted(flag));
                     let remedy = "write it without the leading dashes, and its value after a colon";
-                    self.say(FindingCode::InvalidValue, &path, message, remedy);
+                    self.report(FindingCode::InvalidValue, &path, message, remedy);
                 } else if value.chars().any(char::is_control) {
                     let message = "its value has control characters";
-                    self.say(FindingCode::InvalidValue, &path, message, "write a string on one line");
+                    self.report(FindingCode::InvalidValue, &path, message, "write a string on one line");
                 }
             }
         }

@@ -20,7 +20,7 @@ impl DeclarationValidator<'_> {
         let (attestation, usual) = (&strategy.attestation, usual.attestation.seal_interval);
         if attestation.seal_interval != usual {
             let remedy = format!("remove it, or write the default, {}", duration::text(usual));
-            self.is_not_served(SEAL_INTERVAL, "this version does not act on it", remedy);
+            self.report_not_served(SEAL_INTERVAL, "this version does not act on it", remedy);
         }
         let signatures = [
             (OPERATOR_SIGNATURE, attestation.operator_signature),
@@ -28,20 +28,20 @@ impl DeclarationValidator<'_> {
         ];
         for (path, _) in signatures.into_iter().filter(|(_, asked)| *asked) {
             let message = "this version does not ask an operator for a signature: the nodes sign each change";
-            self.is_not_served(path, message, "remove it, or write the default, false");
+            self.report_not_served(path, message, "remove it, or write the default, false");
         }
         if strategy.placement == Placement::LatencyAware {
             let message = "this version does not measure latency, and places voters as with `none`";
-            self.is_not_served(PLACEMENT, message, "use zone-aware, rack-aware, spread or none");
+            self.report_not_served(PLACEMENT, message, "use zone-aware, rack-aware, spread or none");
         }
         let backend = self.parts.backend;
-        if !backend.patient && !backend.kind().is_foreign() && self.read(&["backend.kind"]) {
+        if !backend.patient && !backend.kind().is_foreign() && self.were_parsed(&["backend.kind"]) {
             let message = format!("the backend {} has no other system to wait for", backend.kind().name());
-            self.is_not_served(PATIENT, &message, "remove it, or write the default, true");
+            self.report_not_served(PATIENT, &message, "remove it, or write the default, true");
         }
         let heartbeat = strategy.consensus.heartbeat;
         if !heartbeat.is_zero() && heartbeat < Duration::from_millis(1) {
-            self.is_not_served(
+            self.report_not_served(
                 HEARTBEAT,
                 "Raft counts in whole milliseconds",
                 "write 1ms or more, e.g. 50ms",
@@ -73,7 +73,7 @@ impl DeclarationValidator<'_> {
         }
         for (path, _) in files.into_iter().filter(|(_, file)| file.is_some()) {
             let message = "a connection to an address with http:// is not encrypted, and uses no certificate";
-            self.is_not_served(
+            self.report_not_served(
                 path,
                 message,
                 format!("remove the files for TLS; or, for a new cluster, write https:// in {address}"),
@@ -81,9 +81,9 @@ impl DeclarationValidator<'_> {
         }
     }
 
-    fn is_not_served(&mut self, path: &str, message: &str, remedy: impl Into<String>) {
-        if self.read(&[path]) {
-            self.say(FindingCode::NotServed, path, message, remedy);
+    fn report_not_served(&mut self, path: &str, message: &str, remedy: impl Into<String>) {
+        if self.were_parsed(&[path]) {
+            self.report(FindingCode::NotServed, path, message, remedy);
         }
     }
 }
