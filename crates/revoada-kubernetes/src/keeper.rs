@@ -34,7 +34,7 @@ use super::keys::{CertificateSubject, GRACE, KeysError, KubernetesKeys, NODES, u
 use super::programs::KubernetesMinorVersion;
 use super::{KubernetesHost, dns, in_full};
 use revoada_node::FEATURE_VERBS;
-use revoada_node::sealed::{SealError, SealedSecret};
+use revoada_node::sealed_secret::{SealError, SealedSecret};
 use revoada_node::stored_value::{ParsedValueCache, ReplaceValueError, RevisionedValue, read_value, replace_value};
 
 /// Number of the request to the leader of a node that runs Pods.

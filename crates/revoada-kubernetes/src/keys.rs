@@ -20,7 +20,7 @@ use revoada_attest::NodeId;
 use revoada_core::limits;
 use revoada_core::timestamp::milliseconds;
 use revoada_net::tls;
-use revoada_node::sealed::SealError;
+use revoada_node::sealed_secret::SealError;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;

@@ -54,13 +54,13 @@ use crate::events::StoredEvents;
 use crate::features::NodeFeatures;
 use crate::hooks::{BackupReports, RoomCheck, StopReason};
 use crate::joining::admit;
-use crate::redeclared::AGAIN;
-use crate::role_grant::{RefusalKind, RoleRequestAnswer, grant};
-use crate::roster;
-use crate::upgrade;
-use crate::verbs::{
+use crate::request_codes::{
     DECLARE, EVENTS, FINISH_UPGRADE, JOIN, MEMBERS, PERMIT, RESTART, ROLE_REQUEST, ROSTER, SHAPE, STATUS, UNTRUSTED,
 };
+use crate::role_grant::{RefusalKind, RoleRequestAnswer, grant};
+use crate::rolling_restart::AGAIN;
+use crate::roster;
+use crate::upgrade;
 use crate::{api_token, directory_sync, join_handler};
 
 pub use audit::AuditPages;

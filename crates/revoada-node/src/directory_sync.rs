@@ -16,7 +16,7 @@ use revoada_mesh::transport::NodeTransport;
 
 use crate::directory::{MemberDirectory, StoredDirectory};
 use crate::driver::Driver;
-use crate::verbs::MEMBERS;
+use crate::request_codes::MEMBERS;
 
 /// The leader's, or any replicating node's, answer to a node that knows `since` blocks.
 pub(crate) fn answer<R: Runtime>(driver: &Driver<R>, directory: &StoredDirectory, since: &Bytes) -> Bytes {

@@ -34,7 +34,7 @@ use revoada_mesh::runtime::{Instant as _, InstantOf, PeriodicTimer, Runtime, Tok
 use revoada_mesh::transport::DurablePosition;
 use tokio::sync::{Notify, watch};
 
-use crate::declared::DeclarationInForce;
+use crate::declaration_in_force::DeclarationInForce;
 use crate::hooks::{DeclarationCheck, StopReason, SupervisedComponents};
 use crate::positions::PeerPositions;
 

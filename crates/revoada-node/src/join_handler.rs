@@ -15,8 +15,8 @@ use crate::driver::Driver;
 use crate::gate::VERSION;
 use crate::joining::admit::{AdmittedNode, CheckedNewcomer, admit, closed};
 use crate::joining::message::{JoinAnswer, JoinRefusal, JoinRefusalKind, JoinRequest, JoinedNode, PROTOCOL};
+use crate::request_codes::JOIN;
 use crate::untrusted::answer_standing;
-use crate::verbs::JOIN;
 
 /// Answers join requests on the port for other nodes. The handler holds only weak references, because consensus owns the
 /// transport, which owns the handler.

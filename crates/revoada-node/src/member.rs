@@ -33,7 +33,7 @@ use crate::admin::{self, NodeAdmin};
 use crate::api_token::{self, ApiTokenInForce};
 use crate::backend_health::BackendHealthCache;
 use crate::contacts::{self, RememberedAddresses, SeedSource};
-use crate::declared::DeclarationInForce;
+use crate::declaration_in_force::DeclarationInForce;
 use crate::directory::StoredDirectory;
 use crate::directory_sync;
 use crate::driver::{self, DirectContacts, Driver};

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::driver::Driver;
 use crate::member_ids::number;
-use crate::verbs::ROSTER;
+use crate::request_codes::ROSTER;
 
 /// A change, as sent to the leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]

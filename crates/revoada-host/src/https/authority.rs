@@ -6,7 +6,7 @@ use revoada_attest::{NodeId, NodeKey};
 use revoada_core::limits;
 use revoada_core::timestamp::milliseconds;
 use revoada_net::tls;
-use revoada_node::sealed::SealedSecret;
+use revoada_node::sealed_secret::SealedSecret;
 use serde::{Deserialize, Serialize};
 
 use super::HttpsCertificateError;

@@ -26,7 +26,7 @@ use std::io;
 use std::path::PathBuf;
 
 use revoada_net::tls::TlsError;
-use revoada_node::sealed::SealError;
+use revoada_node::sealed_secret::SealError;
 
 pub(crate) use certificates::NodeCertificates;
 pub(crate) use keeper::HttpsKeeper;

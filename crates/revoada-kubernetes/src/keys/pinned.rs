@@ -1,7 +1,7 @@
 //! The keys of Kubernetes as they are stored, sealed to the keys of nodes.
 
 use revoada_attest::NodeKey;
-use revoada_node::sealed::SealedSecret;
+use revoada_node::sealed_secret::SealedSecret;
 
 use super::*;
 use crate::pinned_file::compare_pinned;

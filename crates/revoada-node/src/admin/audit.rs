@@ -18,7 +18,7 @@ use revoada_store::limits::AUDIT_PAGE_MS_MAX;
 use super::NodeAdmin;
 use crate::directory::NamedMember;
 use crate::features::NodeFeature;
-use crate::verbs::AUDIT;
+use crate::request_codes::AUDIT;
 
 /// A page, or the reason why the node cannot read it.
 type AuditAnswer = Result<AuditPage, String>;

@@ -18,7 +18,7 @@ use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 use super::{NodeAdmin, forwarding};
 use crate::driver::Driver;
 use crate::refusal::LeaderRefusal;
-use crate::verbs::DECLARE;
+use crate::request_codes::DECLARE;
 
 /// Number of nodes of a pair with a witness.
 const PAIR_AND_WITNESS: usize = 3;

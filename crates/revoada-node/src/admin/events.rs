@@ -16,7 +16,7 @@ use revoada_store::admin::{ClusterEvent, ClusterEventKind, ClusterEvents};
 
 use super::NodeAdmin;
 use crate::events::{FreeDiskSpace, OutOfServiceNode, node_down};
-use crate::verbs::EVENTS;
+use crate::request_codes::EVENTS;
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Looks for new events. `is_thorough` includes those that take longer to find.

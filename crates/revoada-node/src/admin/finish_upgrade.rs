@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{NodeAdmin, refused};
 use crate::driver::Driver;
+use crate::request_codes::FINISH_UPGRADE;
 use crate::role_grant::RefusalKind;
 use crate::upgrade::{self, RaiseError};
-use crate::verbs::FINISH_UPGRADE;
 
 /// The reason with which a leader without feature levels refuses the request. Released versions send it, so it cannot change.
 const UNKNOWN_REQUEST: &str = "the leader does not know this request";

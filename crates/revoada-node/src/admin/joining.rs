@@ -13,7 +13,7 @@ use super::{NodeAdmin, forwarding};
 use crate::driver::Driver;
 use crate::joining::admit;
 use crate::refusal::LeaderRefusal;
-use crate::verbs::PERMIT;
+use crate::request_codes::PERMIT;
 
 /// A request about permits, as sent to the leader.
 #[derive(Serialize, Deserialize)]

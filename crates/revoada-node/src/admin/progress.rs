@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{NodeAdmin, StatusReadings};
 use crate::driver::PlanPreview;
 use crate::quorum::silent_voters;
-use crate::verbs::SHAPE;
+use crate::request_codes::SHAPE;
 
 /// Progress towards the desired topology, as the leader reports it.
 #[derive(Serialize, Deserialize, Default)]

@@ -5,8 +5,8 @@ use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
 
 use super::{ForwardedRoleRequest, NodeAdmin, forwarding, refused};
 use crate::directory::NamedMember;
+use crate::request_codes::ROLE_REQUEST;
 use crate::role_grant::{RoleRequestAnswer, grant};
-use crate::verbs::ROLE_REQUEST;
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Requests the change for `user`, whom its blocks then name.

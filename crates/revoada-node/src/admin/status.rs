@@ -10,7 +10,7 @@ use revoada_store::admin::{ClusterStatus, QuorumState};
 use super::{NodeAdmin, StatusReadings};
 use crate::directory::NamedMember;
 use crate::quorum::silent_voters;
-use crate::verbs::STATUS;
+use crate::request_codes::STATUS;
 
 /// The request for the status of a node that need not lead. Older versions ignore it, and answer only as the leader.
 const OF_ANY_NODE: &[u8] = b"any";

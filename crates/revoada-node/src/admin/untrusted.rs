@@ -10,8 +10,8 @@ use revoada_store::admin::{AdminError, GrantedRoleRequest, RoleRequest};
 use super::{NodeAdmin, forwarding};
 use crate::joining::shared_permit::unfinished_upgrade;
 use crate::refusal::LeaderRefusal;
+use crate::request_codes::UNTRUSTED;
 use crate::untrusted::leader::{UntrustedAnswer, UntrustedQuery, ask_leader};
-use crate::verbs::UNTRUSTED;
 
 fn other_answer() -> AdminError {
     OutcomeUnknown::new("the leader sent an unexpected response").into()

@@ -19,8 +19,8 @@ use crate::joining::admit::{self, NOT_LEADING};
 use crate::joining::shared_permit::commit;
 use crate::quorum::lacks_quorum;
 use crate::refusal::LeaderRefusal;
+use crate::request_codes::UNTRUSTED;
 use crate::role_grant::remove_member;
-use crate::verbs::UNTRUSTED;
 
 /// A request that only the leader can decide. A `node` is a name or a key: a member without the log knows neither.
 #[derive(Serialize, Deserialize)]

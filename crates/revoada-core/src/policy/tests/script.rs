@@ -270,7 +270,7 @@ stories! {
     one_grows_to_five_by_odd_steps: "growth",
     five_shrink_to_one: "shrink",
     a_topology_changes_while_the_cluster_runs: "change_of_topology",
-    an_operator_exchanges_voters: "wishes",
+    an_operator_exchanges_voters: "operator_requests",
     a_half_executed_plan_is_continued: "continuation",
     a_new_voter_comes_from_another_zone: "spread",
     voters_are_spread_again_when_a_lost_zone_is_back: "spread_again",

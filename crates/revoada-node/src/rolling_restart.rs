@@ -22,7 +22,7 @@ use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 use crate::directory::NamedMember;
 use crate::driver::{Driver, RequestedRestart};
 use crate::hooks::StopReason;
-use crate::verbs::RESTART;
+use crate::request_codes::RESTART;
 
 /// The body of the request to forget a refusal instead of restarting.
 pub(crate) const AGAIN: &[u8] = b"again";
