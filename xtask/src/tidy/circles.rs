@@ -9,17 +9,24 @@ use super::TidyFinding;
 use crate::source::{self, SourceFile};
 
 /// The folders of the crates that may have circles.
-const EXEMPT: [&str; 5] = [
+const EXEMPT: [&str; 3] = [
     // A block is hashed and signed in its canonical encoding, which names the fields of the block.
     "crates/revoada-attest/src/",
-    // The trait `Runtime` names the wire, and the transport is generic over `Runtime`.
-    "crates/revoada-mesh/src/",
     // Its parts share one `SimCluster`.
     "crates/revoada-sim/src/",
-    // In the released API, `access::CallerBackends` has an `audit::AuditTrail`, which takes an `access::AccessControl`.
-    "crates/revoada-store/src/",
     // The task `test` runs the task `docs`, which uses its helpers.
     "xtask/src/",
+];
+
+/// The imports that may close a circle: the crate's folder, the importing module, the imported module.
+const EXEMPT_IMPORTS: [(&str, &str, &str); 4] = [
+    // The trait `Runtime` names the wire, and the transport is generic over `Runtime`.
+    ("crates/revoada-mesh/src/", "runtime", "transport"),
+    // `addresses` reads `NodeFacts` and `Hello`, which both contain a `SignedAddress`.
+    ("crates/revoada-mesh/src/", "addresses", "membership"),
+    ("crates/revoada-mesh/src/", "addresses", "transport"),
+    // In the released API, `access::CallerBackends` has an `audit::AuditTrail`, which takes an `access::AccessControl`.
+    ("crates/revoada-store/src/", "access", "audit"),
 ];
 
 /// For each top-level module, the others that it imports.
@@ -72,6 +79,7 @@ fn imports(files: &[&SourceFile], folder: &str) -> ModuleImports {
     };
     let resolved = imports.iter().map(|(module, names)| {
         let others = names.iter().filter_map(module_of).filter(|other| other != module);
+        let others = others.filter(|other| !EXEMPT_IMPORTS.contains(&(folder, module.as_str(), other.as_str())));
         (module.clone(), others.collect())
     });
     resolved.collect()
@@ -169,6 +177,19 @@ mod tests {
         let texts = [("a.rs", "use crate::b;"), ("b.rs", "use crate::a;"), ("lib.rs", "")];
         assert_eq!(findings("revoada-new", &texts).len(), 1);
         assert_eq!(findings("revoada-sim", &texts), [""; 0]);
+    }
+
+    #[test]
+    fn an_exempt_import_hides_no_other_circle() {
+        let known = [
+            ("access.rs", "use crate::audit;"),
+            ("audit.rs", "use crate::access;"),
+            ("lib.rs", ""),
+        ];
+        assert_eq!(findings("revoada-store", &known), [""; 0]);
+        assert_eq!(findings("revoada-mesh", &known).len(), 1);
+        let other = [("a.rs", "use crate::b;"), ("b.rs", "use crate::a;"), ("lib.rs", "")];
+        assert_eq!(findings("revoada-store", &other).len(), 1);
     }
 
     #[test]
