@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use super::results::{COMPARED, OWN};
+use super::results::{COMPARED, LONG_TESTS, OWN};
 
 /// The goal of a number.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -94,13 +94,14 @@ const HEAD: &str = r#"# Benchmarks
 $ cargo xtask bench --quick drills      # tries one part, and changes nothing
 ```
 
-Without arguments, the command measures everything and writes this page.
+Without arguments, the command measures the first two tables and writes this page.
 
 All nodes and their clients share one machine. A figure in bold misses its goal. [benchmarks.json](benchmarks.json) has each
 figure's day and exact command, and many more figures that have no goal. Figures of different days may come from different
-machines. Long tests measure [jobs](jobs.md#figures), [content](content.md#figures) and [the web page](web.md#figures).
+machines.
 
-These figures are of `cargo build --release`. Under full load, the [packages](install.md), which use musl, are 3 to 25 % slower.
+Unless a row says otherwise, figures are of `cargo build --release`. Under full load, the [packages](install.md), which use
+musl, are 3 to 25 % slower.
 
 "#;
 const OWN_HEAD: &str = "\
@@ -124,8 +125,17 @@ that it asks. `cargo xtask bench etcd --only CASE` measures one case.
 | figure | goal | ratio | revoada | etcd | case |
 |---|---|---|---|---|---|
 ";
-const TAIL: &str = "
+const COMPARED_TAIL: &str = "
 The leader answers lease keep-alives from memory, if a majority has confirmed it within the last 20 ms.
+";
+const LONG_TESTS_HEAD: &str = "
+## Jobs, content and the web page
+
+Long tests print these figures, here on two cores. They are copied into benchmarks.json without their samples, and dated by
+the commit that recorded them. `cargo xtask bench` keeps them unchanged. A range is bold if one of its runs misses the goal.
+
+| figure | goal | measured | method | command |
+|---|---|---|---|---|
 ";
 
 /// The longest command that the page shows; for a longer one it names the part of the benchmark.
@@ -166,7 +176,15 @@ pub fn render(results: &Value) -> String {
         format!("| {figure} | {goal} | {ratio} ({min}–{max}) | {ours} | {etcds} | `{case}` |\n")
     });
     let (own, compared) = (own.collect::<String>(), compared.collect::<String>());
-    [HEAD, &machine, OWN_HEAD, &own, COMPARED_HEAD, &compared, TAIL].concat()
+    let long_tests = results[LONG_TESTS].as_array().into_iter().flatten();
+    let long_tests: String = long_tests.map(long_test_row).collect();
+    format!("{HEAD}{machine}{OWN_HEAD}{own}{COMPARED_HEAD}{compared}{COMPARED_TAIL}{LONG_TESTS_HEAD}{long_tests}")
+}
+
+fn long_test_row(entry: &Value) -> String {
+    let [figure, goal, method, command] = ["figure", "goal", "method", "command"].map(|name| cell(&entry[name]));
+    let measured = marked(entry, cell(&entry["measured"]));
+    format!("| {figure} | {goal} | {measured} | {method} | `{command}` |\n")
 }
 
 /// The figures that have a goal, and the first one of each group that has no goal at all.

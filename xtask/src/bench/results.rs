@@ -20,6 +20,9 @@ pub const RESULTS: &str = "docs/benchmarks.json";
 /// The lists of the results, whose entries have unique names in `figure`.
 pub const OWN: &str = "revoada";
 pub const COMPARED: &str = "compared_with_etcd";
+/// The list of figures that are copied from the output of long tests. After an edit, this module's tests render the page
+/// with `UPDATE_EXPECT=1`.
+pub const LONG_TESTS: &str = "long_tests";
 
 /// Replaces the figures that were measured again, adds new ones, and renders the page. `rows` come with the part of the
 /// benchmark that measured them. Returns the path of the page.
@@ -62,9 +65,10 @@ fn written(results: &Value) -> String {
     };
     let newest = &results["newest_run"];
     format!(
-        "{{\n  \"newest_run\": {newest},\n{},\n{}\n}}\n",
+        "{{\n  \"newest_run\": {newest},\n{},\n{},\n{}\n}}\n",
         list(OWN),
-        list(COMPARED)
+        list(COMPARED),
+        list(LONG_TESTS)
     )
 }
 
