@@ -70,9 +70,14 @@ pub fn untrusted_nodes(nodes: &[UntrustedNodeStatus], colour: bool) -> String {
     format!("\n{}", table.render(colour))
 }
 
-/// Returns the shell command that gives `etcdctl` the addresses of all nodes; empty if none serves the etcd API.
+/// Returns the shell command that gives `etcdctl` the addresses of the nodes that hold data; empty if none serves the
+/// etcd API. Other nodes refuse reads.
 pub fn for_etcdctl(status: &ClusterStatus) -> String {
-    let urls: Vec<&str> = status.nodes.iter().filter_map(|node| node.etcd.as_deref()).collect();
+    let is_replica = |node: &NodeStatus| node.voter || node.learner;
+    // A status without Raft members cannot rule out any node.
+    let has_replicas = status.nodes.iter().any(is_replica);
+    let readable = status.nodes.iter().filter(|node| !has_replicas || is_replica(node));
+    let urls: Vec<&str> = readable.filter_map(|node| node.etcd.as_deref()).collect();
     match urls.as_slice() {
         [] => String::new(),
         urls => format!("export ETCDCTL_ENDPOINTS={}\n", urls.join(",")),
@@ -452,6 +457,17 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
             node.etcd = Some(format!("http://127.0.0.1:{port}"));
         }
         let line = "export ETCDCTL_ENDPOINTS=http://127.0.0.1:1,http://127.0.0.1:2\n";
+        assert_eq!(for_etcdctl(&status), line);
+    }
+
+    #[test]
+    fn the_endpoints_for_etcdctl_omit_nodes_without_data() {
+        let mut status = example();
+        for (node, port) in status.nodes.iter_mut().zip(1..=3) {
+            node.etcd = Some(format!("http://127.0.0.1:{port}"));
+        }
+        status.nodes[1].voter = false;
+        let line = "export ETCDCTL_ENDPOINTS=http://127.0.0.1:1,http://127.0.0.1:3\n";
         assert_eq!(for_etcdctl(&status), line);
     }
 
