@@ -30,6 +30,9 @@ const COMPLETIONS: [(Shell, &str); 3] = [
 const NEEDRESTART: &str = "etc/needrestart/conf.d/revoada.conf";
 const NO_RESTART: &str = include_str!("../../../../packaging/needrestart.conf");
 
+/// The files that the Debian package owns. Its conffiles stay listed until it is purged.
+const DPKG_FILE_LIST: &str = "var/lib/dpkg/info/revoada.list";
+
 /// An installation, which may not exist yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Installation {
@@ -109,8 +112,13 @@ impl Installation {
         write_program(&mut from, &to).map_err(|error| unwritable(&to, &error))
     }
 
-    /// Deletes the rule for needrestart, which all installations of a machine share.
+    /// Deletes the rule for needrestart, which all installations of a machine share, unless dpkg owns it: dpkg does not
+    /// install a deleted conffile again.
     pub fn delete_restart_rule(&self) -> Result<(), CliError> {
+        let owned = fs::read_to_string(self.root.join(DPKG_FILE_LIST)).unwrap_or_default();
+        if owned.lines().any(|line| line.strip_prefix('/') == Some(NEEDRESTART)) {
+            return Ok(());
+        }
         let path = self.root.join(NEEDRESTART);
         remove(&path, fs::remove_file(&path))
     }
@@ -179,6 +187,17 @@ mod tests {
             }
         }
         found
+    }
+
+    #[test]
+    fn the_conffile_of_a_removed_package_is_kept() {
+        let root = tempfile::tempdir().unwrap();
+        let rule = root.path().join(NEEDRESTART);
+        write(&rule, NO_RESTART.as_bytes()).unwrap();
+        let list = root.path().join("var/lib/dpkg/info/revoada.list");
+        write(&list, format!("/etc\n/{NEEDRESTART}\n").as_bytes()).unwrap();
+        Installation::of_package(root.path()).delete_restart_rule().unwrap();
+        assert!(rule.exists());
     }
 
     #[test]
