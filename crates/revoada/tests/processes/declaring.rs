@@ -179,6 +179,17 @@ fn no_machine_joins_a_cluster_whose_backend_is_on_one_node() {
 }
 
 #[test]
+fn a_restore_into_a_folder_warns_about_etcd_users() {
+    let site = Site::new();
+    let machine = site.machine("folder");
+    machine.does(&INIT, &solo_declaration("{kind: folder, path: data}"));
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/43ec310/cluster.snap");
+    // Without `--yes`: the warning comes before the question.
+    let printed = machine.refuses(&["snapshot", "restore", file], "");
+    assert!(printed.contains("cannot store etcd users"), "{printed}");
+}
+
+#[test]
 fn resources_in_memory_outlive_a_change_that_restarts_the_services() {
     let site = Site::new();
     let machine = site.machine("memory");

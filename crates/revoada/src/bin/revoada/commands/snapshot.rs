@@ -234,12 +234,17 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
             .hint("leave out --with-users: the cluster keeps its users, and etcd's users need no flag"));
     }
     let RespondingNode { client, status } = context.find().await?;
-    if keys > 0 && !stores_etcd_keys(context).await {
+    let covers_etcd_users = contents.contains(&SnapshotContent::EtcdUsers);
+    let drops_etcd_data = (keys > 0 || covers_etcd_users) && !stores_etcd_keys(context).await;
+    if drops_etcd_data && keys > 0 {
         let lost = counted(keys as u64, "key", "keys");
         note(format!(
             "warning: the backend of this cluster cannot store the file's {lost} of etcd clients"
         ));
         keys = 0;
+    }
+    if drops_etcd_data && covers_etcd_users {
+        note("warning: the backend of this cluster cannot store etcd users and roles, if the file has any");
     }
     let mut within = held(inspection.entries, keys);
     if contents.contains(&SnapshotContent::Jobs) {
@@ -294,7 +299,7 @@ async fn restore(context: &CommandContext, path: &Path, with_users: bool, yes: b
             held_users(count)
         );
     }
-    let had_auth = contents.contains(&SnapshotContent::EtcdUsers) && etcd::is_auth_enabled(context).await == Some(true);
+    let had_auth = covers_etcd_users && etcd::is_auth_enabled(context).await == Some(true);
     if had_auth {
         what += "; etcd's authentication stays enabled only if it is in the snapshot";
     }
