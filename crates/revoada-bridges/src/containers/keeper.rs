@@ -18,6 +18,7 @@ use revoada_store::{ObservedResource, StoreError};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+use zbus::Variant;
 
 use super::crash_backoff::{CRASH_BACKOFF, CrashLoops, RestartPauseChange};
 use super::engine::{ContainerPhase, EngineContainer};
@@ -254,7 +255,7 @@ impl PodKeeper {
             units: sight.units,
             answers: self.answers(),
         });
-        if status::has_completed(&status, self.plan.restart_policy) {
+        if status::has_completed(&status, self.plan.restart_policy) && !self.was_interrupted(manager).await? {
             let end = json!({"of": self.mark(applied), "status": status});
             if let Err(error) = self.keep_end(Some(end)).await {
                 tracing::warn!(
@@ -272,6 +273,20 @@ impl PodKeeper {
         }
         self.tell(status).await;
         Ok(())
+    }
+
+    /// Returns true if systemd stops or has stopped an `OnFailure` Pod. Its containers may exit with 0 on the signal.
+    async fn was_interrupted(&self, manager: &SystemdClient) -> Result<bool, BringError> {
+        if self.plan.restart_policy != PodRestartPolicy::OnFailure {
+            return Ok(false);
+        }
+        let infra = manager.properties(&unit_of(&pod_name(&self.pod))).await?;
+        // This unit stops last, and is active with a queued job until then. Job 0 means none.
+        let has_job = match infra.value("Job").map(|job| &**job) {
+            Some(Variant::Structure(job)) => matches!(job.fields().first(), Some(Variant::U32(1..))),
+            _ => false,
+        };
+        Ok(has_job || infra.text("ActiveState") != Some("active"))
     }
 
     /// Stores the last status of a completed Pod, or removes it.

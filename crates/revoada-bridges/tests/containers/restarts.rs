@@ -200,3 +200,26 @@ fn a_completed_pod_that_runs_again_starts_after_a_reboot() {
         },
     );
 }
+
+#[test]
+#[ignore = "needs podman, runc, busybox, dbus-daemon"]
+fn a_stopped_pod_that_exits_with_0_starts_after_a_reboot() {
+    on_a_machine(
+        "restarts::a_stopped_pod_that_exits_with_0_starts_after_a_reboot",
+        |world| async move {
+            let backend = world.open().await;
+            backend
+            .apply("kind: Pod\nmetadata: {name: p}\nspec:\n  restartPolicy: OnFailure\n  containers: [{name: a, image: 'localhost/bb:1', command: [sh, -c, 'trap \"exit 0\" TERM; touch /tmp/set; while :; do sleep 0.05; done']}]\n")
+            .await;
+            backend.ready("p").await;
+            sh("podman exec revoada_default_p_a sh -c 'until [ -e /tmp/set ]; do sleep 0.05; done'").await;
+            sh("systemctl stop revoada_default_p").await;
+            backend
+                .until("p", "stopped", |status: &Value| status["phase"] == "Succeeded")
+                .await;
+            drop(backend);
+            sh("rm -r /run/revoada/containers/pods/revoada_default_p").await;
+            world.open_again().await.ready("p").await;
+        },
+    );
+}
