@@ -132,6 +132,17 @@ impl SimFences {
         self.machines[place].lock().is_guard_missing = is_missing;
     }
 
+    /// Ends the guard of a machine, which keeps its lease.
+    pub fn crash_guard(&self, place: MachineIndex) {
+        let mut machine = self.machines[place].lock();
+        (machine.guard, machine.report) = (None, None);
+    }
+
+    /// Returns true if a guard runs on a machine.
+    pub fn has_guard(&self, place: MachineIndex) -> bool {
+        self.machines[place].lock().guard.is_some()
+    }
+
     /// Returns the first violation.
     pub fn check(&self) -> Result<(), Violation> {
         self.violation.lock().clone().map_or(Ok(()), Err)

@@ -25,8 +25,12 @@ struct FencedCluster {
 }
 
 fn run(test: impl AsyncFnOnce(&FencedCluster)) {
+    run_with_leases_for(Duration::from_millis(300), test);
+}
+
+fn run_with_leases_for(election_timeout: Duration, test: impl AsyncFnOnce(&FencedCluster)) {
     let cluster = crate::five(1);
-    let fences = SimFences::new(1, cluster.places().len(), Duration::from_millis(300));
+    let fences = SimFences::new(1, cluster.places().len(), election_timeout);
     drop(cluster.fences.set(fences.clone()));
     SimRuntime::with_seed(1).block_on(async move {
         (0..5).for_each(|place| cluster.start(place));
@@ -154,5 +158,19 @@ fn a_machine_with_a_full_disk_keeps_its_lease_until_it_can_leave() {
         assert_eq!(fenced.state(), FencedState::Fenced);
         disk.suffer(DiskFaults::default());
         until("it is released", POLL, || fenced.state() == FencedState::Free).await;
+    });
+}
+
+#[test]
+fn a_crashed_guard_is_replaced_between_the_renewals_of_a_long_lease() {
+    run_with_leases_for(Duration::from_secs(4), async |fenced| {
+        fenced.give_work().await;
+        for _ in 0..3 {
+            until("it is fenced", POLL, || fenced.state() == FencedState::Fenced).await;
+            let crash = SimInstant::now();
+            fenced.fences.crash_guard(fenced.worker);
+            until("a guard runs", POLL, || fenced.fences.has_guard(fenced.worker)).await;
+            assert!(crash.elapsed() < Duration::from_millis(300), "{:?}", crash.elapsed());
+        }
     });
 }
