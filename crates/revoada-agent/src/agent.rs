@@ -91,9 +91,11 @@ fn state_without_runner(allocation: &Allocation) -> Option<AllocationState> {
         description: allocation.state.description.clone(),
         tasks: allocation.state.tasks.clone(),
         health: allocation.state.health.clone(),
-        interrupted: allocation.desired == DesiredStatus::Stop,
         ..AllocationState::default()
     };
+    if allocation.desired == DesiredStatus::Stop && !state.description.ends_with(AllocationState::INTERRUPTED) {
+        state.description += AllocationState::INTERRUPTED;
+    }
     state
         .tasks
         .values_mut()

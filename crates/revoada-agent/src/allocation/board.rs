@@ -357,6 +357,10 @@ impl AllocationBoard {
     /// Returns the state that the leader gets.
     pub fn state(&self) -> AllocationState {
         let (status, description) = self.status();
+        let mut description = description.to_owned();
+        if self.progress.is_over && self.progress.ending.is_some_and(|ending| ending.loss().is_none()) {
+            description += AllocationState::INTERRUPTED;
+        }
         let is_serving = !self.is_ending();
         let stays = |name: &str| {
             self.live
@@ -373,7 +377,7 @@ impl AllocationBoard {
             .filter(|(spec, _)| LifecycleRole::of(spec) == LifecycleRole::Main);
         AllocationState {
             status,
-            description: description.to_owned(),
+            description,
             tasks: self
                 .tasks()
                 .map(|(spec, task)| (spec.name.clone(), task.state.clone()))
@@ -386,7 +390,6 @@ impl AllocationBoard {
             } else {
                 self.listening.clone()
             },
-            interrupted: self.progress.is_over && self.progress.ending.is_some_and(|ending| ending.loss().is_none()),
         }
     }
 }

@@ -169,10 +169,10 @@ tests! {
         let unstarted = bench.run_with("batch", group, |new| new.desired = DesiredStatus::Stop);
         bench.ends(finished, Complete).await;
         bench.until(stopped, |state| state.status == Running).await;
-        for (id, expected) in [(finished, None), (stopped, Some(true)), (unstarted, Some(true))] {
+        for (id, expected) in [(finished, false), (stopped, true), (unstarted, true)] {
             bench.change(id, |old| old.desired = DesiredStatus::Stop);
             let state = bench.ends(id, Complete).await;
-            assert_eq!(json!(*state)["interrupted"].as_bool(), expected);
+            assert_eq!(state.description.ends_with(" (interrupted)"), expected);
         }
     }
 

@@ -475,9 +475,12 @@ pub struct AllocationState {
     pub ready: bool,
     /// The TCP ports inside its network that its job's other groups reach by its group's name.
     pub listening: Vec<u16>,
-    /// It has ended because its node stopped it or never started it. Only reports have this: the leader does not store it.
-    #[serde(skip_serializing_if = "core::ops::Not::not")]
-    pub interrupted: bool,
+}
+
+impl AllocationState {
+    /// The end of a reported description if the node stopped the allocation or never started it. The leader removes it.
+    /// Rejected: a new field, which would break struct literals in users' programs.
+    pub const INTERRUPTED: &str = " (interrupted)";
 }
 
 /// The verdict on an allocation.

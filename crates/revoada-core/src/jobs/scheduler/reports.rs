@@ -25,7 +25,11 @@ impl WorkState {
                 continue;
             };
             if !before.state.status.is_terminal() {
-                let is_interrupted = std::mem::take(&mut state.interrupted) && state.status.is_terminal();
+                let unmarked = state.description.strip_suffix(AllocationState::INTERRUPTED);
+                let is_interrupted = unmarked.is_some() && state.status.is_terminal();
+                if let Some(length) = unmarked.map(str::len) {
+                    state.description.truncate(length);
+                }
                 if is_interrupted && before.desired == DesiredStatus::Run {
                     // A restore has undone the order to stop it. Stopped again, it is replaced and does not count as
                     // finished. It is not lost: its replacement would then avoid the node, which may have its data.

@@ -276,7 +276,7 @@ fn a_progress_deadline_that_passed_without_a_leader_restarts() {
 
 #[test]
 fn work_that_was_stopped_since_a_snapshot_runs_again_after_the_restore() {
-    let report = json!({"status": ClientStatus::Complete, "interrupted": true});
+    let report = json!({"status": ClientStatus::Complete, "description": "Done (interrupted)"});
     let interrupted: AllocationState = serde_json::from_value(report).unwrap();
     for kind in ["system", "sysbatch", "batch", "service"] {
         for exclusive in ["false", "true"] {
@@ -287,6 +287,15 @@ fn work_that_was_stopped_since_a_snapshot_runs_again_after_the_restore() {
             bench.send(stop("work", false));
             bench.report(&old, interrupted.clone());
             assert!(bench.live().is_empty(), "{kind}");
+            assert_eq!(
+                bench
+                    .state
+                    .get::<crate::jobs::Allocation>(&old.id)
+                    .unwrap()
+                    .state
+                    .description,
+                "Done"
+            );
             restored.change_leader();
             restored.report(&old, interrupted.clone());
             let replaced: Vec<_> = restored.live().iter().map(|new| new.previous).collect();
