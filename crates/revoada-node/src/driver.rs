@@ -55,6 +55,8 @@ pub(crate) struct RequestedRestart<I> {
     pub generation: u64,
     /// The instant of the request.
     pub since: I,
+    /// The instant at which gossip first showed the node back.
+    pub back: Option<I>,
 }
 
 /// State of the reconciliation loop. Cheap to clone.

@@ -93,7 +93,9 @@ impl<R: Runtime> Driver<R> {
     pub fn awaits(&self, node: &NodeId) -> bool {
         let restarting = self.direct_contacts.lock().restarting;
         let limit = Duration::from_millis(limits::RESTART_MS_MAX);
-        restarting.is_some_and(|restart| restart.node == *node && elapsed::<R>(restart.since) < limit)
+        restarting.is_some_and(|restart| {
+            restart.node == *node && restart.back.is_none() && elapsed::<R>(restart.since) < limit
+        })
     }
 
     /// Returns the members in the order in which they restart, with their names, for a change to `next`.
@@ -164,6 +166,7 @@ impl<R: Runtime> Driver<R> {
                     node: *node,
                     generation,
                     since: InstantOf::<R>::now(),
+                    back: None,
                 });
                 self.ask_to_restart(*node, &[]).await;
             }
@@ -188,11 +191,30 @@ impl<R: Runtime> Driver<R> {
             let has_decided = peer.generation > generation || !peer.facts.refused.is_empty();
             has_decided && peer.membership == MemberLiveness::Alive
         });
-        if is_back || !self.awaits(&node) {
+        let is_awaited = match is_back {
+            true => self.awaits_raft_answer(),
+            false => self.awaits(&node),
+        };
+        if !is_awaited {
             self.direct_contacts.lock().restarting = None;
-            return false;
         }
-        true
+        is_awaited
+    }
+
+    /// Returns true until a restarted voter has answered Raft. It looks reachable by its answers from before the restart,
+    /// but would miss a transfer of leadership, which stops writes for an election timeout.
+    fn awaits_raft_answer(&self) -> bool {
+        let (node, back_for) = match &mut self.direct_contacts.lock().restarting {
+            Some(restart) => (
+                restart.node,
+                elapsed::<R>(*restart.back.get_or_insert_with(InstantOf::<R>::now)),
+            ),
+            None => return false,
+        };
+        let raft = self.consensus.view();
+        raft.voters.contains(&node)
+            && back_for < Duration::from_millis(limits::RESTART_MS_MAX)
+            && raft.answered.get(&node).is_none_or(|ago| *ago >= back_for)
     }
 
     /// Returns true if a node has yet to store the declaration, has not come back with it, or cannot start with it. Others
