@@ -16,9 +16,11 @@ pub fn state_text(status: &RolloutStatus, node: &RolloutNodeStatus) -> &'static 
     let is_backward = status.phase.is_backward();
     match &node.state {
         RolloutNodeState::Failed { .. } => "failed",
+        RolloutNodeState::Reverted if status.version.is_empty() => "as before the rollout",
         RolloutNodeState::Reverted => "rolled back",
         RolloutNodeState::Replaced => "runs an installed program",
         RolloutNodeState::Unknown => "unknown",
+        state if is_backward && state.has_switched() && status.version.is_empty() => "waits",
         state if is_backward && state.has_switched() => "goes back",
         _ if is_backward => "unchanged",
         RolloutNodeState::Waiting => "waits",
@@ -49,6 +51,7 @@ fn headline(status: &RolloutStatus) -> String {
             let all = counted(status.nodes.len() as u64, "node", "nodes");
             format!("{program} runs on {upgraded} of {all}")
         }
+        RolloutPhase::Reverting if status.version.is_empty() => "the rollout stops".to_owned(),
         RolloutPhase::Reverting => "the nodes roll back to their previous program".to_owned(),
         // The version is set when the first node gets its turn.
         RolloutPhase::Reverted if status.version.is_empty() => {
@@ -130,6 +133,22 @@ pub fn summary(status: &RolloutStatus) -> String {
     lines.iter().map(|line| printable(line) + "\n").collect()
 }
 
+/// Returns the reason why a rollback of this rollout restores no earlier program, and what does.
+pub fn nothing_to_undo(status: &RolloutStatus) -> Option<String> {
+    let why = match status.phase {
+        // No node had the first turn. The status does not show whether one that followed late has restarted.
+        RolloutPhase::Done if status.version.is_empty() => {
+            " on nodes that ran this program before the last rollout, as all reachable trusted nodes did"
+        }
+        RolloutPhase::Reverted => ": the last rollout has failed, or was rolled back before",
+        _ => return None,
+    };
+    Some(format!(
+        "a rollback changes nothing{why}\n\
+         to return to an earlier program, sign it, and run `revoada upgrade --to FILE --allow-older`"
+    ))
+}
+
 /// Remembers what a command has told of a rollout.
 #[derive(Default)]
 pub struct RolloutReporter {
@@ -201,6 +220,33 @@ mod tests {
             held_up: None,
             nodes: nodes.collect(),
         }
+    }
+
+    #[test]
+    fn a_rollback_without_effect_names_the_way_back() {
+        for (phase, version, has_no_effect) in [
+            (RolloutPhase::Done, "", true),
+            (RolloutPhase::Reverted, "", true),
+            (RolloutPhase::Reverted, "0.8.0", true),
+            (RolloutPhase::Done, "0.8.0", false),
+            (RolloutPhase::Preparing, "", false),
+        ] {
+            let mut status = example(phase, [RolloutNodeState::Unknown, RolloutNodeState::Unknown]);
+            status.version = version.to_owned();
+            let has_hint = nothing_to_undo(&status).map(|text| text.contains("--allow-older"));
+            assert_eq!(has_hint, has_no_effect.then_some(true), "{phase:?} {version}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_ran_the_program_already_is_not_called_rolled_back() {
+        let mut status = example(
+            RolloutPhase::Reverted,
+            [RolloutNodeState::Reverted, RolloutNodeState::Unknown],
+        );
+        assert_eq!(state_text(&status, &status.nodes[0]), "rolled back");
+        status.version.clear();
+        assert_eq!(state_text(&status, &status.nodes[0]), "as before the rollout");
     }
 
     #[test]

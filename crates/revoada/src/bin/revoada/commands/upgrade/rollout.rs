@@ -99,13 +99,18 @@ pub async fn start(context: &CommandContext, program: &Path, arguments: &Rollout
 }
 
 pub async fn roll_back(context: &CommandContext, yes: bool, detach: bool) -> CommandOutcome {
-    let last = context.call(async |client| client.rollout().await).await?;
-    if parse(last)?.is_some_and(|last| last.phase == RolloutPhase::Done) {
-        let what = "every node restarts with the program that it ran before the last rollout";
+    let last = parse(context.call(async |client| client.rollout().await).await?)?;
+    let no_effect = last.as_ref().and_then(progress::nothing_to_undo);
+    if last.is_some_and(|last| last.phase == RolloutPhase::Done) {
+        let what = "every node that the last rollout changed restarts with its previous program";
         context.confirm(what, yes).await?;
     }
     let reverted = context.call(async |client| client.revert_rollout().await).await?;
-    follow(context, reverted, detach, RolloutPhase::Reverted).await
+    let exit = follow(context, reverted, detach, RolloutPhase::Reverted).await?;
+    if let Some(text) = no_effect.filter(|_| !context.out.is_json()) {
+        text.lines().map(printable).for_each(note);
+    }
+    Ok(exit)
 }
 
 /// Returns the last rollout, as far as this node can tell and this user may know.
@@ -235,7 +240,9 @@ async fn follow(context: &CommandContext, first: Value, detach: bool, wanted: Ro
         print_line(format!(
             "the installed command stays at {VERSION}: only the nodes run the new program"
         ));
-        print_line("`revoada upgrade rollback` undoes this, until the feature level is raised".to_owned());
+        let promise = "`revoada upgrade rollback` undoes this, until the feature level is raised";
+        let way_back = progress::nothing_to_undo(&status).unwrap_or_else(|| promise.to_owned());
+        way_back.lines().map(str::to_owned).for_each(print_line);
     }
     let mut trusted = status.nodes.iter().filter(|node| !node.untrusted);
     let has_failure = trusted.any(|node| matches!(node.state, RolloutNodeState::Failed { .. }));
