@@ -302,7 +302,7 @@ impl Client {
     }
 
     /// The former name of [`Self::request_role`].
-    #[deprecated(since = "0.2.0", note = "use `request_role`")]
+    #[deprecated(since = "0.4.0", note = "use `request_role`")]
     pub async fn role_wish(
         &self,
         node: &str,
