@@ -122,7 +122,10 @@ pub(super) async fn probe(program: &Path, config: &Path) -> io::Result<ProgramDe
     let (stdout, stderr) = (beginning(child.stdout.take()), beginning(child.stderr.take()));
     let (stdout, stderr, status) = tokio::try_join!(stdout, stderr, child.wait())?;
     if !status.success() {
-        let why = format!("`revoada node --check` exited with {status}: {}", complaint(&stderr));
+        let why = match complaint(&stderr).as_str() {
+            "" => format!("`revoada node --check` failed with {status}"),
+            text => format!("`revoada node --check` failed with {status}: {text}"),
+        };
         return Err(io::Error::other(why));
     }
     serde_json::from_slice(&stdout).map_err(|_| io::Error::other("it is not revoada 0.7.0 or later"))
@@ -220,6 +223,15 @@ pub fn version_order(version: &str) -> Vec<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_check_that_fails_silently_reports_only_its_status() {
+        let error = probe(Path::new("false"), Path::new("node.yaml"))
+            .await
+            .map(drop)
+            .unwrap_err();
+        assert_eq!(error.to_string(), "`revoada node --check` failed with exit status: 1");
+    }
 
     #[test]
     fn an_older_version_needs_the_flag_and_a_lower_level_is_always_refused() {
