@@ -136,6 +136,9 @@ async fn run(command: &CommandLine, folder: &Path) -> Result<(), ArtifactError> 
     };
     match ended.map_err(|error| ArtifactError::failed(format!("git must be installed on the node: {error}")))? {
         ProgramExit { code: 0, .. } => Ok(()),
+        ProgramExit { code, output } if output.trim().is_empty() => {
+            Err(ArtifactError::failed(format!("git exited with {code}")))
+        }
         ProgramExit { code, output } => Err(ArtifactError::failed(format!(
             "git exited with {code}: {}",
             output.trim()
