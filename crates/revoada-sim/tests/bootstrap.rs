@@ -3,6 +3,7 @@
 //! Keep tests that start a cluster out of `src/`: the binary of the unit tests would compile the whole node a second time.
 
 mod fences;
+mod restarts;
 
 use std::sync::Arc;
 use std::time::Duration;

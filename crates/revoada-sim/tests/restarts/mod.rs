@@ -1,0 +1,63 @@
+//! Rolling restarts and transfers of leadership.
+
+use super::*;
+
+/// Returns three voters whose answers make them look reachable for several seconds.
+fn with_rare_heartbeats() -> Arc<SimCluster> {
+    let mut draft = prescribed_for("quorum-3m", 3).unwrap();
+    draft.strategy.consensus.election_timeout = Duration::from_secs(6);
+    draft.strategy.consensus.heartbeat = Duration::from_secs(2);
+    declared_cluster(draft, 3, 1)
+}
+
+async fn until(what: &str, limit_s: u64, mut holds: impl FnMut() -> bool) {
+    let began = SimInstant::now();
+    while !holds() {
+        assert!(began.elapsed() < Duration::from_secs(limit_s), "timed out: {what}");
+        SimNodeRuntime::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+/// Starts the nodes, and returns the leader once the cluster is idle.
+async fn settled(cluster: &Arc<SimCluster>, nodes: usize) -> usize {
+    (0..nodes).for_each(|place| cluster.start(place));
+    until("a node leads", 40, || cluster.leader().is_some()).await;
+    SimNodeRuntime::sleep(Duration::from_secs(5)).await;
+    cluster.leader().unwrap()
+}
+
+async fn declare_election_timeout(cluster: &SimCluster, timeout: Duration) {
+    let mut draft = cluster.genesis.declaration().draft();
+    draft.strategy.consensus.election_timeout = timeout;
+    let next = ClusterDeclaration::prove(draft).unwrap();
+    let request = DeclarationRequest::dry_run(&next);
+    let admin = cluster.running(cluster.leader().unwrap()).unwrap().admin.clone();
+    let shown = admin.change_declaration(request.clone()).await.unwrap();
+    admin
+        .change_declaration(request.replacing(shown.replaces))
+        .await
+        .unwrap();
+}
+
+fn restarted(cluster: &SimCluster) -> Vec<usize> {
+    let running = cluster.all_running().into_keys();
+    running.filter(|place| cluster.starts(*place) > 1).collect()
+}
+
+#[test]
+fn no_voter_restarts_until_the_previous_one_answers_raft() {
+    let cluster = with_rare_heartbeats();
+    SimRuntime::with_seed(1).block_on(async move {
+        let leader = settled(&cluster, 3).await;
+        declare_election_timeout(&cluster, Duration::from_secs(8)).await;
+        until("a voter restarts", 10, || !restarted(&cluster).is_empty()).await;
+        let first = restarted(&cluster)[0];
+        // Its gossip still reaches the leader through the third node.
+        cluster.net.cut(leader, first, true);
+        SimNodeRuntime::sleep(Duration::from_secs(3)).await;
+        assert_eq!(restarted(&cluster), [first]);
+        cluster.net.cut(leader, first, false);
+        until("all nodes restart", 60, || restarted(&cluster).len() == 3).await;
+        cluster.end_all();
+    });
+}
