@@ -38,6 +38,7 @@ mod suite;
 mod tests;
 mod time;
 mod timers;
+mod transfer;
 mod types;
 mod view;
 
@@ -551,15 +552,6 @@ impl<R: Runtime> Consensus<R> {
                 gone.store(true, Ordering::Relaxed);
             }
         }
-    }
-
-    /// Asks `to` to take over the leadership. That can fail, so the caller checks the view afterwards.
-    pub async fn hand_over(&self, to: NodeId) -> Result<(), ProposeError> {
-        self.raft
-            .trigger()
-            .transfer_leader(to)
-            .await
-            .map_err(|error| ProposeError::Unavailable(ErrorChain(&error).to_string()))
     }
 
     /// Returns the listener's handler for connections of Raft.

@@ -61,3 +61,34 @@ fn no_voter_restarts_until_the_previous_one_answers_raft() {
         cluster.end_all();
     });
 }
+
+#[test]
+fn a_voter_that_has_just_restarted_takes_over_an_idle_cluster_at_once() {
+    let cluster = with_rare_heartbeats();
+    SimRuntime::with_seed(1).block_on(async move {
+        let leader = settled(&cluster, 3).await;
+        let (node, heir) = (cluster.running(leader).unwrap(), (leader + 1) % 3);
+        cluster.kill(heir, false);
+        cluster.start(heir);
+        until("the voter is back", 10, || cluster.running(heir).is_some()).await;
+        node.consensus().hand_over(cluster.ids[heir]).await.unwrap();
+        until("it leads", 1, || cluster.leader() == Some(heir)).await;
+        cluster.end_all();
+    });
+}
+
+#[test]
+fn a_transfer_to_a_voter_that_is_down_fails_and_writes_continue() {
+    let cluster = with_rare_heartbeats();
+    SimRuntime::with_seed(1).block_on(async move {
+        let leader = settled(&cluster, 3).await;
+        let (node, heir) = (cluster.running(leader).unwrap(), (leader + 1) % 3);
+        let term = node.consensus().term();
+        cluster.kill(heir, false);
+        node.consensus().hand_over(cluster.ids[heir]).await.unwrap_err();
+        let put = KeyspaceOperation::Txn(Txn::always(vec![TxnOp::put("key", "value")]));
+        node.keyspace.execute(put).await.unwrap();
+        assert_eq!(node.consensus().term(), term);
+        cluster.end_all();
+    });
+}

@@ -1,0 +1,57 @@
+//! Transfer of leadership.
+//!
+//! openraft cannot abort a transfer: the leader refuses writes and sends no heartbeats until the next election. So the
+//! successor first has to answer, while writes continue.
+//!
+//! Rejected: to repeat the request. A restarted voter does not count its log as flushed until it gets an append or a
+//! heartbeat, and refuses each request until then.
+
+use std::time::Duration;
+
+use openraft::ReadPolicy;
+use openraft::errors::LinearizableReadError as ReadRefusal;
+use revoada_attest::NodeId;
+use revoada_core::error::ErrorChain;
+use revoada_core::limits;
+
+use super::{Consensus, ProposeError};
+use crate::runtime::{Instant as _, InstantOf, Runtime, elapsed};
+
+impl<R: Runtime> Consensus<R> {
+    /// Asks `to` to take over the leadership. Returns an error, and keeps leading, if `to` does not answer and catch up
+    /// in time. The transfer can still fail, so the caller checks the view afterwards.
+    pub async fn hand_over(&self, to: NodeId) -> Result<(), ProposeError> {
+        let limit = self.allow_for_distance(Duration::from_millis(limits::CONNECT_MS_MAX), 1);
+        if R::timeout(limit, self.await_successor(to)).await.is_err() {
+            let name = self.name_of(&to);
+            return Err(ProposeError::Unavailable(format!(
+                "{name} is unreachable or has not caught up"
+            )));
+        }
+        self.raft
+            .trigger()
+            .transfer_leader(to)
+            .await
+            .map_err(|error| ProposeError::Unavailable(ErrorChain(&error).to_string()))
+    }
+
+    /// Waits until `to` has the entries from before this call, and has answered a message from after it.
+    async fn await_successor(&self, to: NodeId) {
+        let began = InstantOf::<R>::now();
+        let last_index = self.view().last_index;
+        let is_ready = || {
+            let (waited, raft) = (elapsed::<R>(began), self.view());
+            raft.answered.get(&to).is_some_and(|ago| *ago <= waited)
+                && raft.matched.get(&to).is_some_and(|matched| *matched >= last_index)
+        };
+        while !is_ready() {
+            // A read sends heartbeats at once. A triggered heartbeat skips the nodes that have answered recently.
+            let read = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
+            // A node that does not lead, or has begun a transfer, gets no answers and has no writes to protect.
+            if read.is_err_and(|error| matches!(error.api_error(), Some(ReadRefusal::ForwardToLeader(_)))) {
+                return;
+            }
+            R::sleep(Duration::from_millis(limits::RETRY_PAUSE_MS)).await;
+        }
+    }
+}
