@@ -146,11 +146,14 @@ impl<R: Runtime> Driver<R> {
         if !observed.voters.iter().all(is_ready) {
             return;
         }
-        let heir = observed.voters.iter().find(|node| **node != self.me && !outdated(node));
         // With shorter election timeouts, the other nodes would not wait for the heartbeats of this leader.
         let beats_too_slowly = self.declaration().strategy().consensus.election_timeout
             < self.genesis.declaration().strategy().consensus.election_timeout;
-        if let Some(heir) = heir.filter(|_| beats_too_slowly && outdated(&self.me)) {
+        let restarted = observed
+            .voters
+            .iter()
+            .find(|node| **node != self.me && self.runs_newest(node));
+        if let Some(heir) = restarted.filter(|_| beats_too_slowly && outdated(&self.me)) {
             return self.hand_over_to(*heir).await;
         }
         if self.is_held_up(&observed) {
@@ -158,6 +161,7 @@ impl<R: Runtime> Driver<R> {
         }
         let order = self.restart_order(&observed, &self.declaration());
         let next = order.iter().find(|member| outdated(&member.id));
+        let heir = observed.voters.iter().find(|node| **node != self.me && !outdated(node));
         match (next, heir) {
             (Some(NamedMember { id: node, name }), _) if *node != self.me => {
                 tracing::info!("{name} restarts its services with the changed declaration");
@@ -174,6 +178,14 @@ impl<R: Runtime> Driver<R> {
             (Some(_), None) => self.restarts_itself().await,
             (None, _) => {}
         }
+    }
+
+    /// Returns true if another node runs with the newest declaration. One that has yet to store it is not outdated either.
+    fn runs_newest(&self, node: &NodeId) -> bool {
+        let newest = self.declared.stored();
+        self.view.borrow().get(node).is_some_and(|peer| {
+            peer.membership == MemberLiveness::Alive && peer.facts.declared >= newest && !peer.facts.is_outdated
+        })
     }
 
     async fn hand_over_to(&self, heir: NodeId) {

@@ -92,3 +92,26 @@ fn a_transfer_to_a_voter_that_is_down_fails_and_writes_continue() {
         cluster.end_all();
     });
 }
+
+fn five_with_slow_elections(seed: u64) -> Arc<SimCluster> {
+    let mut draft = prescribed_for("cluster-3m-nw", 5).unwrap();
+    draft.strategy.consensus.election_timeout = Duration::from_millis(600);
+    declared_cluster(draft, 5, seed)
+}
+
+#[test]
+fn a_shorter_election_timeout_moves_leadership_only_to_a_restarted_voter() {
+    for seed in 0..4 {
+        let cluster = five_with_slow_elections(seed);
+        SimRuntime::with_seed(seed).block_on(async move {
+            let first = settled(&cluster, 5).await;
+            // Each seed meets another phase of gossip.
+            SimNodeRuntime::sleep(Duration::from_millis(25 * seed)).await;
+            declare_election_timeout(&cluster, Duration::from_millis(150)).await;
+            let heir = || cluster.leader().filter(|leader| *leader != first);
+            until("another node leads", 30, || heir().is_some()).await;
+            assert!(restarted(&cluster).contains(&heir().unwrap()), "{seed}");
+            cluster.end_all();
+        });
+    }
+}
