@@ -135,7 +135,8 @@ impl<R: Runtime> Driver<R> {
             }
         };
         let is_any = outdated(&self.me) || self.view.borrow().values().any(|peer| peer.facts.is_outdated);
-        if !is_any || self.is_any_awaited() {
+        // In this order, so that the last node to restart is forgotten too.
+        if self.is_any_awaited() || !is_any {
             return;
         }
         let observed = self.observe();

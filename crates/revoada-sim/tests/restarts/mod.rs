@@ -115,3 +115,22 @@ fn a_shorter_election_timeout_moves_leadership_only_to_a_restarted_voter() {
         });
     }
 }
+
+#[test]
+fn the_voter_that_restarted_last_is_replaced_as_soon_as_any_other() {
+    let cluster = five_with_slow_elections(1);
+    SimRuntime::with_seed(1).block_on(async move {
+        settled(&cluster, 5).await;
+        declare_election_timeout(&cluster, Duration::from_millis(150)).await;
+        until("four nodes restart", 30, || restarted(&cluster).len() == 4).await;
+        let last = (0..5).find(|place| !restarted(&cluster).contains(place)).unwrap();
+        until("all nodes restart", 30, || restarted(&cluster).len() == 5).await;
+        SimNodeRuntime::sleep(Duration::from_secs(2)).await;
+        let leader = cluster.running(cluster.leader().unwrap()).unwrap();
+        let votes = || leader.consensus().votes(&cluster.ids[last]);
+        assert!(votes());
+        cluster.kill(last, false);
+        until("it is replaced", 5, || !votes()).await;
+        cluster.end_all();
+    });
+}
