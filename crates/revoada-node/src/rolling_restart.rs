@@ -215,7 +215,7 @@ impl<R: Runtime> Driver<R> {
     }
 
     /// Returns true until a restarted voter has answered Raft. It looks reachable by its answers from before the restart,
-    /// but would miss a transfer of leadership, which stops writes for an election timeout.
+    /// so the next voter could restart and leave the cluster without a quorum.
     fn awaits_raft_answer(&self) -> bool {
         let (node, back_for) = match &mut self.direct_contacts.lock().restarting {
             Some(restart) => (
