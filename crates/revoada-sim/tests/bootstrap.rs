@@ -25,6 +25,14 @@ use revoada_store::Keyspace;
 use revoada_store::admin::QuorumState;
 use revoada_store::admin::declaring::DeclarationRequest;
 
+async fn until(what: &str, poll: Duration, holds: impl Fn() -> bool) {
+    let start = SimInstant::now();
+    while !holds() {
+        assert!(start.elapsed() < Duration::from_secs(30), "waited in vain until {what}");
+        SimNodeRuntime::sleep(poll).await;
+    }
+}
+
 #[test]
 fn five_nodes_form_write_lose_their_leader_and_are_whole_again() {
     let cluster = five(7);

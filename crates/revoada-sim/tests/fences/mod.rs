@@ -15,6 +15,8 @@ use revoada_sim::runtime::SimNodeRuntime;
 use revoada_sim::wire::MachineIndex;
 use revoada_store::Keyspace as _;
 
+use super::until;
+
 const POLL: Duration = Duration::from_millis(20);
 
 /// A running cluster of five nodes, and the worker that a test is about.
@@ -51,14 +53,6 @@ fn run_with_leases_for(election_timeout: Duration, test: impl AsyncFnOnce(&Fence
         fenced.fences.check().unwrap();
         fenced.cluster.end_all();
     });
-}
-
-async fn until(what: &str, poll: Duration, holds: impl Fn() -> bool) {
-    let start = SimInstant::now();
-    while !holds() {
-        assert!(start.elapsed() < Duration::from_secs(30), "waited in vain until {what}");
-        SimNodeRuntime::sleep(poll).await;
-    }
 }
 
 impl FencedCluster {

@@ -2,6 +2,8 @@
 
 use super::*;
 
+const POLL: Duration = Duration::from_millis(1);
+
 /// Returns three voters whose answers make them look reachable for several seconds.
 fn with_rare_heartbeats() -> Arc<SimCluster> {
     let mut draft = prescribed_for("quorum-3m", 3).unwrap();
@@ -10,18 +12,10 @@ fn with_rare_heartbeats() -> Arc<SimCluster> {
     declared_cluster(draft, 3, 1)
 }
 
-async fn until(what: &str, limit_s: u64, mut holds: impl FnMut() -> bool) {
-    let began = SimInstant::now();
-    while !holds() {
-        assert!(began.elapsed() < Duration::from_secs(limit_s), "timed out: {what}");
-        SimNodeRuntime::sleep(Duration::from_millis(1)).await;
-    }
-}
-
 /// Starts the nodes, and returns the leader once the cluster is idle.
 async fn settled(cluster: &Arc<SimCluster>, nodes: usize) -> usize {
     (0..nodes).for_each(|place| cluster.start(place));
-    until("a node leads", 40, || cluster.leader().is_some()).await;
+    until("a node leads", POLL, || cluster.leader().is_some()).await;
     SimNodeRuntime::sleep(Duration::from_secs(5)).await;
     cluster.leader().unwrap()
 }
@@ -50,14 +44,14 @@ fn no_voter_restarts_until_the_previous_one_answers_raft() {
     SimRuntime::with_seed(1).block_on(async move {
         let leader = settled(&cluster, 3).await;
         declare_election_timeout(&cluster, Duration::from_secs(8)).await;
-        until("a voter restarts", 10, || !restarted(&cluster).is_empty()).await;
+        until("a voter restarts", POLL, || !restarted(&cluster).is_empty()).await;
         let first = restarted(&cluster)[0];
         // Its gossip still reaches the leader through the third node.
         cluster.net.cut(leader, first, true);
         SimNodeRuntime::sleep(Duration::from_secs(3)).await;
         assert_eq!(restarted(&cluster), [first]);
         cluster.net.cut(leader, first, false);
-        until("all nodes restart", 60, || restarted(&cluster).len() == 3).await;
+        until("all nodes restart", POLL, || restarted(&cluster).len() == 3).await;
         cluster.end_all();
     });
 }
@@ -70,9 +64,11 @@ fn a_voter_that_has_just_restarted_takes_over_an_idle_cluster_at_once() {
         let (node, heir) = (cluster.running(leader).unwrap(), (leader + 1) % 3);
         cluster.kill(heir, false);
         cluster.start(heir);
-        until("the voter is back", 10, || cluster.running(heir).is_some()).await;
+        until("the voter is back", POLL, || cluster.running(heir).is_some()).await;
         node.consensus().hand_over(cluster.ids[heir]).await.unwrap();
-        until("it leads", 1, || cluster.leader() == Some(heir)).await;
+        let began = SimInstant::now();
+        until("it leads", POLL, || cluster.leader() == Some(heir)).await;
+        assert!(began.elapsed() < Duration::from_secs(1));
         cluster.end_all();
     });
 }
@@ -109,7 +105,7 @@ fn a_shorter_election_timeout_moves_leadership_only_to_a_restarted_voter() {
             SimNodeRuntime::sleep(Duration::from_millis(25 * seed)).await;
             declare_election_timeout(&cluster, Duration::from_millis(150)).await;
             let heir = || cluster.leader().filter(|leader| *leader != first);
-            until("another node leads", 30, || heir().is_some()).await;
+            until("another node leads", POLL, || heir().is_some()).await;
             assert!(restarted(&cluster).contains(&heir().unwrap()), "{seed}");
             cluster.end_all();
         });
@@ -122,15 +118,17 @@ fn the_voter_that_restarted_last_is_replaced_as_soon_as_any_other() {
     SimRuntime::with_seed(1).block_on(async move {
         settled(&cluster, 5).await;
         declare_election_timeout(&cluster, Duration::from_millis(150)).await;
-        until("four nodes restart", 30, || restarted(&cluster).len() == 4).await;
+        until("four nodes restart", POLL, || restarted(&cluster).len() == 4).await;
         let last = (0..5).find(|place| !restarted(&cluster).contains(place)).unwrap();
-        until("all nodes restart", 30, || restarted(&cluster).len() == 5).await;
+        until("all nodes restart", POLL, || restarted(&cluster).len() == 5).await;
         SimNodeRuntime::sleep(Duration::from_secs(2)).await;
         let leader = cluster.running(cluster.leader().unwrap()).unwrap();
         let votes = || leader.consensus().votes(&cluster.ids[last]);
         assert!(votes());
         cluster.kill(last, false);
-        until("it is replaced", 5, || !votes()).await;
+        let began = SimInstant::now();
+        until("it is replaced", POLL, || !votes()).await;
+        assert!(began.elapsed() < Duration::from_secs(5));
         cluster.end_all();
     });
 }
