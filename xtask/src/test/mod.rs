@@ -7,20 +7,26 @@ mod failures;
 mod lanes;
 mod output;
 mod packages;
+mod plan;
 mod released;
 mod report;
 mod suites;
 mod tools;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
 
-use crate::peers::PeerVersions;
 use crate::{cargo, docs, etcd_suite, kubernetes_suite, long, peers, tidy};
 use lanes::side_by_side;
+pub use plan::TestRunPlan;
+use plan::{
+    BUILD_PEERS, CARGO_DENY, CLIPPY, COMPILING, DOCUMENTATION_TESTS, ETCDS_OWN_TESTS, FORMAT, GENERATED_CODE,
+    INTEGRATION_TESTS, KUBERNETES_OWN_TESTS, LONG_RUNS, MANUAL, MANUAL_IN_CLONE, ONE_AT_A_TIME, PLANTED_BUGS,
+    Prerequisite, RELEASE_BUILD, RequiredBuilds, SIMULATION, STORAGE_BENCHMARK, SelectableStep, TIDY, TestRunLength,
+    UNIT_TESTS, WITHOUT_TEST_FEATURES,
+};
 use report::{NotRun, TestRunReport, TestRunStep};
 use suites::{BridgedSystem, CargoSuites};
 
@@ -29,105 +35,46 @@ pub fn install_tools() {
     tools::install();
 }
 
-/// The extent of a test run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TestRunLength {
-    /// Everything that CI runs.
-    Usual,
-    /// The long runs too, which take hours.
-    Long,
-}
-
-/// The parts of a test run that were asked for.
-#[derive(Debug, PartialEq, Eq)]
-pub struct TestRunPlan {
-    length: TestRunLength,
-    /// Only steps whose names contain one of these; all if there are none.
-    only: Vec<String>,
-}
-
-impl TestRunPlan {
-    /// Reads the arguments of `cargo xtask test`; none if one is unknown.
-    pub fn parse(arguments: &[&str]) -> Option<Self> {
-        let mut plan = Self {
-            length: TestRunLength::Usual,
-            only: Vec::new(),
-        };
-        let mut words = arguments.iter();
-        while let Some(word) = words.next() {
-            match *word {
-                "--long" => plan.length = TestRunLength::Long,
-                "--only" => plan.only.push((*words.next()?).to_owned()),
-                _ => return None,
-            }
-        }
-        Some(plan)
-    }
-
-    /// Returns the peers to build before the tests. The long steps build their own, and all of them take an hour.
-    fn peers(&self) -> (BTreeSet<&'static str>, PeerVersions) {
-        match self.length {
-            _ if self.is_limited_to(&[&LONG_STEPS[..], &[SIMULATION]].concat()) => (BTreeSet::new(), PeerVersions::Any),
-            TestRunLength::Usual => (peers::usual_names(), PeerVersions::Any),
-            TestRunLength::Long => (peers::names(), PeerVersions::Pinned),
-        }
-    }
-
-    /// Returns true for a long run, unless it is limited to steps that build their own programs.
-    fn needs_release(&self) -> bool {
-        self.length == TestRunLength::Long
-            && !self.is_limited_to(&[SIMULATION, PLANTED_BUGS, PACKAGES, STORAGE_BENCHMARK, GENERATED_CODE])
-    }
-
-    /// Returns true if the user asked for nothing but these steps or their parts.
-    fn is_limited_to(&self, steps: &[&str]) -> bool {
-        let bare = |name: &str| name.trim_start_matches("the ").to_owned();
-        let is_among = |name: &String| steps.iter().any(|step| bare(name).starts_with(&bare(step)));
-        !self.only.is_empty() && self.only.iter().all(is_among)
-    }
-}
-
 /// Names the release binary to tests that start processes of it.
 pub const BINARY: &str = "REVOADA_BIN";
 
 /// Names the folder of the real peers to tests that start them.
 pub const PEERS: &str = "REVOADA_PEERS";
 
-/// The step that runs the commands of the manual that need the repository.
-const MANUAL_IN_CLONE: &str = "the manual in a clone";
-
-/// The step that runs the seeds of the simulation.
-const SIMULATION: &str = "simulation";
-
-/// The step that looks for planted bugs with the simulation.
-const PLANTED_BUGS: &str = "planted bugs";
-
-/// The prefix of the steps that build and install the packages.
-const PACKAGES: &str = "packages";
-
-/// The step that compiles `benches/storage`, which no build of the workspace includes.
-const STORAGE_BENCHMARK: &str = "the storage benchmark";
-
-/// The step that compares the committed code of etcd's API with the output of its generator.
-const GENERATED_CODE: &str = "the generated code";
-
-/// The step that runs etcd's end-to-end tests.
-const ETCDS_OWN_TESTS: &str = "etcd's own tests";
-
-/// The steps that only a long run has, besides its long tests.
-const LONG_STEPS: [&str; 7] = [
-    PLANTED_BUGS,
-    PACKAGES,
-    STORAGE_BENCHMARK,
-    GENERATED_CODE,
-    MANUAL_IN_CLONE,
-    "long runs",
-    "Kubernetes' own tests",
-];
+/// Lists every step with the builds that it needs.
+fn selectable_steps() -> Result<Vec<SelectableStep>> {
+    use Prerequisite::{Peers, ReleaseProgram, TestProgram};
+    let (usual, long) = (Some(TestRunLength::Usual), Some(TestRunLength::Long));
+    let mut steps = Vec::new();
+    let mut add = |names: &[&str], only_in, needs: &'static [Prerequisite]| {
+        let names = names.iter().map(|name| (*name).to_owned());
+        steps.extend(names.map(|name| SelectableStep { name, only_in, needs }));
+    };
+    add(&[FORMAT, TIDY, CARGO_DENY, CLIPPY, COMPILING], None, &[]);
+    add(&[WITHOUT_TEST_FEATURES], usual, &[]);
+    add(&[BUILD_PEERS], None, &[Peers]);
+    add(&[UNIT_TESTS, DOCUMENTATION_TESTS, SIMULATION], None, &[]);
+    add(&[INTEGRATION_TESTS, ONE_AT_A_TIME], None, &[Peers, ReleaseProgram]);
+    for name in suites::bridge_steps()? {
+        add(&[&name], None, &[Peers, ReleaseProgram]);
+    }
+    for name in released::steps()? {
+        add(&[&name], None, &[TestProgram, ReleaseProgram]);
+    }
+    add(&[MANUAL], None, &[Peers, TestProgram, ReleaseProgram]);
+    add(&[ETCDS_OWN_TESTS], None, &[TestProgram, ReleaseProgram]);
+    add(&[PLANTED_BUGS, STORAGE_BENCHMARK, GENERATED_CODE], long, &[]);
+    add(&packages::STEPS, long, &[]);
+    add(&[RELEASE_BUILD, MANUAL_IN_CLONE], long, &[ReleaseProgram]);
+    add(&[LONG_RUNS, KUBERNETES_OWN_TESTS], long, &[ReleaseProgram]);
+    Ok(steps)
+}
 
 /// Runs the steps of the plan and reports; returns true if all passed.
 pub fn run(plan: &TestRunPlan) -> Result<bool> {
     let (length, began) = (plan.length, Instant::now());
+    let steps = selectable_steps()?;
+    let builds = plan.builds(&steps)?;
     let target = cargo::target()?;
     let mut report = TestRunReport {
         only: plan.only.clone(),
@@ -135,16 +82,19 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
     };
     println!("building to {}", target.display());
 
-    step(&mut report, "format", || Ok(passed(tidy::formatting(&target)?)))?;
-    step(&mut report, "tidy", || Ok(passed(tidy::check()?)))?;
+    step(&mut report, FORMAT, || Ok(passed(tidy::formatting(&target)?)))?;
+    step(&mut report, TIDY, || Ok(passed(tidy::check()?)))?;
     dependencies(&mut report, &target)?;
     // Peers wait for the network while cargo compiles.
     let peers = side_by_side(
         &mut report,
-        |report| real_peers(report, plan),
-        |report| suites::compile(report, &target, length),
+        |report| real_peers(report, &builds),
+        |report| match builds.tests {
+            true => suites::compile(report, &target, length),
+            false => Ok(()),
+        },
     )?;
-    let release = match plan.needs_release() {
+    let release = match builds.release {
         true => release_build(&mut report, &target)?,
         false => None,
     };
@@ -157,7 +107,14 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
         release,
     };
     match length {
-        TestRunLength::Usual => usual_steps(&mut report, &suites)?,
+        TestRunLength::Usual => {
+            usual_steps(&mut report, &suites)?;
+            let long = steps
+                .into_iter()
+                .filter(|step| step.only_in == Some(TestRunLength::Long));
+            let left_out = long.map(|step| NotRun::new(step.name, "long: cargo xtask test --long"));
+            report.not_run.extend(left_out);
+        }
         TestRunLength::Long => long_steps(&mut report, &suites)?,
     }
     report.not_run.extend(report::printed(&suites.not_run)?);
@@ -177,10 +134,7 @@ fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
             clippy(report, suites)?;
             without_test_features(report, suites)
         },
-    )?;
-    let left_out = LONG_STEPS.map(|name| NotRun::new(name, "long: cargo xtask test --long"));
-    report.not_run.extend(left_out);
-    Ok(())
+    )
 }
 
 /// Runs the steps of CI that wait much. Those that run one test at a time share three lanes of similar length.
@@ -218,8 +172,8 @@ fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     outside_the_workspace(report, &suites.target)?;
     let Some(binary) = &suites.release else { return Ok(()) };
     manual_step(report, MANUAL_IN_CLONE, || docs::check_in_clone(binary, &suites.target))?;
-    step(report, "long runs", || Ok(passed(long::run(binary)?)))?;
-    step(report, "Kubernetes' own tests", || {
+    step(report, LONG_RUNS, || Ok(passed(long::run(binary)?)))?;
+    step(report, KUBERNETES_OWN_TESTS, || {
         Ok(passed(kubernetes_suite::run(binary, &[])?))
     })
 }
@@ -242,7 +196,7 @@ fn outside_the_workspace(report: &mut TestRunReport, target: &Path) -> Result<()
 
 /// Runs clippy in the time that other steps leave.
 fn clippy(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
-    step(report, "clippy", || {
+    step(report, CLIPPY, || {
         let status = lanes::in_spare_time(&tidy::clippy(&suites.target)).status();
         Ok(passed(status.context("cargo clippy does not start")?.success()))
     })
@@ -250,7 +204,7 @@ fn clippy(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
 
 /// Checks the program with the features of `cargo build`. Tests and clippy compile it with those that tests enable.
 fn without_test_features(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
-    step(report, "the program without test features", || {
+    step(report, WITHOUT_TEST_FEATURES, || {
         let arguments = ["check", "--locked", "--package", "revoada"];
         let status = lanes::in_spare_time(&cargo::command(&suites.target.join("clippy"), &arguments)).status();
         Ok(passed(status.context("cargo check does not start")?.success()))
@@ -263,7 +217,7 @@ fn release_build(report: &mut TestRunReport, target: &Path) -> Result<Option<Pat
         return Ok(Some(given.into()));
     }
     let mut release = None;
-    needed_step(report, "release build", || {
+    needed_step(report, RELEASE_BUILD, || {
         release = cargo::release_binary(target)?;
         Ok(passed(release.is_some()))
     })?;
@@ -280,7 +234,7 @@ fn program(suites: &CargoSuites) -> Option<PathBuf> {
 fn as_a_user(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     let Some(program) = program(suites) else { return Ok(()) };
     released::check(report, &program)?;
-    manual_step(report, "commands of the manual", || {
+    manual_step(report, MANUAL, || {
         suites.peers.as_deref().map_or(Ok(()), released::provide_old_program)?;
         docs::check(&program, suites.peers.as_deref())
     })
@@ -329,14 +283,13 @@ fn etcds_own_tests(report: &mut TestRunReport, suites: &CargoSuites) -> Result<(
 
 /// The folder of the peers that tests start, built if need be. Where one cannot be, the tests that need it say so, and so
 /// does this.
-fn real_peers(report: &mut TestRunReport, plan: &TestRunPlan) -> Result<Option<PathBuf>> {
-    let (names, versions) = plan.peers();
+fn real_peers(report: &mut TestRunReport, builds: &RequiredBuilds) -> Result<Option<PathBuf>> {
     let (mut folder, mut missing) = (None, Vec::new());
-    needed_step(report, "peers", || {
+    needed_step(report, BUILD_PEERS, || {
         tools::install();
         let mut printed = Vec::new();
-        for name in names {
-            match peers::build_versions(&[name], versions) {
+        for &name in &builds.peers {
+            match peers::build_versions(&[name], builds.peer_versions) {
                 Ok(bin) => {
                     folder = Some(bin);
                     printed.push(name.to_owned());
@@ -361,7 +314,7 @@ fn real_peers(report: &mut TestRunReport, plan: &TestRunPlan) -> Result<Option<P
 /// cargo-deny where it is installed. Licences are checked by `tidy` in any case.
 fn dependencies(report: &mut TestRunReport, target: &Path) -> Result<()> {
     if cargo::on_path("cargo-deny").is_some() {
-        step(report, "cargo deny", || {
+        step(report, CARGO_DENY, || {
             let arguments = ["deny", "check", "licenses", "bans", "sources"];
             let status = cargo::command(target, &arguments)
                 .status()
@@ -415,25 +368,39 @@ fn needed_step(
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_long_step_alone_waits_for_no_peers() {
-        let peers = |arguments: &[&str]| TestRunPlan::parse(arguments).unwrap().peers().0;
-        assert!(peers(&["--long", "--only", "long runs"]).is_empty());
-        assert!(peers(&["--long", "--only", "generated code"]).is_empty());
-        assert_eq!(
-            peers(&["--long", "--only", "long runs", "--only", "unit"]),
-            peers::names()
-        );
-        assert_eq!(peers(&["--long"]), peers::names());
+    fn builds(arguments: &[&str]) -> Result<RequiredBuilds> {
+        TestRunPlan::parse(arguments).unwrap().builds(&selectable_steps()?)
     }
 
     #[test]
-    fn packages_and_the_simulation_wait_for_no_peers_and_no_release_build() {
-        for name in [PACKAGES, "packages: the .deb", SIMULATION] {
-            let plan = TestRunPlan::parse(&["--long", "--only", name]).unwrap();
-            assert!(plan.peers().0.is_empty() && !plan.needs_release(), "{name}");
+    fn a_whole_run_builds_everything() {
+        let (usual, long) = (builds(&[]).unwrap(), builds(&["--long"]).unwrap());
+        assert!(usual.tests && !usual.release && long.tests && long.release);
+        assert_eq!((usual.peers, long.peers), (peers::usual_names(), peers::names()));
+    }
+
+    #[test]
+    fn a_step_waits_only_for_the_builds_that_it_needs() {
+        for name in ["tidy", "packages", ".deb", "simulation", "generated code"] {
+            let needed = builds(&["--long", "--only", name]).unwrap();
+            assert!(needed.peers.is_empty() && !needed.release && !needed.tests, "{name}");
         }
-        let both = TestRunPlan::parse(&["--long", "--only", PACKAGES, "--only", "long runs"]);
-        assert!(both.unwrap().needs_release());
+        let both = builds(&["--long", "--only", "packages", "--only", "long runs"]).unwrap();
+        assert!(both.release && both.peers.is_empty());
+        let bridge = builds(&["--only", "bridge systemd, ignored"]).unwrap();
+        assert_eq!(bridge.peers, peers::usual_names());
+    }
+
+    #[test]
+    fn the_manual_never_runs_with_the_program_of_an_earlier_build() {
+        assert!(builds(&["--only", MANUAL]).unwrap().tests);
+        assert!(builds(&["--long", "--only", MANUAL]).unwrap().release);
+    }
+
+    #[test]
+    fn a_name_that_selects_nothing_is_refused_before_any_build() {
+        let refusal = |name| builds(&["--only", "tidy", "--only", name]).unwrap_err().to_string();
+        assert!(refusal("clipy").contains("\n  clippy\n"));
+        assert_eq!(refusal("planted"), "the step \"planted bugs\" runs only with --long");
     }
 }

@@ -29,20 +29,40 @@ pub fn check(report: &mut TestRunReport, binary: &Path) -> Result<()> {
         return Ok(());
     }
     for version in versions(&released)? {
-        let name = version.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        step(report, &format!("surface of {name}"), || {
+        let [surface, files] = step_names(&version);
+        step(report, &surface, || {
             let arguments = [binary, &version.join("surface.json")];
             judged(&released.join("surface"), &arguments)
         })?;
+        if !report.wants(&files) {
+            continue;
+        }
         let etcdctl = missing(&released, &["zstd"]).map_or_else(etcdctl, Err);
         match etcdctl {
-            Ok(etcdctl) => step(report, &format!("files of {name}"), || {
+            Ok(etcdctl) => step(report, &files, || {
                 judged(&released.join("open"), &[binary, &etcdctl, &version])
             })?,
-            Err(reason) => report.not_run.push(NotRun::new(format!("files of {name}"), reason)),
+            Err(reason) => report.not_run.push(NotRun::new(files, reason)),
         }
     }
     Ok(())
+}
+
+/// Returns the names of the steps of [`check`].
+pub fn steps() -> Result<Vec<String>> {
+    let released = cargo::root().join(BESIDE_CHECKOUT);
+    if !released.is_dir() {
+        return Ok(Vec::new());
+    }
+    Ok(versions(&released)?
+        .iter()
+        .flat_map(|version| step_names(version))
+        .collect())
+}
+
+fn step_names(version: &Path) -> [String; 2] {
+    let name = version.file_name().unwrap_or_default().to_string_lossy();
+    [format!("surface of {name}"), format!("files of {name}")]
 }
 
 /// Puts the program of a released version among the peers, for the page about upgrades. Does nothing if there is none.

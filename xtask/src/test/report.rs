@@ -86,7 +86,7 @@ impl TestRunReport {
 
     /// Returns true if the user asked for a step.
     pub fn wants(&self, step: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|part| step.contains(part))
+        super::plan::selects(&self.only, step)
     }
 
     /// Returns the values of `--only` for which no step ran.
@@ -148,7 +148,9 @@ impl TestRunReport {
         let failed = |step: &TestRunStep| Some(format!("{}: {}", step.name, step.outcome.as_ref().err()?));
         let steps = self.steps.iter().filter_map(failed);
         let unmatched = self.unmatched().map(|part| {
-            format!("--only {part:?}: no step with this in its name ran; check the spelling, and \"what did not run\"")
+            format!(
+                "--only {part:?}: no step with this in its name ran; a tool or a build that it needs may be missing"
+            )
         });
         let tests = self.outcomes.failures.iter().cloned();
         unmatched.chain(steps).chain(tests).collect()

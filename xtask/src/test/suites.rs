@@ -7,8 +7,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use super::output::{self, TestOutcomes};
+use super::plan::{
+    COMPILING, DOCUMENTATION_TESTS, IGNORED, INTEGRATION_TESTS, ONE_AT_A_TIME, PLANTED_BUGS, SIMULATION, TestRunLength,
+    UNIT_TESTS,
+};
 use super::report::{NotRun, OUT_OF_TIME, TestRunReport};
-use super::{BINARY, PEERS, PLANTED_BUGS, SIMULATION, TestRunLength, lanes, passed, step};
+use super::{BINARY, PEERS, lanes, needed_step, passed, step};
 use crate::cargo;
 
 /// Names a file to which a test that cannot run appends `NAME<TAB>REASON`, before it returns.
@@ -71,7 +75,7 @@ pub struct CargoSuites {
 
 /// Compiles all tests, so that no later step waits for cargo's lock while another one compiles.
 pub fn compile(report: &mut TestRunReport, target: &Path, length: TestRunLength) -> Result<()> {
-    step(report, "compiling", || {
+    needed_step(report, COMPILING, || {
         let arguments = ["test", "--locked", "--workspace", "--tests", "--no-run"];
         let mut command = cargo::command(target, &arguments);
         // Cargo does not record the wrapper, so the later steps find this build fresh. Long tests repay the optimization,
@@ -83,18 +87,29 @@ pub fn compile(report: &mut TestRunReport, target: &Path, length: TestRunLength)
     })
 }
 
+/// Returns the names of the steps that test bridges.
+pub fn bridge_steps() -> Result<Vec<String>> {
+    let targets = cargo::test_targets()?;
+    let bridges = targets.iter().filter(|target| target.starts_with(BRIDGE_TESTS));
+    Ok(bridges.map(|target| bridge_step(target)).collect())
+}
+
+fn bridge_step(target: &str) -> String {
+    target.replace('_', " ")
+}
+
 impl CargoSuites {
     /// Runs the tests in the crates' sources.
     pub fn units(&self, report: &mut TestRunReport) -> Result<()> {
         // The one example that has tests: what `cargo xtask sim` runs.
         let units = ["--lib", "--bins", "--example", "simulate"];
-        suite(report, "unit tests", self.command(&units))?;
+        suite(report, UNIT_TESTS, self.command(&units))?;
         if self.length == TestRunLength::Long {
             let long = report.outcomes.take_ignored_with_met_needs(true, |_| false);
             let mut arguments = vec!["--lib", "--", "--ignored", "--exact"];
             arguments.extend(long.iter().map(String::as_str));
             if !long.is_empty() {
-                suite(report, "unit tests, ignored", self.command(&arguments))?;
+                suite(report, &format!("{UNIT_TESTS}{IGNORED}"), self.command(&arguments))?;
             }
         }
         Ok(())
@@ -103,7 +118,7 @@ impl CargoSuites {
     /// Runs the examples in the crates' documentation, in the time that other steps leave.
     pub fn documentation(&self, report: &mut TestRunReport) -> Result<()> {
         let command = lanes::in_spare_time(&self.command(&["--doc"]));
-        suite(report, "documentation tests", command)
+        suite(report, DOCUMENTATION_TESTS, command)
     }
 
     /// Runs the tests that stand beside the crates, those of real processes among them, a few at a time.
@@ -112,7 +127,7 @@ impl CargoSuites {
         targets.retain(|name| !name.starts_with(BRIDGE_TESTS) && !SIMULATION_TARGETS.contains(&name.as_str()));
         let targets: Vec<&str> = targets.iter().map(String::as_str).collect();
         let filter = TESTS_ALONE.map(|prefix| ["--skip", prefix]).concat();
-        self.targets(report, "integration tests", &targets, &filter, |arguments| {
+        self.targets(report, INTEGRATION_TESTS, &targets, &filter, |arguments| {
             self.with_threads(arguments, TESTS_AT_A_TIME)
         })
     }
@@ -128,7 +143,7 @@ impl CargoSuites {
     /// Runs the tests that need the machine for themselves.
     pub fn alone(&self, report: &mut TestRunReport) -> Result<()> {
         let test = |arguments: &[&str]| self.with_threads(arguments, "1");
-        self.targets(report, "tests one at a time", &[PROCESS_TARGET], &TESTS_ALONE, test)
+        self.targets(report, ONE_AT_A_TIME, &[PROCESS_TARGET], &TESTS_ALONE, test)
     }
 
     /// Runs the tests of the bridges to one kind of system, for as long as there is time.
@@ -144,7 +159,7 @@ impl CargoSuites {
                 continue;
             }
             let test = |arguments: &[&str]| self.with_threads(arguments, "1");
-            self.targets(report, &bridge.replace('_', " "), &[&bridge], &[], test)?;
+            self.targets(report, &bridge_step(&bridge), &[&bridge], &[], test)?;
         }
         Ok(())
     }
@@ -188,7 +203,7 @@ impl CargoSuites {
         }
         arguments.extend(["--", "--ignored", "--exact"]);
         arguments.extend(able.iter().map(String::as_str));
-        suite(report, &format!("{name}, ignored"), test(&arguments))
+        suite(report, &format!("{name}{IGNORED}"), test(&arguments))
     }
 }
 

@@ -25,6 +25,7 @@ const IMAGE: &str = "packages: the image";
 const INSTALL: &str = "packages: cargo install";
 const LIBRARY: &str = "packages: the library";
 const CRATES: &str = "packages: the crates";
+pub const STEPS: [&str; 6] = [BUILD, DEB, IMAGE, INSTALL, LIBRARY, CRATES];
 
 /// Programs that these steps need, and the Debian packages that bring them.
 const TOOLS: [(&str, &str); 3] = [
