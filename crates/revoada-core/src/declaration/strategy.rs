@@ -45,7 +45,7 @@ pub struct ConsensusStrategy {
     /// The number of voters that the cluster must be able to start from. The topology decides how many nodes vote.
     #[schemars(range(min = 1))]
     pub size: u32,
-    /// The time without a message from the leader after which a follower starts an election.
+    /// A follower starts an election once its leader is silent for about twice this time.
     #[serde(serialize_with = "duration::serialize")]
     #[schemars(with = "DurationText")]
     pub election_timeout: Duration,
@@ -83,7 +83,7 @@ pub struct MembershipStrategy {
 #[serde(rename_all = "camelCase", default)]
 #[schemars(deny_unknown_fields)]
 pub struct ContentStrategy {
-    /// The interval at which the nodes look for content with too few copies.
+    /// The interval at which the leader looks for missing copies of content.
     #[serde(serialize_with = "duration::serialize")]
     #[schemars(with = "DurationText")]
     pub sync_cadence: Duration,
