@@ -419,6 +419,39 @@ async fn an_untrusted_node_accepts_a_new_release_key_follows_and_its_task_runs_o
 
 #[tokio::test]
 #[ignore = "long: needs minisign"]
+async fn the_old_program_returns_with_allow_older_after_a_failed_trial() {
+    let desk = ReleaseDesk::new();
+    let cluster = desk.cluster("cluster-3m-nw", 4).await;
+    // A node that seemed to be down follows after the end.
+    let all_run = async |script: &str| {
+        rollout_when(&cluster, "all nodes have switched", |status| {
+            let mut nodes = status["nodes"].as_array().unwrap().iter();
+            nodes.all(|node| node["state"] == "upgraded")
+        })
+        .await;
+        cluster.settled().await;
+        assert_eq!(running(&cluster, script), [true; 4], "{script}");
+    };
+    let (good, quitter) = (desk.release("good", ":"), desk.release("quitter", "exit 0"));
+    ends_with(&cluster, &["--to", &good, "--trial", "1s"], 0, "runs on").await;
+    all_run(&good).await;
+    ends_with(&cluster, &["--to", &quitter], 1, "exited with code 0 during its trial").await;
+    cluster.settled().await;
+
+    let way_back = "a rollback changes nothing: the last rollout has failed, or was rolled back before\n\
+                    to return to an earlier program, sign it, and run `revoada upgrade --to FILE --allow-older`";
+    ends_with(&cluster, &["rollback"], 0, way_back).await;
+    assert_eq!(running(&cluster, &good), [true; 4]);
+
+    let describe = r#"case "$*" in *--check*) echo '{"version":"0.6.9","feature_level":99}'; exit ;; esac"#;
+    let old = desk.script("old", &format!("{describe}\nexec '{}' \"$@\"", program()));
+    let arguments = ["--to", &old, "--allow-older", "--trial", "1s"];
+    ends_with(&cluster, &arguments, 0, "0.6.9 runs on").await;
+    all_run(&old).await;
+}
+
+#[tokio::test]
+#[ignore = "long: needs minisign"]
 async fn a_program_that_hangs_on_a_later_node_sends_all_back() {
     let desk = ReleaseDesk::new();
     let cluster = desk.cluster("cluster-3m-nw", 4).await;
