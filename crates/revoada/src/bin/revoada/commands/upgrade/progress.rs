@@ -53,15 +53,30 @@ fn headline(status: &RolloutStatus) -> String {
         }
         RolloutPhase::Reverting if status.version.is_empty() => "the rollout stops".to_owned(),
         RolloutPhase::Reverting => "the nodes roll back to their previous program".to_owned(),
-        // The version is set when the first node gets its turn.
-        RolloutPhase::Reverted if status.version.is_empty() => {
+        RolloutPhase::Reverted if has_only_prepared(status) => {
             "the rollout was stopped before any node restarted".to_owned()
         }
         RolloutPhase::Reverted if status.nodes.iter().any(|node| not_back(node).is_some()) => {
             "the rollout was undone, but not on every node".to_owned()
         }
+        RolloutPhase::Reverted if status.version.is_empty() => {
+            "the rollout was undone, and the nodes run the same program as before it".to_owned()
+        }
         RolloutPhase::Reverted => "the rollout was undone, and the nodes run their previous program".to_owned(),
     }
+}
+
+/// Returns true if a rollout was stopped while the nodes checked the program.
+///
+/// The version is set for the first trial. That is skipped if all reachable trusted nodes run the program already, and late
+/// or untrusted nodes still restart.
+fn has_only_prepared(status: &RolloutStatus) -> bool {
+    // `Trying` proves nothing: a refused rollout shows the trials of the one before.
+    let took_program = |node: &RolloutNodeStatus| match &node.state {
+        RolloutNodeState::Upgraded | RolloutNodeState::Reverted | RolloutNodeState::Replaced => true,
+        state => state.is_stuck(),
+    };
+    status.version.is_empty() && !status.nodes.iter().any(took_program)
 }
 
 /// Returns the reason why a node does not run its previous program after a rollback, if that is known.
@@ -247,6 +262,25 @@ mod tests {
         assert_eq!(state_text(&status, &status.nodes[0]), "rolled back");
         status.version.clear();
         assert_eq!(state_text(&status, &status.nodes[0]), "as before the rollout");
+    }
+
+    #[test]
+    fn the_headline_denies_restarts_only_if_no_node_took_the_program() {
+        use RolloutNodeState::{Reverted, Trying, Waiting};
+        let failed = |why: &str| RolloutNodeState::Failed { why: why.to_owned() };
+        let stuck = failed("its previous program cannot start");
+        for (states, part) in [
+            ([Reverted, Reverted], "the same program as before"),
+            ([Reverted, failed("it exited")], "the same program as before"),
+            ([Reverted, stuck], "not on every node"),
+            ([Waiting, failed("no")], "before any node restarted"),
+            ([Trying { served_ms: 0 }, failed("no")], "before any node restarted"),
+        ] {
+            let mut status = example(RolloutPhase::Reverted, states);
+            status.version.clear();
+            let text = headline(&status);
+            assert!(text.contains(part), "{text}: {status:?}");
+        }
     }
 
     #[test]
