@@ -663,25 +663,8 @@ impl NodeServices {
 
 /// Hands leadership to another voter before a planned stop, so that nobody has to wait for an election.
 async fn hand_over(consensus: &Consensus) {
-    let raft = consensus.view();
-    let near = consensus.allow_for_heartbeats(Duration::from_millis(limits::SUCCESSOR_SILENCE_MS_MAX));
-    // A leader counts itself among the nodes that have answered.
-    let mut successors: Vec<_> = raft
-        .matched
-        .iter()
-        .filter(|(id, _)| raft.leader != Some(**id))
-        .filter(|(id, _)| raft.voters.contains(id) && raft.answered.get(id).is_some_and(|ago| *ago < near))
-        .map(|(id, matched)| (*matched, *id))
-        .collect();
-    successors.sort_unstable();
-    loop {
-        let (true, Some((_, successor))) = (raft.leads, successors.pop()) else {
-            return;
-        };
-        match consensus.hand_over(successor).await {
-            Ok(()) => break,
-            Err(error) => tracing::debug!(%error, "cannot hand over leadership"),
-        }
+    if !consensus.hand_over_before_stop().await {
+        return;
     }
     // Its vote may be needed for the successor, and only the successor commits the last writes that it has appended.
     let follows = async {

@@ -35,6 +35,30 @@ impl<R: Runtime> Consensus<R> {
             .map_err(|error| ProposeError::Unavailable(ErrorChain(&error).to_string()))
     }
 
+    /// Asks another voter to take over from a leader that stops. Returns true if a transfer has begun.
+    pub async fn hand_over_before_stop(&self) -> bool {
+        let raft = self.view();
+        let near = self.allow_for_heartbeats(Duration::from_millis(limits::SUCCESSOR_SILENCE_MS_MAX));
+        // A leader counts itself among the nodes that have answered.
+        let mut successors: Vec<_> = raft
+            .matched
+            .iter()
+            .filter(|(id, _)| raft.leader != Some(**id))
+            .filter(|(id, _)| raft.voters.contains(id) && raft.answered.get(id).is_some_and(|ago| *ago < near))
+            .map(|(id, matched)| (*matched, *id))
+            .collect();
+        successors.sort_unstable();
+        loop {
+            let (true, Some((_, successor))) = (raft.leads, successors.pop()) else {
+                return false;
+            };
+            match self.hand_over(successor).await {
+                Ok(()) => return true,
+                Err(error) => tracing::debug!(%error, "cannot hand over leadership"),
+            }
+        }
+    }
+
     /// Waits until `to` has the entries from before this call, and has answered a message from after it.
     async fn await_successor(&self, to: NodeId) {
         let began = InstantOf::<R>::now();

@@ -89,6 +89,24 @@ fn a_transfer_to_a_voter_that_is_down_fails_and_writes_continue() {
     });
 }
 
+#[test]
+fn a_stopping_leader_skips_a_successor_that_does_not_answer() {
+    // One of the two followers is the first choice.
+    for (down, heir) in [(1, 2), (2, 1)] {
+        let cluster = with_rare_heartbeats();
+        SimRuntime::with_seed(1).block_on(async move {
+            let leader = settled(&cluster, 3).await;
+            let (node, heir) = (cluster.running(leader).unwrap(), (leader + heir) % 3);
+            cluster.kill((leader + down) % 3, false);
+            let began = SimInstant::now();
+            assert!(node.consensus().hand_over_before_stop().await);
+            until("the other voter leads", POLL, || cluster.leader() == Some(heir)).await;
+            assert!(began.elapsed() < Duration::from_secs(2));
+            cluster.end_all();
+        });
+    }
+}
+
 fn five_with_slow_elections(seed: u64) -> Arc<SimCluster> {
     let mut draft = prescribed_for("cluster-3m-nw", 5).unwrap();
     draft.strategy.consensus.election_timeout = Duration::from_millis(600);
