@@ -107,6 +107,45 @@ fn a_stopping_leader_skips_a_successor_that_does_not_answer() {
     }
 }
 
+/// Begins a write whose sync takes both followers 1.5 seconds.
+async fn stall_followers(cluster: &SimCluster, leader: usize) {
+    let slow_by = |slow_us| {
+        for place in (0..3).filter(|place| *place != leader) {
+            cluster.disk(place).suffer(DiskFaults {
+                slow_us,
+                ..DiskFaults::default()
+            });
+        }
+    };
+    slow_by(1_500_000);
+    let node = cluster.running(leader).unwrap();
+    let put = KeyspaceOperation::Txn(Txn::always(vec![TxnOp::put("key", "value")]));
+    let written = SimNodeRuntime::timeout(Duration::from_millis(100), node.keyspace.execute(put)).await;
+    assert!(written.is_err());
+    slow_by(0);
+}
+
+#[test]
+fn a_sync_within_the_election_timeout_does_not_fail_a_transfer() {
+    for stops in [false, true] {
+        let cluster = with_rare_heartbeats();
+        SimRuntime::with_seed(1).block_on(async move {
+            let leader = settled(&cluster, 3).await;
+            let node = cluster.running(leader).unwrap();
+            stall_followers(&cluster, leader).await;
+            let began = SimInstant::now();
+            match stops {
+                true => assert!(node.consensus().hand_over_before_stop().await),
+                false => node.consensus().hand_over(cluster.ids[(leader + 1) % 3]).await.unwrap(),
+            }
+            let has_moved = || cluster.leader().is_some_and(|heir| heir != leader);
+            until("another node leads", POLL, has_moved).await;
+            assert!(began.elapsed() < Duration::from_secs(5), "{stops}");
+            cluster.end_all();
+        });
+    }
+}
+
 fn five_with_slow_elections(seed: u64) -> Arc<SimCluster> {
     let mut draft = prescribed_for("cluster-3m-nw", 5).unwrap();
     draft.strategy.consensus.election_timeout = Duration::from_millis(600);
