@@ -56,7 +56,27 @@ fn two_servers(first: &BareMachine, second: &BareMachine, deb: &Path) -> Result<
     wait_for_nodes(second, 2)?;
     let user = second.does(&["systemctl", "show", "--value", "-p", "User", "revoada"], "")?;
     ensure!(user.trim() == "revoada", "the node runs as {user:?}");
+    join_as_root(second)?;
     Ok(format!("a node runs {:.1} s after `dpkg -i` began", took.as_secs_f64()))
+}
+
+/// A node that runs as another user can read the files that `join` writes as root.
+fn join_as_root(machine: &BareMachine) -> Result<()> {
+    let commands = [
+        "systemctl stop revoada",
+        "rm /var/lib/revoada/directory.json",
+        "touch /var/lib/soft /var/lib/hard",
+        "ln -s /var/lib/soft /var/lib/revoada/.revoada-link01",
+        "ln /var/lib/hard /var/lib/revoada/.revoada-link02",
+        "revoada join",
+    ];
+    typed(machine, &commands.map(str::to_owned), "")?;
+    let owners = machine.does(&["stat", "-c", "%U", "/var/lib/soft", "/var/lib/hard"], "")?;
+    ensure!(
+        owners.split_whitespace().eq(["root"; 2]),
+        "`join` followed a link: {owners}"
+    );
+    wait_for_nodes(machine, 2)
 }
 
 /// Runs the commands of a block in the folder with the package, and returns their output.

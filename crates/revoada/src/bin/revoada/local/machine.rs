@@ -25,7 +25,7 @@ use tokio::process::Child;
 use super::folder::LocalClusterFolder;
 use super::process::LocalNodeProcess;
 use super::service::{self, UNIT};
-use super::start;
+use super::{ownership, start};
 use crate::failure::CliError;
 use crate::node_client::{self, NodeProbeFailure};
 use crate::output::note;
@@ -401,6 +401,7 @@ impl MachineFolders {
     pub async fn start(&self) -> Result<bool, CliError> {
         let mut spawned = None;
         if self.has_unit {
+            ownership::give_to_folder_owner(&self.data, &self.node_entries()?)?;
             service::enable().await?;
         } else if self.process().is_none() {
             spawned = Some(start::spawn_node(&self.config(), &self.data, &self.log())?);

@@ -19,6 +19,7 @@ pub mod lock;
 pub mod machine;
 pub mod make;
 pub mod members;
+mod ownership;
 pub mod ports;
 #[expect(
     unsafe_code,
