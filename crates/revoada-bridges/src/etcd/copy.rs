@@ -250,18 +250,22 @@ impl EtcdCopy {
         Ok(())
     }
 
-    /// Deletes the record: the copy is complete.
+    /// Deletes the record: the copy is complete. The call can be repeated if its response was lost.
     ///
     /// # Errors
-    /// Fails if another attempt has started since, or the destination does not answer.
+    /// Fails if the record belongs to another attempt, or the destination does not answer.
     pub async fn end(&mut self) -> Result<(), CopyError> {
         let Some(record) = &self.record else { return Ok(()) };
         let delete = KeyChange::Delete { key: self.key.clone() };
         let condition = KeyCondition::Has(self.key.clone(), record.render());
         let deleted = self.destination.change(&[condition], &[delete]).await;
-        match deleted.map_err(CopyError::Destination)? {
-            true => Ok(()),
-            false => Err(CopyError::TakenOver),
+        if deleted.map_err(CopyError::Destination)? {
+            return Ok(());
+        }
+        let found = self.destination.get(&self.key, 0).await;
+        match found.map_err(CopyError::Destination)? {
+            None => Ok(()),
+            Some(_) => Err(CopyError::TakenOver),
         }
     }
 

@@ -12,6 +12,7 @@ mod gateway;
 mod guarantees;
 mod leases;
 mod members;
+mod migration;
 mod roles;
 mod rust_client;
 mod snapshots;

@@ -96,12 +96,10 @@ async fn migrate(context: &CommandContext, arguments: &MigrateArguments, address
                     return Err(CliError::new(ErrorKind::Conflict, message)
                         .hint("stop its writers, and run the same command again: it skips the copied keys"));
                 }
-                refresh(&mut sides).await?;
             }
             // The source has compacted this revision; its newest one always exists.
             Err(CopyError::Source(error)) if error.kind() == ErrorKind::Compacted && passes < PASSES_MAX => {
                 passes += 1;
-                refresh(&mut sides).await?;
             }
             Err(error) if error.is_passing() && reconnects < RECONNECTS_MAX => {
                 note(format!("warning: {}; reconnecting", ErrorChain(&error)));
@@ -137,19 +135,19 @@ async fn connect(
         revision: response.revision,
         keys: response.count,
     };
-    refresh(&mut sides).await?;
+    refresh(&mut sides).await.map_err(|error| failed(&error))?;
     Ok(sides)
 }
 
 /// Reads the newest revision of the source, and then its leases: a lease that was granted in between has no key at that
 /// revision.
-async fn refresh(sides: &mut KeyMigrationSides) -> Result<(), CliError> {
+async fn refresh(sides: &mut KeyMigrationSides) -> Result<(), CopyError> {
     let source = &mut sides.copy.source;
     let refreshed = async {
         let response = source.count().await?;
         Ok::<_, EtcdCallError>((source.leases().await?, response))
     };
-    let (leases, response) = refreshed.await.map_err(|error| failed(&CopyError::Source(error)))?;
+    let (leases, response) = refreshed.await.map_err(CopyError::Source)?;
     sides.copy.set_leases(&leases);
     sides.leases = leases;
     (sides.revision, sides.keys) = (response.revision, response.count);
@@ -218,7 +216,7 @@ async fn plan(arguments: &MigrateArguments, sides: &mut KeyMigrationSides) -> Re
             Ok(found) => break (revision, found),
             Err(CopyError::Source(error)) if error.kind() == ErrorKind::Compacted && tries < PASSES_MAX => {
                 tries += 1;
-                refresh(sides).await?;
+                refresh(sides).await.map_err(|error| failed(&error))?;
             }
             Err(error) => return Err(failed(&error)),
         }
@@ -240,10 +238,38 @@ async fn plan(arguments: &MigrateArguments, sides: &mut KeyMigrationSides) -> Re
 
 /// Copies once, at the source's newest revision: leases first, since keys are attached to them.
 async fn pass(sides: &mut KeyMigrationSides, attempt: u64) -> Result<CopyPassResult, CopyError> {
+    refresh(sides).await?;
     sides.copy.begin(attempt, sides.revision).await?;
     sides.copy.hold_leases(i64::MAX).await?;
     let bar = MigrationProgress::new("copying", sides.keys);
     sides.copy.pass(sides.revision, true, &mut |keys| bar.at(keys)).await
+}
+
+/// Deletes the record, and returns the revision of this cluster. A retry makes no further pass: the record may be
+/// deleted already, and without it copied keys look like those of other clients.
+async fn end(context: &CommandContext, copy: &mut EtcdCopy) -> Result<i64, CliError> {
+    let mut reconnects = 0;
+    let mut backoff = Backoff::new(RECONNECT_PAUSE, RECONNECT_PAUSE_MAX);
+    loop {
+        let ended = match copy.end().await {
+            Ok(()) => copy.destination.count().await.map_err(CopyError::Destination),
+            Err(error) => Err(error),
+        };
+        match ended {
+            Ok(here) => return Ok(here.revision),
+            Err(error) if error.is_passing() && reconnects < RECONNECTS_MAX => {
+                note(format!("warning: {}; reconnecting", ErrorChain(&error)));
+                backoff.wait().await;
+                reconnects += 1;
+                match etcd_of(context).await {
+                    Ok(again) => copy.destination = again,
+                    Err(error) if reconnects < RECONNECTS_MAX && error.kind() == ErrorKind::Unavailable => {}
+                    Err(error) => return Err(error.hint(GO_ON)),
+                }
+            }
+            Err(error) => return Err(failed(&error).hint(GO_ON)),
+        }
+    }
 }
 
 async fn done(
@@ -252,13 +278,11 @@ async fn done(
     mut sides: KeyMigrationSides,
     found: &CopyPassResult,
 ) -> CommandOutcome {
-    sides.copy.end().await.map_err(|error| failed(&error))?;
-    let here = sides.copy.destination.count().await;
-    let here = here.map_err(|error| failed(&CopyError::Destination(error)))?;
+    let revision = end(context, &mut sides.copy).await?;
     let migrated = KeyMigrationResult {
         from: arguments.from.clone(),
         source_revision: u64::try_from(sides.revision).unwrap_or_default(),
-        revision: u64::try_from(here.revision).unwrap_or_default(),
+        revision: u64::try_from(revision).unwrap_or_default(),
         keys: found.keys,
         leases: sides.leases.len() as u64,
         revisions_kept: false,

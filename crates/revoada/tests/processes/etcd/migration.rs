@@ -1,0 +1,128 @@
+//! Migrations from a running etcd that lose a connection at a chosen step.
+
+use std::io;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::process::Command;
+
+use super::backup::{Ctl, RealEtcd};
+use crate::support::{PATIENCE, TestCluster, not_run, program};
+
+/// A proxy that drops one response with its connection, and changes `key` in the source at that moment.
+#[derive(Clone)]
+struct CuttingProxy {
+    source: Ctl,
+    destination: Ctl,
+    /// Chooses the moment by the keys in the destination.
+    is_due: fn(&[&str]) -> bool,
+    has_cut: Arc<AtomicBool>,
+}
+
+impl CuttingProxy {
+    async fn prepare(etcd: &RealEtcd, cluster: &TestCluster, is_due: fn(&[&str]) -> bool) -> Self {
+        let source = etcd.ctl().await.unwrap();
+        source.run(&["put", "key", "before"]);
+        Self {
+            source,
+            destination: Ctl::of(cluster.etcd_endpoint_list()).unwrap(),
+            is_due,
+            has_cut: Arc::default(),
+        }
+    }
+
+    fn cuts_now(&self) -> bool {
+        let listed = self.destination.run(&["get", "", "--prefix", "--keys-only"]);
+        let keys: Vec<_> = listed.split_whitespace().collect();
+        let cuts = (self.is_due)(&keys) && !self.has_cut.swap(true, Ordering::Relaxed);
+        if cuts {
+            self.source.run(&["put", "key", "after"]);
+        }
+        cuts
+    }
+
+    async fn forward<S: AsyncRead + AsyncWrite + Unpin>(self, mut client: S, mut server: S) -> io::Result<()> {
+        let (mut request, mut response) = ([0_u8; 4096], [0_u8; 4096]);
+        loop {
+            tokio::select! {
+                read = client.read(&mut request) => match read? {
+                    0 => return Ok(()),
+                    bytes => server.write_all(&request[..bytes]).await?,
+                },
+                read = server.read(&mut response) => {
+                    let bytes = read?;
+                    if bytes == 0 || tokio::task::block_in_place(|| self.cuts_now()) {
+                        return Ok(());
+                    }
+                    client.write_all(&response[..bytes]).await?;
+                }
+            }
+        }
+    }
+}
+
+/// Runs a migration that must reconnect and succeed.
+async fn migrate(from: &str, socket: &Path) {
+    let mut command = Command::new(program());
+    command.arg("--endpoint").arg(socket);
+    command.args(["migrate", "--yes", "--from", &format!("etcd://{from}")]);
+    let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = tokio::time::timeout(PATIENCE, running).await.unwrap().unwrap();
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && warnings.contains("reconnecting"),
+        "{output:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_reconnects_between_passes_and_copies_the_newest_revision() {
+    let etcd = match RealEtcd::start() {
+        Ok(etcd) => etcd,
+        Err(missing) => return not_run("a migration that reconnects between passes", &missing),
+    };
+    let cluster = TestCluster::start_with_etcd("solo", 1).await;
+    // The first pass ends with writing the only key: the next call to the source asks for its newest revision.
+    let proxy = CuttingProxy::prepare(&etcd, &cluster, |keys| keys.contains(&"key")).await;
+    let here = proxy.destination.clone();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (from, upstream) = (listener.local_addr().unwrap().to_string(), etcd.address());
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let server = TcpStream::connect(&upstream).await.unwrap();
+            tokio::spawn(proxy.clone().forward(client, server));
+        }
+    });
+
+    migrate(&from, &cluster.nodes[0].config.control_socket()).await;
+    assert_eq!(here.run(&["get", "", "--prefix"]), "key\nafter\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_succeeds_if_the_response_to_deleting_its_record_is_lost() {
+    let etcd = match RealEtcd::start() {
+        Ok(etcd) => etcd,
+        Err(missing) => return not_run("a migration that reconnects at its end", &missing),
+    };
+    let cluster = TestCluster::start_with_etcd("solo", 1).await;
+    // The record is written before the key, so the key is alone only after the record is deleted.
+    let proxy = CuttingProxy::prepare(&etcd, &cluster, |keys| matches!(keys, ["key"])).await;
+    let here = proxy.destination.clone();
+    let socket = cluster.path().join("proxy.sock");
+    let listener = UnixListener::bind(&socket).unwrap();
+    let upstream = cluster.nodes[0].config.control_socket();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let server = UnixStream::connect(&upstream).await.unwrap();
+            tokio::spawn(proxy.clone().forward(client, server));
+        }
+    });
+
+    // Another pass, without the record, would report the changed key as a conflict.
+    migrate(&etcd.address(), &socket).await;
+    assert_eq!(here.run(&["get", "", "--prefix"]), "key\nbefore\n");
+}
