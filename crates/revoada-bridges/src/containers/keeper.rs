@@ -168,21 +168,24 @@ impl PodKeeper {
             let sources = self.shared.sources(&self.pod.namespace, used);
             let setting = Arc::clone(&self.shared.engine.setting);
             let TranslatedPod { plan, findings } = translate(&applied.resource, &applied.uid(), &sources, &setting);
-            (self.plan, self.findings) = (Arc::new(plan), findings);
+            self.findings = findings;
             self.sight = None;
             self.known.said.clear();
-            let runs = reconcile::was_made(&self.shared, &self.pod);
-            if !self.findings.refused.is_empty() || !(self.findings.missing.is_empty() || runs) {
-                let wrong = [&*self.findings.refused, &*self.findings.missing].concat();
-                self.tell_trouble(&wrong.join("; ")).await;
-                return Ok(());
-            }
-            if !self.findings.missing.is_empty() {
-                // Running containers keep the values that they started with.
-                let missing = std::mem::take(&mut self.findings.missing);
-                self.findings.warnings.extend(missing);
+            let wrong = [&*self.findings.refused, &*self.findings.missing].concat();
+            if !wrong.is_empty() && self.findings.refused.is_empty() && reconcile::was_made(&self.shared, &self.pod) {
+                // Running containers keep their values and their probes: those of the new manifest could stop them.
+                self.plan = Arc::new(match reconcile::recorded_manifest(&self.shared, &applied.resource) {
+                    // This plan is only observed, so the sources do not matter.
+                    Some(running) => translate(&running, &applied.uid(), &sources, &setting).plan,
+                    None => reconcile::without_stopping_probes(&self.shared, &self.pod, plan),
+                });
                 self.is_up = true;
                 return self.look(manager, applied).await;
+            }
+            self.plan = Arc::new(plan);
+            if !wrong.is_empty() {
+                self.tell_trouble(&wrong.join("; ")).await;
+                return Ok(());
             }
             if let Some(status) = self.was_over(applied) {
                 self.tell(status).await;
@@ -190,6 +193,7 @@ impl PodKeeper {
                 return Ok(());
             }
             reconcile::up(&self.shared, manager, &self.pod, &self.plan).await?;
+            reconcile::record_manifest(&self.shared, &applied.resource)?;
             self.is_up = true;
         }
         if reconcile::was_made(&self.shared, &self.pod) {
@@ -241,7 +245,7 @@ impl PodKeeper {
         }
         let names: Vec<String> = self.plan.units.iter().map(|unit| unit.name.clone()).collect();
         let found = self.shared.engine.look(&names).await?;
-        self.ask(&found);
+        self.ask(&sight.units, &found);
         let said = self.said(&sight.units, &found).await;
         self.try_again(manager, &sight.units, &found).await?;
         let status = self.status(&sight.units, &found, &said, None);
@@ -323,7 +327,7 @@ impl PodKeeper {
     }
 
     /// Starts probers for running containers that have probes, and stops those that no longer apply.
-    fn ask(&mut self, found: &BTreeMap<String, EngineContainer>) {
+    fn ask(&mut self, states: &[UnitState], found: &BTreeMap<String, EngineContainer>) {
         let address = if self.plan.host_network {
             "127.0.0.1"
         } else {
@@ -336,7 +340,11 @@ impl PodKeeper {
             // The prober of a dead container may finish: it may still have to start the next one.
             asked.answers.lock().is_dead || (running(name).is_some() && units.iter().any(is_so))
         });
-        for unit in units.iter().filter(|unit| !unit.checks.is_empty()) {
+        for (unit, state) in units.iter().zip(states) {
+            // A container that is being stopped may be the one that the plan replaces.
+            if unit.checks.is_empty() || state.active == "deactivating" {
+                continue;
+            }
             let Some(running) = running(&unit.name) else { continue };
             if self.asked.get(&unit.name).is_some_and(|asked| asked.id == running.id) {
                 continue;
@@ -481,6 +489,7 @@ impl PodKeeper {
             host_address: &setting.host.address,
             host_network: self.plan.host_network,
             trouble,
+            missing: &self.findings.missing,
             warnings: &self.findings.warnings,
         };
         let status = status::of(&pod, &containers);

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use revoada_core::resource::ResourceRef;
+use revoada_core::resource::{Resource, ResourceRef};
 use revoada_net::task;
+use serde_json::{Value, json};
 
 use super::engine::EngineError;
 use super::files::{self, PodFilesError};
@@ -94,6 +95,43 @@ fn write_made(shared: &PodBackendState, pod: &ResourceRef, plan: &PodPlan) -> Re
         group: None,
         content: serde_json::to_vec(&made).unwrap_or_default(),
     })
+}
+
+/// Records the manifest that [`up`] has just brought the Pod to.
+pub(crate) fn record_manifest(shared: &PodBackendState, pod: &Resource) -> Result<(), PodFilesError> {
+    let record = json!({"made": made(shared, &pod.reference), "manifest": pod.content});
+    files::write(&PlannedFile {
+        path: own_folder(shared, &pod.reference).join("manifest"),
+        mode: 0o600,
+        user: None,
+        group: None,
+        content: record.to_string().into_bytes(),
+    })
+}
+
+/// Returns the manifest of the containers that exist, if it was recorded for them.
+pub(crate) fn recorded_manifest(shared: &PodBackendState, applied: &Resource) -> Option<Resource> {
+    let written = std::fs::read(own_folder(shared, &applied.reference).join("manifest")).ok()?;
+    let record: Value = serde_json::from_slice(&written).ok()?;
+    // An older version, or a process that exited in between, changes containers without this record.
+    if record["made"] != json!(made(shared, &applied.reference)) {
+        return None;
+    }
+    let mut manifest = Resource::from_content(record["manifest"].clone(), applied.format).ok()?;
+    manifest.reference = applied.reference.clone();
+    Some(manifest)
+}
+
+/// Removes the probes that can stop a container from the units whose containers have other inputs than planned.
+pub(crate) fn without_stopping_probes(shared: &PodBackendState, pod: &ResourceRef, mut plan: PodPlan) -> PodPlan {
+    let made = made(shared, pod);
+    for unit in &mut plan.units {
+        if made.get(&unit.name) != Some(&unit.digest) {
+            unit.checks.startup = None;
+            unit.checks.liveness = None;
+        }
+    }
+    plan
 }
 
 /// Returns the path of the marker of a Pod whose start is not queued in systemd yet; if this process exits before that,

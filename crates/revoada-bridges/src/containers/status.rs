@@ -175,6 +175,8 @@ pub(crate) struct ObservedPod<'a> {
     pub(crate) host_network: bool,
     /// Error that keeps the Pod from its desired state, or from being observed. Running containers are not affected.
     pub(crate) trouble: Option<&'a str>,
+    /// Messages about the ConfigMaps and Secrets that the manifest waits for.
+    pub(crate) missing: &'a [String],
     /// Fields of the manifest that have no effect.
     pub(crate) warnings: &'a [String],
 }
@@ -213,12 +215,12 @@ pub(crate) fn of(pod: &ObservedPod<'_>, containers: &[ObservedContainer<'_>]) ->
         condition("ContainersReady", is_ready),
         condition("Ready", is_ready),
     ];
-    if let Some(trouble) = pod.trouble {
+    if pod.trouble.is_some() || !pod.missing.is_empty() {
         conditions.push(json!({
             "type": "AsApplied",
             "status": "False",
             "reason": "TriedAgain",
-            "message": trouble,
+            "message": pod.trouble.map_or_else(|| pod.missing.join("; "), str::to_owned),
         }));
     }
     if !pod.warnings.is_empty() {

@@ -292,3 +292,50 @@ fn a_dead_container_is_ended_though_the_engine_refuses_at_first() {
         },
     );
 }
+
+#[test]
+#[ignore = "needs podman, runc, busybox, dbus-daemon"]
+fn old_containers_keep_their_probes_while_a_change_waits() {
+    on_a_machine(
+        "troubles::old_containers_keep_their_probes_while_a_change_waits",
+        |world| async move {
+            let pod = |file: &str, more: &str| {
+                format!(
+                    "kind: Pod\nmetadata: {{name: p}}\nspec:\n  terminationGracePeriodSeconds: 1\n  containers:\n  - name: a\n    image: localhost/bb:1\n    command: [sleep, '1000']\n    livenessProbe: {{exec: {{command: [touch, /tmp/{file}]}}, periodSeconds: 1, timeoutSeconds: 20}}\n{more}"
+                )
+            };
+            let next_probe = [
+                "timeout",
+                "60",
+                "sh",
+                "-c",
+                "rm -f /tmp/v?; until ls /tmp/v? 2>/dev/null; do sleep 0.1; done",
+            ];
+            let waits = |status: &Value| status["conditions"].to_string().contains("later does not exist");
+            let backend = world.open().await;
+            backend.apply(&pod("v1", "")).await;
+            let before = backend.ready("p").await;
+            backend
+                .apply(&pod("v2", "    envFrom: [{configMapRef: {name: later}}]\n"))
+                .await;
+            let status = backend.until("p", "one that waits", waits).await;
+            assert_eq!(backend.exec("p", "a", &next_probe).await.0, "/tmp/v1");
+            let conditions = status["conditions"].as_array().unwrap();
+            assert_eq!(conditions.last().unwrap()["type"], "AsApplied");
+
+            drop(backend);
+            let backend = world.open_again().await;
+            let status = backend.until("p", "one that waits", waits).await;
+            assert_eq!(backend.exec("p", "a", &next_probe).await.0, "/tmp/v1");
+            let id = |status: &Value| container(status, "a")["containerID"].clone();
+            assert_eq!(id(&status), id(&before));
+
+            backend
+                .apply("kind: ConfigMap\nmetadata: {name: later}\ndata: {COLOR: green}\n")
+                .await;
+            let is_new = |status: &Value| is_ready(status) && id(status) != id(&before);
+            assert!(!waits(&backend.until("p", "changed", is_new).await));
+            assert_eq!(backend.exec("p", "a", &next_probe).await.0, "/tmp/v2");
+        },
+    );
+}
