@@ -89,6 +89,12 @@ impl UnitChangeStep {
         text(&self.change.before) != text(&self.change.after)
     }
 
+    /// Returns the present document of a drop-in that moves to another unit.
+    fn moved_from(&self) -> Option<&DesiredUnit> {
+        let after = self.change.after.as_ref()?;
+        self.change.before.as_deref().filter(|before| before.unit != after.unit)
+    }
+
     /// Returns the edit of unit files that makes the change.
     fn edit(&self) -> UnitFileEdit {
         let name = |wanted: &Arc<DesiredUnit>| wanted.file.name.clone();
@@ -404,7 +410,11 @@ impl UnitWriteGroup<'_> {
     /// Queues the start, restart or stop of units, in their order. The outcome appears in their status.
     async fn act(&mut self) {
         let mut verbs = Vec::new();
-        let wanted = self.chosen(|step| self.verb(step));
+        let jobs = self.chosen(|step| Some([self.verb(step), self.restart_of_former_unit(step)]));
+        let wanted: Vec<(usize, UnitJob)> = jobs
+            .into_iter()
+            .flat_map(|(index, jobs)| jobs.into_iter().flatten().map(move |job| (index, job)))
+            .collect();
         let is_stopped = |unit: &String| {
             wanted
                 .iter()
@@ -464,12 +474,21 @@ impl UnitWriteGroup<'_> {
         services
     }
 
+    /// Returns the job for the unit that a drop-in leaves: the same as if the drop-in were deleted.
+    fn restart_of_former_unit(&self, step: &UnitChangeStep) -> Option<UnitJob> {
+        let before = step.moved_from()?;
+        // The unit may be gone by now, which must not fail the move.
+        let is_active = self.writer.book.status(&before.unit)?.is_active();
+        (before.restart && is_active && self.has_reloaded).then(|| (UnitOperation::TryRestart, before.unit.clone()))
+    }
+
     fn verb(&self, step: &UnitChangeStep) -> Option<UnitJob> {
         let after = step.change.after.as_ref();
         let Some(after) = after.filter(|after| !after.is_drop_in()) else {
-            // The drop-in was created, changed or deleted.
+            // The drop-in was created, changed, moved or deleted.
             let drop_in = after.or(step.change.before.as_ref())?;
-            let restarts = drop_in.is_drop_in() && drop_in.restart && step.text_changes();
+            let restarts =
+                drop_in.is_drop_in() && drop_in.restart && (step.text_changes() || step.moved_from().is_some());
             return (restarts && self.has_reloaded).then(|| (UnitOperation::TryRestart, drop_in.unit.clone()));
         };
         let status = self.writer.book.status(&after.unit).unwrap_or_default();

@@ -228,3 +228,33 @@ async fn a_socket_changes_while_its_service_runs() {
         assert_eq!(host.property("web.socket", "Unit", "ActiveState"), "s \"active\"");
     }
 }
+
+#[tokio::test]
+#[ignore = "needs systemd, dbus-daemon, busctl, unshare, setpriv"]
+async fn a_drop_in_that_moves_restarts_both_units() {
+    let Some(host) = Host::boot("a_drop_in_that_moves_restarts_both_units") else {
+        return;
+    };
+    let backend = host.backend().await;
+    let pid_after = async |name: &str, before: &serde_json::Value| {
+        let is_new = |content: &serde_json::Value| {
+            content["status"]["mainPid"].is_number() && content["status"]["mainPid"] != *before
+        };
+        until(&backend, "Service", name, is_new).await.resource.content["status"]["mainPid"].clone()
+    };
+    let nice = |of: &str| {
+        unit(&format!(
+            "kind: DropIn\nmetadata: {{name: nice}}\nspec: {{of: {of}.service, restart: true, Service: {{Nice: 5}}}}\n"
+        ))
+    };
+    for name in ["old", "new"] {
+        apply(&backend, service(name, "/bin/sleep 1000", "")).await.unwrap();
+    }
+    let old = pid_after("old", &serde_json::Value::Null).await;
+    let new = pid_after("new", &serde_json::Value::Null).await;
+    apply(&backend, nice("old")).await.unwrap();
+    let old = pid_after("old", &old).await;
+    apply(&backend, nice("new")).await.unwrap();
+    pid_after("old", &old).await;
+    pid_after("new", &new).await;
+}
