@@ -580,7 +580,7 @@ impl KubeMirror {
                 .raise(&self.server, newest, wanted)
                 .await
                 .map_err(|error| error.to_string()),
-            None => Err("cannot determine the server's latest resource version".to_owned()),
+            None => Err("cannot read the latest resource version, which needs the right to list namespaces".to_owned()),
         };
         if let Err(why) = raised {
             tracing::warn!(
