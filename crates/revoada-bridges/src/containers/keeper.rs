@@ -64,6 +64,8 @@ pub(crate) struct PodKeeper {
     pod: ResourceRef,
     kept: Arc<KeeperChannel>,
     plan: Arc<PodPlan>,
+    /// The manifest that the plan comes from, while the applied one waits for a ConfigMap or Secret.
+    former: Option<Resource>,
     findings: ManifestProblems,
     /// The Pod has been brought to the state of its plan.
     is_up: bool,
@@ -85,6 +87,7 @@ impl PodKeeper {
             pod,
             kept,
             plan: Arc::default(),
+            former: None,
             findings: ManifestProblems::default(),
             is_up: false,
             sight: None,
@@ -168,21 +171,23 @@ impl PodKeeper {
             let sources = self.shared.sources(&self.pod.namespace, used);
             let setting = Arc::clone(&self.shared.engine.setting);
             let TranslatedPod { plan, findings } = translate(&applied.resource, &applied.uid(), &sources, &setting);
-            self.findings = findings;
+            (self.plan, self.findings) = (Arc::new(plan), findings);
+            self.former = None;
             self.sight = None;
             self.known.said.clear();
             let wrong = [&*self.findings.refused, &*self.findings.missing].concat();
             if !wrong.is_empty() && self.findings.refused.is_empty() && reconcile::was_made(&self.shared, &self.pod) {
                 // Running containers keep their values and their probes: those of the new manifest could stop them.
-                self.plan = Arc::new(match reconcile::recorded_manifest(&self.shared, &applied.resource) {
-                    // This plan is only observed, so the sources do not matter.
-                    Some(running) => translate(&running, &applied.uid(), &sources, &setting).plan,
-                    None => reconcile::without_stopping_probes(&self.shared, &self.pod, plan),
-                });
+                if let Some(former) = reconcile::recorded_manifest(&self.shared, &applied.resource) {
+                    // This plan is only observed, so it may lack sources.
+                    let plan = translate(&former, &applied.uid(), &sources, &setting).plan;
+                    if !plan.has_containers_of(&self.plan) {
+                        (self.plan, self.former) = (Arc::new(plan), Some(former));
+                    }
+                }
                 self.is_up = true;
                 return self.look(manager, applied).await;
             }
-            self.plan = Arc::new(plan);
             if !wrong.is_empty() {
                 self.tell_trouble(&wrong.join("; ")).await;
                 return Ok(());
@@ -202,9 +207,10 @@ impl PodKeeper {
         Ok(())
     }
 
-    /// Returns a value that identifies the applied Pod, so that a new Pod with the name of a completed one still runs.
+    /// Returns a value that identifies the planned Pod, so that a new Pod with the name of a completed one still runs.
     fn mark(&self, applied: &store::StoredManifest) -> Value {
-        json!(format!("{} {}", applied.created, applied.resource.content_digest()))
+        let manifest = self.former.as_ref().unwrap_or(&applied.resource);
+        json!(format!("{} {}", applied.created, manifest.content_digest()))
     }
 
     /// Returns the last status of a Pod that had completed before the machine rebooted.

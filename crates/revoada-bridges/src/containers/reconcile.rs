@@ -122,18 +122,6 @@ pub(crate) fn recorded_manifest(shared: &PodBackendState, applied: &Resource) ->
     Some(manifest)
 }
 
-/// Removes the probes that can stop a container from the units whose containers have other inputs than planned.
-pub(crate) fn without_stopping_probes(shared: &PodBackendState, pod: &ResourceRef, mut plan: PodPlan) -> PodPlan {
-    let made = made(shared, pod);
-    for unit in &mut plan.units {
-        if made.get(&unit.name) != Some(&unit.digest) {
-            unit.checks.startup = None;
-            unit.checks.liveness = None;
-        }
-    }
-    plan
-}
-
 /// Returns the path of the marker of a Pod whose start is not queued in systemd yet; if this process exits before that,
 /// the next one starts the Pod.
 fn due(shared: &PodBackendState, pod: &ResourceRef) -> PathBuf {

@@ -223,3 +223,31 @@ fn a_stopped_pod_that_exits_with_0_starts_after_a_reboot() {
         },
     );
 }
+
+#[test]
+#[ignore = "needs podman, runc, busybox, dbus-daemon"]
+fn a_waiting_change_of_a_completed_pod_runs_after_a_reboot() {
+    on_a_machine(
+        "restarts::a_waiting_change_of_a_completed_pod_runs_after_a_reboot",
+        |world| async move {
+            let pod = |more: &str| {
+                format!(
+                    "kind: Pod\nmetadata: {{name: p}}\nspec:\n  restartPolicy: Never\n  terminationGracePeriodSeconds: 0\n  containers: [{{name: a, image: 'localhost/bb:1', {more}}}]\n"
+                )
+            };
+            let backend = world.open().await;
+            backend.apply(&pod("command: [sh, -c, 'exit 0']")).await;
+            let has_completed = |status: &Value| status["phase"] == "Succeeded";
+            backend.until("p", "completed", has_completed).await;
+            let changed = pod("command: [sleep, '1000'], envFrom: [{configMapRef: {name: later}}]");
+            backend.apply(&changed).await;
+            let waits = |status: &Value| status["conditions"].to_string().contains("later does not exist");
+            backend.until("p", "one that waits", waits).await;
+            drop(backend);
+            sh("systemctl stop revoada_default_p; rm -r /run/revoada/containers/pods/revoada_default_p").await;
+            let backend = world.open_again().await;
+            backend.apply("kind: ConfigMap\nmetadata: {name: later}\n").await;
+            backend.ready("p").await;
+        },
+    );
+}

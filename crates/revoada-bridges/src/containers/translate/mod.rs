@@ -81,6 +81,14 @@ pub(crate) struct PodPlan {
     pub(crate) host_network: bool,
 }
 
+impl PodPlan {
+    /// Returns true if a change from one plan to the other restarts, adds and removes no container.
+    pub(crate) fn has_containers_of(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|plan| plan.units.iter().map(|unit| (&unit.name, &unit.digest)));
+        own.eq(others)
+    }
+}
+
 /// Returns the typed view of a Pod's `spec`.
 ///
 /// # Errors
