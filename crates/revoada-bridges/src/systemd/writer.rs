@@ -421,6 +421,10 @@ impl UnitWriteGroup<'_> {
                 .any(|(_, job)| job.0 == UnitOperation::Stop && job.1 == *unit)
         };
         for (index, job) in &wanted {
+            // The restart for a drop-in would replace the stop.
+            if job.0 == UnitOperation::TryRestart && is_stopped(&job.1) {
+                continue;
+            }
             let services = self.services_in_the_way(job).await;
             let for_service = |verb, service: &String| (*index, (verb, service.clone()));
             // A single restart could be over before the socket's job arrives. The last job replaces an unfinished stop.
@@ -487,8 +491,9 @@ impl UnitWriteGroup<'_> {
         let Some(after) = after.filter(|after| !after.is_drop_in()) else {
             // The drop-in was created, changed, moved or deleted.
             let drop_in = after.or(step.change.before.as_ref())?;
-            let restarts =
-                drop_in.is_drop_in() && drop_in.restart && (step.text_changes() || step.moved_from().is_some());
+            let status = self.writer.book.status(&drop_in.unit);
+            let moves_to_active = step.moved_from().is_some() && status.is_some_and(|status| status.is_active());
+            let restarts = drop_in.is_drop_in() && drop_in.restart && (step.text_changes() || moves_to_active);
             return (restarts && self.has_reloaded).then(|| (UnitOperation::TryRestart, drop_in.unit.clone()));
         };
         let status = self.writer.book.status(&after.unit).unwrap_or_default();
@@ -549,12 +554,15 @@ impl UnitWriteGroup<'_> {
             } else {
                 UnitOperation::Stop
             };
-            if let Err(error) = self.connected.manager.queue(verb, &after.unit).await {
-                tracing::warn!(
-                    error = %ErrorChain(&error),
-                    unit = after.unit,
-                    "a unit whose change was rolled back may still be running"
-                );
+            let former = step.moved_from().filter(|before| before.restart);
+            for unit in [&after.unit].into_iter().chain(former.map(|before| &before.unit)) {
+                if let Err(error) = self.connected.manager.queue(verb, unit).await {
+                    tracing::warn!(
+                        error = %ErrorChain(&error),
+                        unit,
+                        "a unit whose change was rolled back may still be running"
+                    );
+                }
             }
         }
     }

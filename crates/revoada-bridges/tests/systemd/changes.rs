@@ -256,5 +256,7 @@ async fn a_drop_in_that_moves_restarts_both_units() {
     let old = pid_after("old", &old).await;
     apply(&backend, nice("new")).await.unwrap();
     pid_after("old", &old).await;
+    let new = pid_after("new", &new).await;
+    apply(&backend, nice("template@")).await.unwrap();
     pid_after("new", &new).await;
 }
