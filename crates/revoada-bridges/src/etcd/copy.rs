@@ -214,11 +214,28 @@ impl EtcdCopy {
         self.record.as_ref()
     }
 
-    /// Records that this attempt starts a pass at a revision of the source.
+    /// Records that this attempt starts a pass at a revision of the source. The call can be repeated if its response
+    /// was lost.
     ///
     /// # Errors
     /// Fails if another attempt has started since, or the destination does not answer.
     pub async fn begin(&mut self, attempt: u64, revision: i64) -> Result<(), CopyError> {
+        while !self.advance_record(attempt, revision).await? {
+            let stored = self.destination.get(&self.key, 0).await;
+            let stored = stored.map_err(CopyError::Destination)?;
+            let own = stored
+                .and_then(|stored| CopyRecord::parse(&stored.value))
+                .filter(|record| record.attempt == attempt);
+            if own.is_none() || own == self.record {
+                return Err(CopyError::TakenOver);
+            }
+            self.record = own;
+        }
+        Ok(())
+    }
+
+    /// Adds a revision to the record. Returns false if the stored record differs from the known one.
+    async fn advance_record(&mut self, attempt: u64, revision: i64) -> Result<bool, CopyError> {
         let failed = CopyError::Destination;
         let (before, mut record) = match &self.record {
             Some(record) => (KeyCondition::Has(self.key.clone(), record.render()), record.clone()),
@@ -244,10 +261,10 @@ impl EtcdCopy {
             lease: 0,
         };
         if !self.destination.change(&[before], &[put]).await.map_err(failed)? {
-            return Err(CopyError::TakenOver);
+            return Ok(false);
         }
         self.record = Some(record);
-        Ok(())
+        Ok(true)
     }
 
     /// Deletes the record: the copy is complete. The call can be repeated if its response was lost.

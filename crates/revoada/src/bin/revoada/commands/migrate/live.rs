@@ -42,6 +42,7 @@ pub async fn run(context: &CommandContext, arguments: &MigrateArguments, endpoin
 /// Both sides, and the state of the source.
 struct KeyMigrationSides {
     copy: EtcdCopy,
+    source_cluster: u64,
     leases: Vec<LeaseTime>,
     revision: i64,
     keys: u64,
@@ -74,15 +75,13 @@ async fn migrate(context: &CommandContext, arguments: &MigrateArguments, address
         .await?;
 
     let attempt = attempt()?;
-    let mut reconnects = 0;
-    let mut backoff = Backoff::new(RECONNECT_PAUSE, RECONNECT_PAUSE_MAX);
+    let mut reconnector = Reconnector::new();
     let mut passes = 0;
     loop {
         match pass(&mut sides, attempt).await {
             Ok(found) => {
                 passes += 1;
-                reconnects = 0;
-                backoff.reset();
+                reconnector = Reconnector::new();
                 let settled = found.put == 0 && found.deleted == 0;
                 // The first pass is followed by another comparison, because the source was in use meanwhile.
                 if settled && (passes > 1 || plan.same == plan.keys) {
@@ -101,19 +100,65 @@ async fn migrate(context: &CommandContext, arguments: &MigrateArguments, address
             Err(CopyError::Source(error)) if error.kind() == ErrorKind::Compacted && passes < PASSES_MAX => {
                 passes += 1;
             }
-            Err(error) if error.is_passing() && reconnects < RECONNECTS_MAX => {
-                note(format!("warning: {}; reconnecting", ErrorChain(&error)));
-                backoff.wait().await;
-                reconnects += 1;
-                match connect(context, arguments, addresses).await {
-                    Ok(again) => sides = again,
-                    Err(error) if reconnects < RECONNECTS_MAX && error.kind() == ErrorKind::Unavailable => {}
-                    Err(error) => return Err(error.hint(GO_ON)),
-                }
+            Err(error) => {
+                let connecting = reconnect(context, arguments, addresses, &mut sides);
+                reconnector.recover(&error, connecting).await?;
             }
-            Err(error) => return Err(failed(&error).hint(GO_ON)),
         }
     }
+}
+
+/// The attempts to reconnect since the last successful step.
+struct Reconnector {
+    attempts: u32,
+    backoff: Backoff,
+}
+
+impl Reconnector {
+    fn new() -> Self {
+        Self {
+            attempts: 0,
+            backoff: Backoff::new(RECONNECT_PAUSE, RECONNECT_PAUSE_MAX),
+        }
+    }
+
+    /// Pauses after a temporary error, and then runs `connecting`. Succeeds if the caller should repeat its step.
+    async fn recover(
+        &mut self,
+        error: &CopyError,
+        connecting: impl Future<Output = Result<(), CliError>>,
+    ) -> Result<(), CliError> {
+        if !error.is_passing() || self.attempts >= RECONNECTS_MAX {
+            return Err(failed(error).hint(GO_ON));
+        }
+        note(format!("warning: {}; reconnecting", ErrorChain(error)));
+        self.backoff.wait().await;
+        self.attempts += 1;
+        match connecting.await {
+            Err(error) if self.attempts < RECONNECTS_MAX && error.kind() == ErrorKind::Unavailable => Ok(()),
+            connected => connected.map_err(|error| error.hint(GO_ON)),
+        }
+    }
+}
+
+/// Replaces both connections. The copy keeps its record: the stored one may belong to a later migration by now.
+async fn reconnect(
+    context: &CommandContext,
+    arguments: &MigrateArguments,
+    addresses: &[EtcdAddress],
+    sides: &mut KeyMigrationSides,
+) -> Result<(), CliError> {
+    let (source, source_cluster) = identified_source(arguments, addresses).await?;
+    if source_cluster != sides.source_cluster {
+        let message = format!(
+            "another etcd cluster now answers at {}: check that address",
+            arguments.from
+        );
+        return Err(CliError::new(ErrorKind::Conflict, message));
+    }
+    sides.copy.source = source;
+    sides.copy.destination = etcd_of(context).await?;
+    Ok(())
 }
 
 /// Connects both sides, and reads the progress of an earlier attempt.
@@ -122,18 +167,15 @@ async fn connect(
     arguments: &MigrateArguments,
     addresses: &[EtcdAddress],
 ) -> Result<KeyMigrationSides, CliError> {
-    let mut source = source(arguments, addresses).await?;
-    let response = source
-        .count()
-        .await
-        .map_err(|error| unanswered(arguments, failed(&CopyError::Source(error))))?;
+    let (source, source_cluster) = identified_source(arguments, addresses).await?;
     let destination = etcd_of(context).await?;
-    let copy = EtcdCopy::find(source, destination, response.cluster_id, arguments.overwrite).await;
+    let copy = EtcdCopy::find(source, destination, source_cluster, arguments.overwrite).await;
     let mut sides = KeyMigrationSides {
         copy: copy.map_err(|error| failed(&error))?,
+        source_cluster,
         leases: Vec::new(),
-        revision: response.revision,
-        keys: response.count,
+        revision: 0,
+        keys: 0,
     };
     refresh(&mut sides).await.map_err(|error| failed(&error))?;
     Ok(sides)
@@ -152,6 +194,17 @@ async fn refresh(sides: &mut KeyMigrationSides) -> Result<(), CopyError> {
     sides.leases = leases;
     (sides.revision, sides.keys) = (response.revision, response.count);
     Ok(())
+}
+
+/// Connects to the source, and returns the ID of its cluster too.
+async fn identified_source(
+    arguments: &MigrateArguments,
+    addresses: &[EtcdAddress],
+) -> Result<(EtcdClient, u64), CliError> {
+    let mut source = source(arguments, addresses).await?;
+    let response = source.count().await;
+    let response = response.map_err(|error| unanswered(arguments, failed(&CopyError::Source(error))))?;
+    Ok((source, response.cluster_id))
 }
 
 async fn source(arguments: &MigrateArguments, addresses: &[EtcdAddress]) -> Result<EtcdClient, CliError> {
@@ -248,8 +301,7 @@ async fn pass(sides: &mut KeyMigrationSides, attempt: u64) -> Result<CopyPassRes
 /// Deletes the record, and returns the revision of this cluster. A retry makes no further pass: the record may be
 /// deleted already, and without it copied keys look like those of other clients.
 async fn end(context: &CommandContext, copy: &mut EtcdCopy) -> Result<i64, CliError> {
-    let mut reconnects = 0;
-    let mut backoff = Backoff::new(RECONNECT_PAUSE, RECONNECT_PAUSE_MAX);
+    let mut reconnector = Reconnector::new();
     loop {
         let ended = match copy.end().await {
             Ok(()) => copy.destination.count().await.map_err(CopyError::Destination),
@@ -257,17 +309,10 @@ async fn end(context: &CommandContext, copy: &mut EtcdCopy) -> Result<i64, CliEr
         };
         match ended {
             Ok(here) => return Ok(here.revision),
-            Err(error) if error.is_passing() && reconnects < RECONNECTS_MAX => {
-                note(format!("warning: {}; reconnecting", ErrorChain(&error)));
-                backoff.wait().await;
-                reconnects += 1;
-                match etcd_of(context).await {
-                    Ok(again) => copy.destination = again,
-                    Err(error) if reconnects < RECONNECTS_MAX && error.kind() == ErrorKind::Unavailable => {}
-                    Err(error) => return Err(error.hint(GO_ON)),
-                }
+            Err(error) => {
+                let connecting = async { etcd_of(context).await.map(|again| copy.destination = again) };
+                reconnector.recover(&error, connecting).await?;
             }
-            Err(error) => return Err(failed(&error).hint(GO_ON)),
         }
     }
 }
