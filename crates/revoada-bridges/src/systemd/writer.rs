@@ -444,6 +444,7 @@ impl UnitWriteGroup<'_> {
             .collect()
             .await;
         for ((index, (verb, unit)), queued) in verbs.into_iter().zip(queued) {
+            let is_former = self.steps[index].moved_from().is_some_and(|before| before.unit == unit);
             match queued {
                 Ok(true) => self.steps[index].acted = Some(verb),
                 Ok(false) if self.steps[index].goes_on() => self.later.push(DeferredJob {
@@ -452,6 +453,10 @@ impl UnitWriteGroup<'_> {
                     wanted: self.steps[index].change.after.clone(),
                 }),
                 Ok(false) => {}
+                // A running unit may be masked, lack its file or refuse restarts, which must not fail the move.
+                Err(error @ (ManagerError::NoSuchUnit { .. } | ManagerError::Refused { .. })) if is_former => {
+                    tracing::warn!(error = %ErrorChain(&error), unit, "cannot restart the unit that a drop-in left");
+                }
                 Err(error) if self.steps[index].goes_on() => self.fail(index, error.into()),
                 Err(_) => {}
             }

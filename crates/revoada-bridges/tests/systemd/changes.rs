@@ -260,3 +260,43 @@ async fn a_drop_in_that_moves_restarts_both_units() {
     apply(&backend, nice("template@")).await.unwrap();
     pid_after("new", &new).await;
 }
+
+fn drop_in(name: &str, of: &str, restart: bool) -> revoada_core::resource::Resource {
+    let spec = format!("{{of: {of}.service, restart: {restart}, Service: {{Nice: 5}}}}");
+    unit(&format!("kind: DropIn\nmetadata: {{name: {name}}}\nspec: {spec}\n"))
+}
+
+/// Starts a service with more lines in its file, and waits until it runs.
+async fn start(backend: &revoada_bridges::systemd::SystemdDbusBackend, name: &str, more: &str) {
+    apply(backend, service(name, "/bin/sleep 1000", more)).await.unwrap();
+    let runs = |content: &serde_json::Value| content["status"]["activeState"] == "active";
+    until(backend, "Service", name, runs).await;
+}
+
+/// Starts the service `old`, and waits until it has restarted for the drop-in `nice`.
+async fn start_with_drop_in(backend: &revoada_bridges::systemd::SystemdDbusBackend) {
+    start(backend, "old", "").await;
+    let pid = |content: &serde_json::Value| content["status"]["mainPid"].as_u64();
+    let before = until(backend, "Service", "old", |content| pid(content).is_some()).await;
+    apply(backend, drop_in("nice", "old", true)).await.unwrap();
+    let is_new = |content: &serde_json::Value| {
+        let is_active = content["status"]["activeState"] == "active";
+        is_active && pid(content).is_some() && pid(content) != pid(&before.resource.content)
+    };
+    until(backend, "Service", "old", is_new).await;
+}
+
+#[tokio::test]
+#[ignore = "needs systemd, dbus-daemon, busctl, unshare, setpriv"]
+async fn a_drop_in_leaves_a_unit_that_cannot_restart() {
+    let Some(host) = Host::boot("a_drop_in_leaves_a_unit_that_cannot_restart") else {
+        return;
+    };
+    let backend = host.backend().await;
+    start_with_drop_in(&backend).await;
+    start(&backend, "new", "").await;
+    let refusal = host.units().join("old.service.d/refusal.conf");
+    fs::write(refusal, "[Unit]\nRefuseManualStop=yes\n").unwrap();
+    apply(&backend, drop_in("nice", "new", true)).await.unwrap();
+    assert_eq!(host.property("new.service", "Service", "Nice"), "i 5");
+}
