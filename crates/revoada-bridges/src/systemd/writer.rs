@@ -72,8 +72,8 @@ struct UnitChangeStep {
     undo: Option<UnitFileEdit>,
     /// Its unit was enabled or disabled.
     is_switched: bool,
-    /// Job that was queued for the unit.
-    acted: Option<UnitOperation>,
+    /// Units for which a job was queued.
+    acted: Vec<String>,
     failed: Option<StoreError>,
     /// An earlier change of the same request failed.
     is_left_out: bool,
@@ -154,7 +154,7 @@ impl UnitWriter {
                 change,
                 undo: None,
                 is_switched: false,
-                acted: None,
+                acted: Vec::new(),
                 failed: None,
                 is_left_out: false,
             }));
@@ -446,7 +446,7 @@ impl UnitWriteGroup<'_> {
         for ((index, (verb, unit)), queued) in verbs.into_iter().zip(queued) {
             let is_former = self.steps[index].moved_from().is_some_and(|before| before.unit == unit);
             match queued {
-                Ok(true) => self.steps[index].acted = Some(verb),
+                Ok(true) => self.steps[index].acted.push(unit),
                 Ok(false) if self.steps[index].goes_on() => self.later.push(DeferredJob {
                     verb,
                     unit,
@@ -551,7 +551,7 @@ impl UnitWriteGroup<'_> {
             tracing::warn!(error = %ErrorChain(&error), "systemd did not reload the unit files after a rollback");
         }
         for step in self.steps.iter().filter(|step| !step.goes_on()) {
-            let (Some(_), Some(after)) = (step.acted, &step.change.after) else {
+            let Some(after) = step.change.after.as_ref().filter(|_| !step.acted.is_empty()) else {
                 continue;
             };
             let verb = if step.change.before.is_some() {
@@ -559,8 +559,12 @@ impl UnitWriteGroup<'_> {
             } else {
                 UnitOperation::Stop
             };
-            let former = step.moved_from().filter(|before| before.restart);
+            let former = step.moved_from();
             for unit in [&after.unit].into_iter().chain(former.map(|before| &before.unit)) {
+                // A move may have restarted only one of its units.
+                if former.is_some() && !step.acted.contains(unit) {
+                    continue;
+                }
                 if let Err(error) = self.connected.manager.queue(verb, unit).await {
                     tracing::warn!(
                         error = %ErrorChain(&error),

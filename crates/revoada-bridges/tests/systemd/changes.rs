@@ -300,3 +300,21 @@ async fn a_drop_in_leaves_a_unit_that_cannot_restart() {
     apply(&backend, drop_in("nice", "new", true)).await.unwrap();
     assert_eq!(host.property("new.service", "Service", "Nice"), "i 5");
 }
+
+#[tokio::test]
+#[ignore = "needs systemd, dbus-daemon, busctl, unshare, setpriv"]
+async fn the_rollback_of_a_move_spares_a_unit_that_did_not_restart() {
+    let Some(host) = Host::boot("the_rollback_of_a_move_spares_a_unit_that_did_not_restart") else {
+        return;
+    };
+    let backend = host.backend().await;
+    start_with_drop_in(&backend).await;
+    start(&backend, "new", "").await;
+    start(&backend, "fixed", "[Unit]\nRefuseManualStop=yes").await;
+    // A restart shows as a job first, and then as another invocation.
+    let state = || ["Job", "InvocationID"].map(|name| host.property("new.service", "Unit", name));
+    let before = state();
+    let changes = [drop_in("fails", "fixed", true), drop_in("nice", "new", false)];
+    backend.apply(ApplyRequest::many(changes.into())).await.unwrap_err();
+    assert_eq!(state(), before);
+}
