@@ -198,13 +198,20 @@ impl PodKeeper {
                 return Ok(());
             }
             reconcile::up(&self.shared, manager, &self.pod, &self.plan).await?;
-            reconcile::record_manifest(&self.shared, &applied.resource)?;
+            self.record_manifest(&applied.resource);
             self.is_up = true;
         }
         if reconcile::was_made(&self.shared, &self.pod) {
             self.look(manager, applied).await?;
         }
         Ok(())
+    }
+
+    /// Records the manifest in effect. A failure is only logged: the Pod runs, and needs its probes and its status.
+    fn record_manifest(&self, manifest: &Resource) {
+        if let Err(error) = reconcile::record_manifest(&self.shared, manifest) {
+            tracing::warn!(pod = %self.pod, error = %ErrorChain(&error), "cannot record the manifest of the Pod");
+        }
     }
 
     /// Returns a value that identifies the planned Pod, so that a new Pod with the name of a completed one still runs.

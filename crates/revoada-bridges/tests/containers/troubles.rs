@@ -339,3 +339,25 @@ fn old_containers_keep_their_probes_while_a_change_waits() {
         },
     );
 }
+
+/// Returns the Pod `p`, with more fields in its container.
+fn sleeping_pod(more: &str) -> String {
+    let container = format!("{{name: a, image: 'localhost/bb:1', command: [sleep, '1000'], {more}}}");
+    format!("kind: Pod\nmetadata: {{name: p}}\nspec:\n  containers: [{container}]\n")
+}
+
+#[test]
+#[ignore = "needs podman, runc, busybox, dbus-daemon"]
+fn a_pod_is_probed_though_its_manifest_cannot_be_recorded() {
+    on_a_machine(
+        "troubles::a_pod_is_probed_though_its_manifest_cannot_be_recorded",
+        |world| async move {
+            let backend = world.open().await;
+            // A folder in its place fails the write, as a full file system does.
+            sh("mkdir -p /run/revoada/containers/pods/revoada_default_p/manifest").await;
+            let probe = "readinessProbe: {exec: {command: ['true']}, periodSeconds: 1, timeoutSeconds: 20}";
+            backend.apply(&sleeping_pod(probe)).await;
+            backend.ready("p").await;
+        },
+    );
+}
