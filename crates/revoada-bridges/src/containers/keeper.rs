@@ -66,6 +66,8 @@ pub(crate) struct PodKeeper {
     plan: Arc<PodPlan>,
     /// The manifest that the plan comes from, while the applied one waits for a ConfigMap or Secret.
     former: Option<Resource>,
+    /// The manifest in effect, while its record cannot be written.
+    unrecorded: Option<Resource>,
     findings: ManifestProblems,
     /// The Pod has been brought to the state of its plan.
     is_up: bool,
@@ -88,6 +90,7 @@ impl PodKeeper {
             kept,
             plan: Arc::default(),
             former: None,
+            unrecorded: None,
             findings: ManifestProblems::default(),
             is_up: false,
             sight: None,
@@ -163,6 +166,9 @@ impl PodKeeper {
     }
 
     async fn keep(&mut self, manager: &SystemdClient, applied: &store::StoredManifest) -> Result<(), BringError> {
+        if let Some(manifest) = self.unrecorded.take() {
+            self.record_manifest(&manifest);
+        }
         if !self.is_up {
             // The manifest was valid when it was applied; its ConfigMaps and Secrets may have changed since.
             let used = spec_of(&applied.resource)
@@ -178,10 +184,13 @@ impl PodKeeper {
             let wrong = [&*self.findings.refused, &*self.findings.missing].concat();
             if !wrong.is_empty() && self.findings.refused.is_empty() && reconcile::was_made(&self.shared, &self.pod) {
                 // Running containers keep their values and their probes: those of the new manifest could stop them.
-                if let Some(former) = reconcile::recorded_manifest(&self.shared, &applied.resource) {
+                let recorded = || reconcile::recorded_manifest(&self.shared, &applied.resource);
+                if let Some(former) = self.unrecorded.clone().or_else(recorded) {
                     // This plan is only observed, so it may lack sources.
                     let plan = translate(&former, &applied.uid(), &sources, &setting).plan;
-                    if !plan.has_containers_of(&self.plan) {
+                    if plan.has_containers_of(&self.plan) {
+                        self.record_manifest(&applied.resource);
+                    } else {
                         (self.plan, self.former) = (Arc::new(plan), Some(former));
                     }
                 }
@@ -197,6 +206,7 @@ impl PodKeeper {
                 self.is_up = true;
                 return Ok(());
             }
+            self.unrecorded = None;
             reconcile::up(&self.shared, manager, &self.pod, &self.plan).await?;
             self.record_manifest(&applied.resource);
             self.is_up = true;
@@ -207,10 +217,12 @@ impl PodKeeper {
         Ok(())
     }
 
-    /// Records the manifest in effect. A failure is only logged: the Pod runs, and needs its probes and its status.
-    fn record_manifest(&self, manifest: &Resource) {
+    /// Records the manifest in effect. After a failure the next round tries again: the Pod runs, and needs its probes.
+    fn record_manifest(&mut self, manifest: &Resource) {
+        self.unrecorded = None;
         if let Err(error) = reconcile::record_manifest(&self.shared, manifest) {
             tracing::warn!(pod = %self.pod, error = %ErrorChain(&error), "cannot record the manifest of the Pod");
+            self.unrecorded = Some(manifest.clone());
         }
     }
 
@@ -557,6 +569,7 @@ impl PodKeeper {
     /// meanwhile, which happens to those that an earlier process left behind.
     async fn end(&mut self, manager: &SystemdClient) -> Result<bool, BringError> {
         self.asked.clear();
+        self.unrecorded = None;
         reconcile::down(&self.shared, manager, &self.pod).await?;
         self.known = LastObservation::default();
         self.ends.clear();

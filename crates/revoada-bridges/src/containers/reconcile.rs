@@ -97,7 +97,7 @@ fn write_made(shared: &PodBackendState, pod: &ResourceRef, plan: &PodPlan) -> Re
     })
 }
 
-/// Records the manifest that [`up`] has just brought the Pod to.
+/// Records the manifest that the Pod's containers and probes follow now.
 pub(crate) fn record_manifest(shared: &PodBackendState, pod: &Resource) -> Result<(), PodFilesError> {
     let record = json!({"made": made(shared, &pod.reference), "manifest": pod.content});
     files::write(&PlannedFile {

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use revoada_bridges::containers::SupervisedSystemdBackend;
 use revoada_core::declaration::ContainerRuntime;
+use revoada_store::StoreBackend as _;
 use serde_json::Value;
 
-use crate::support::{Backend, container, is_ready, on_a_machine, sh};
+use crate::support::{Backend, container, is_ready, on_a_machine, resources, sh};
 
 fn state<'a>(status: &'a Value, kind: &str) -> &'a Value {
     &container(status, "a")["state"][kind]
@@ -358,6 +359,35 @@ fn a_pod_is_probed_though_its_manifest_cannot_be_recorded() {
             let probe = "readinessProbe: {exec: {command: ['true']}, periodSeconds: 1, timeoutSeconds: 20}";
             backend.apply(&sleeping_pod(probe)).await;
             backend.ready("p").await;
+        },
+    );
+}
+
+#[test]
+#[ignore = "needs podman, runc, busybox, dbus-daemon"]
+fn a_removed_probe_does_not_return_while_a_change_waits() {
+    on_a_machine(
+        "troubles::a_removed_probe_does_not_return_while_a_change_waits",
+        |world| async move {
+            let pod =
+                |map: &str, more: &str| sleeping_pod(&format!("envFrom: [{{configMapRef: {{name: {map}}}}}]{more}"));
+            let first = "kind: ConfigMap\nmetadata: {name: first}\n";
+            let backend = world.open().await;
+            backend.apply(first).await;
+            backend
+                .apply(&pod("first", ", readinessProbe: {exec: {command: ['false']}}"))
+                .await;
+            backend
+                .until("p", "running", |status| status["phase"] == "Running")
+                .await;
+            backend.0.delete(&resources(first)[0].reference, None).await.unwrap();
+            backend.apply(&pod("first", "")).await;
+            backend.ready("p").await;
+
+            backend.apply(&pod("later", "")).await;
+            let waits = |status: &Value| status["conditions"].to_string().contains("later does not exist");
+            let status = backend.until("p", "one that waits", waits).await;
+            assert!(is_ready(&status), "{status:#}");
         },
     );
 }
