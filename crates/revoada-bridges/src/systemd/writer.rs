@@ -80,6 +80,24 @@ struct UnitChangeStep {
 }
 
 impl UnitChangeStep {
+    /// Returns the jobs that undo the queued ones. A new unit stops; the unit of a drop-in only restarts.
+    fn rollback_jobs(&self) -> Vec<UnitJob> {
+        let (before, after) = (self.change.before.as_ref(), self.change.after.as_ref());
+        if after.or(before).is_some_and(|wanted| wanted.is_drop_in()) {
+            let is_extended = |unit: &&String| before.into_iter().chain(after).any(|drop_in| drop_in.unit == **unit);
+            let restarted = self.acted.iter().filter(is_extended);
+            return restarted
+                .map(|unit| (UnitOperation::TryRestart, unit.clone()))
+                .collect();
+        }
+        let verb = match before {
+            Some(_) => UnitOperation::TryRestart,
+            None => UnitOperation::Stop,
+        };
+        let acted_on = after.filter(|_| !self.acted.is_empty());
+        acted_on.map(|after| (verb, after.unit.clone())).into_iter().collect()
+    }
+
     const fn goes_on(&self) -> bool {
         self.failed.is_none() && !self.is_left_out
     }
@@ -409,30 +427,12 @@ impl UnitWriteGroup<'_> {
 
     /// Queues the start, restart or stop of units, in their order. The outcome appears in their status.
     async fn act(&mut self) {
-        let mut verbs = Vec::new();
         let jobs = self.chosen(|step| Some([self.verb(step), self.restart_of_former_unit(step)]));
         let wanted: Vec<(usize, UnitJob)> = jobs
             .into_iter()
             .flat_map(|(index, jobs)| jobs.into_iter().flatten().map(move |job| (index, job)))
             .collect();
-        let is_stopped = |unit: &String| {
-            wanted
-                .iter()
-                .any(|(_, job)| job.0 == UnitOperation::Stop && job.1 == *unit)
-        };
-        for (index, job) in &wanted {
-            // The restart for a drop-in would replace the stop.
-            if job.0 == UnitOperation::TryRestart && is_stopped(&job.1) {
-                continue;
-            }
-            let services = self.services_in_the_way(job).await;
-            let for_service = |verb, service: &String| (*index, (verb, service.clone()));
-            // A single restart could be over before the socket's job arrives. The last job replaces an unfinished stop.
-            verbs.extend(services.iter().map(|service| for_service(UnitOperation::Stop, service)));
-            verbs.push((*index, job.clone()));
-            let running = services.iter().filter(|service| !is_stopped(service));
-            verbs.extend(running.map(|service| for_service(UnitOperation::Restart, service)));
-        }
+        let verbs = self.job_sequence(&wanted).await;
         // All jobs are queued before systemd runs the first: so none waits for the start of another unit.
         let queue = |(_, (verb, unit)): &(usize, UnitJob)| {
             let (manager, verb, unit) = (self.connected.manager.clone(), *verb, unit.clone());
@@ -461,6 +461,30 @@ impl UnitWriteGroup<'_> {
                 Err(_) => {}
             }
         }
+    }
+
+    /// Returns the jobs to queue for the wanted ones, in order, each with the index of its step.
+    async fn job_sequence(&self, wanted: &[(usize, UnitJob)]) -> Vec<(usize, UnitJob)> {
+        let mut verbs = Vec::new();
+        let is_stopped = |unit: &String| {
+            wanted
+                .iter()
+                .any(|(_, job)| job.0 == UnitOperation::Stop && job.1 == *unit)
+        };
+        for (index, job) in wanted {
+            // The restart for a drop-in would replace the stop.
+            if job.0 == UnitOperation::TryRestart && is_stopped(&job.1) {
+                continue;
+            }
+            let services = self.services_in_the_way(job).await;
+            let for_service = |verb, service: &String| (*index, (verb, service.clone()));
+            // A single restart could be over before the socket's job arrives. The last job replaces an unfinished stop.
+            verbs.extend(services.iter().map(|service| for_service(UnitOperation::Stop, service)));
+            verbs.push((*index, job.clone()));
+            let running = services.iter().filter(|service| !is_stopped(service));
+            verbs.extend(running.map(|service| for_service(UnitOperation::Restart, service)));
+        }
+        verbs
     }
 
     /// Returns the running services of this bridge whose socket a job starts. systemd refuses to start a socket while its
@@ -550,28 +574,17 @@ impl UnitWriteGroup<'_> {
         {
             tracing::warn!(error = %ErrorChain(&error), "systemd did not reload the unit files after a rollback");
         }
-        for step in self.steps.iter().filter(|step| !step.goes_on()) {
-            let Some(after) = step.change.after.as_ref().filter(|_| !step.acted.is_empty()) else {
-                continue;
-            };
-            let verb = if step.change.before.is_some() {
-                UnitOperation::TryRestart
-            } else {
-                UnitOperation::Stop
-            };
-            let former = step.moved_from();
-            for unit in [&after.unit].into_iter().chain(former.map(|before| &before.unit)) {
-                // A move may have restarted only one of its units.
-                if former.is_some() && !step.acted.contains(unit) {
-                    continue;
-                }
-                if let Err(error) = self.connected.manager.queue(verb, unit).await {
-                    tracing::warn!(
-                        error = %ErrorChain(&error),
-                        unit,
-                        "a unit whose change was rolled back may still be running"
-                    );
-                }
+        let undone = self.steps.iter().enumerate().filter(|(_, step)| !step.goes_on());
+        let wanted: Vec<(usize, UnitJob)> = undone
+            .flat_map(|(index, step)| step.rollback_jobs().into_iter().map(move |job| (index, job)))
+            .collect();
+        for (_, (verb, unit)) in &self.job_sequence(&wanted).await {
+            if let Err(error) = self.connected.manager.queue(*verb, unit).await {
+                tracing::warn!(
+                    error = %ErrorChain(&error),
+                    unit,
+                    "a unit whose change was rolled back may still be running"
+                );
             }
         }
     }

@@ -1,11 +1,12 @@
 //! All kinds of changes, and those that are refused.
 
 use std::fs;
+use std::time::Duration;
 
 use revoada_core::error::ErrorKind;
 use revoada_store::{ApplyAction, ApplyRequest, ReadOptions, StoreBackend as _, StoreError};
 
-use crate::support::{Host, address, apply, get, service, unit, until};
+use crate::support::{Host, PATIENCE, address, apply, get, service, unit, until};
 
 #[tokio::test]
 #[ignore = "needs systemd, dbus-daemon, busctl, unshare, setpriv"]
@@ -315,6 +316,31 @@ async fn the_rollback_of_a_move_spares_a_unit_that_did_not_restart() {
     let state = || ["Job", "InvocationID"].map(|name| host.property("new.service", "Unit", name));
     let before = state();
     let changes = [drop_in("fails", "fixed", true), drop_in("nice", "new", false)];
-    backend.apply(ApplyRequest::many(changes.into())).await.unwrap_err();
+    let error = backend.apply(ApplyRequest::many(changes.into())).await.unwrap_err();
+    assert!(format!("{error:?}").contains("TryRestartUnit"), "{error:?}");
     assert_eq!(state(), before);
+}
+
+#[tokio::test]
+#[ignore = "needs systemd, dbus-daemon, busctl, unshare, setpriv"]
+async fn the_rollback_of_a_new_drop_in_leaves_its_unit_running() {
+    let Some(host) = Host::boot("the_rollback_of_a_new_drop_in_leaves_its_unit_running") else {
+        return;
+    };
+    let backend = host.backend().await;
+    start(&backend, "extended", "").await;
+    start(&backend, "fixed", "[Unit]\nRefuseManualStop=yes").await;
+    let changes = [drop_in("fails", "fixed", true), drop_in("nice", "extended", true)];
+    let error = backend.apply(ApplyRequest::many(changes.into())).await.unwrap_err();
+    assert!(format!("{error:?}").contains("TryRestartUnit"), "{error:?}");
+    let property = |interface, name| host.property("extended.service", interface, name);
+    let no_job = host.property("fixed.service", "Unit", "Job");
+    let jobs_end = async {
+        while property("Unit", "Job") != no_job {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, jobs_end).await.unwrap();
+    assert_eq!(property("Unit", "ActiveState"), "s \"active\"");
+    assert_eq!(property("Service", "Nice"), "i 0");
 }
