@@ -35,8 +35,7 @@ impl SessionLeader {
     pub fn start(line: &CommandLine, [input, output, errors]: [Stdio; 3], is_terminal: bool) -> io::Result<Self> {
         let mut command = Command::new(&line.program);
         command.args(&line.arguments).env_clear().envs(&line.env);
-        let random = ring::rand::generate::<[u8; 16]>(&ring::rand::SystemRandom::new());
-        let mark = hex::encode(random.map_err(|_| io::Error::other("no random numbers"))?.expose());
+        let mark = hex::encode(revoada_net::random::random_bytes::<16>()?);
         command.env(SESSION_VARIABLE, &mark);
         command.stdin(input).stdout(output).stderr(errors);
         if let Some(folder) = &line.folder {

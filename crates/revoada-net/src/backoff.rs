@@ -1,6 +1,10 @@
 //! Pauses between attempts, each twice as long as the one before.
+//!
+//! Bootstrap has its own pauses, which depend on the answers of the other members.
 
 use std::time::Duration;
+
+use crate::random::insecure_random_u64;
 
 /// The pauses between failed attempts in a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +49,12 @@ impl Backoff {
     }
 }
 
+/// Returns a random time between half of `pause` and all of it, so that callers that failed together do not retry
+/// together.
+pub fn jittered(pause: Duration) -> Duration {
+    pause / 2 + pause.mul_f64((insecure_random_u64() % 1_000) as f64 / 2_000.0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,6 +74,15 @@ mod tests {
         for doublings in (0..40).chain([u32::MAX]) {
             let next = backoff.next_pause();
             assert_eq!(backoff.pause_after(doublings), next);
+        }
+    }
+
+    #[test]
+    fn jitter_shortens_a_pause_by_at_most_half() {
+        let pause = Duration::from_secs(2);
+        for _ in 0..100 {
+            let jittered = jittered(pause);
+            assert!(jittered >= pause / 2 && jittered <= pause, "{jittered:?}");
         }
     }
 }

@@ -16,6 +16,7 @@ pub mod listener;
 pub mod mount_table;
 pub mod outbound_url;
 pub mod process_stat;
+pub mod random;
 pub mod route_table;
 pub mod search_path;
 pub mod socket_table;

@@ -191,8 +191,6 @@ impl MirrorPull {
 
 /// Returns the random bytes of a salt or an id.
 fn random_bytes() -> Result<[u8; 16], ContentError> {
-    let random = ring::rand::generate(&ring::rand::SystemRandom::new());
-    random
-        .map(ring::rand::Random::expose)
+    revoada_net::random::random_bytes()
         .map_err(|_| ContentError::new(ErrorKind::Unavailable, "cannot generate random numbers"))
 }

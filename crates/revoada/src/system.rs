@@ -33,7 +33,7 @@ pub fn clock() -> WallClock {
 
 /// Fills `bytes` with the kernel's random bytes.
 pub fn entropy(bytes: &mut [u8]) -> io::Result<()> {
-    getrandom::fill(bytes).map_err(|error| io::Error::other(error.to_string()))
+    revoada_net::random::fill_random(bytes)
 }
 
 /// The machine's name.

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_core::jobs::{NodeAssignment, StringMap, TaskTemplate};
+use revoada_net::random::insecure_random_u64;
 use revoada_net::task;
 use tokio::time::{sleep, timeout};
 
 use super::admission;
 use super::board::AllocationBoard;
 use super::events::event;
-use super::task_runner::{StartFailure, TaskRunner, random};
+use super::task_runner::{StartFailure, TaskRunner};
 use crate::clock::{boot_time_ms, unix_time_ns};
 use crate::driver::{RunningTask, TaskDriver, TaskLaunch, TaskSetupError};
 use crate::folders::write_failure;
@@ -283,7 +284,7 @@ impl TaskRunner {
             return;
         };
         if !is_overdue {
-            sleep(Duration::from_nanos(random() % splay.max(1))).await;
+            sleep(Duration::from_nanos(insecure_random_u64() % splay.max(1))).await;
         }
         let with_mode = |mode: &'static str| changed.iter().filter(move |each| each.change_mode == mode);
         if changed

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_core::jobs::{TaskEvent, TaskPhase, TaskSpec};
+use revoada_net::random::insecure_random_u64;
 
 use super::AllocationRunner;
 use super::board::{AllocationBoard, AllocationEnding};
@@ -17,11 +18,6 @@ use crate::supervisor::protocol::{TaskEndCause, TaskExit, TaskRun};
 
 /// The pause before a task starts again that its supervisor had to stop.
 const INTERRUPTION_PAUSE: Duration = Duration::from_millis(100);
-
-/// Returns any number.
-pub(super) fn random() -> u64 {
-    std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ())
-}
 
 /// The reason why an attempt to start a task has failed.
 pub(super) struct StartFailure {
@@ -250,7 +246,7 @@ impl TaskRunner {
         match board
             .task_mut(&self.name)
             .recent
-            .decide(&policy, exits, end, unix_time_ns(), random())
+            .decide(&policy, exits, end, unix_time_ns(), insecure_random_u64())
         {
             RestartVerdict::Complete => board.bury(&self.name),
             _ if must_stop => self.end_waiting(board),

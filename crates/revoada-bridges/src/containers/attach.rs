@@ -7,11 +7,11 @@
 //! A command outlives the engine's client that has started it, and no engine has a subcommand to stop one. So its
 //! environment gets a mark, and when the session is dropped, every process with that mark is killed.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::process::Stdio;
 
 use revoada_core::resource::ResourceRef;
+use revoada_net::random::insecure_random_u64;
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
@@ -162,7 +162,7 @@ impl PodContainers {
         words.extend(options.stdin.then(|| "--interactive".to_owned()));
         words.extend(options.tty.then(|| "--tty".to_owned()));
         // The mark is not secret; it only has to be unique.
-        let mark = format!("{MARK}={:016x}", RandomState::new().hash_one(std::process::id()));
+        let mark = format!("{MARK}={:016x}", insecure_random_u64());
         words.extend(["--env".to_owned(), mark.clone()]);
         words.push(name);
         words.extend(command.iter().cloned());

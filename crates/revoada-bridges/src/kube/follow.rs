@@ -18,7 +18,7 @@ use parking_lot::RwLock;
 use revoada_core::error::ErrorChain;
 use revoada_core::keyspace::{KeyRange, RangeQuery};
 use revoada_core::resource::{Resource, key, key_prefix, parse_key};
-use revoada_net::backoff::Backoff;
+use revoada_net::backoff::{Backoff, jittered};
 use revoada_store::{Keyspace as _, MirrorKeyspace, ObservedResource};
 use serde::Deserialize;
 use serde_json::Value;
@@ -29,7 +29,6 @@ use super::call::{KubeCall, escaped};
 use super::document::{address, seen, version_of};
 use super::kinds::KubeKind;
 use super::mirroring::KubeMirror;
-use super::rate_limit::jittered;
 use super::refusal::{KubeCallError, KubeRefusal, KubeRefusalReason};
 use crate::limits::{
     KUBE_EVENT_BYTES_MAX, KUBE_FORGOTTEN_MAX, KUBE_PAGE_OBJECTS, KUBE_SILENCE_MAX, KUBE_UNREADABLE_OBJECTS_MAX,

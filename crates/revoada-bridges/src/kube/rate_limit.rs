@@ -1,9 +1,8 @@
-//! Rate limit of calls to an API server, and jitter for retries.
+//! Rate limit of calls to an API server.
 //!
 //! Each call takes the next free slot of an even schedule; after a quiet time unused slots are left over. Only one
 //! point in time is stored. Rejected: a token bucket that a task fills, which needs a task and another number.
 
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -39,14 +38,6 @@ impl CallPacer {
     }
 }
 
-/// Returns a random time between half of `pause` and all of it, so that callers that failed together do not retry
-/// together.
-pub(super) fn jittered(pause: Duration) -> Duration {
-    // Every hasher of the standard library starts with a random state.
-    let random = RandomState::new().build_hasher().finish();
-    pause / 2 + pause.mul_f64((random % 1_000) as f64 / 2_000.0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -65,14 +56,5 @@ mod tests {
             last > Duration::from_millis(950) && last <= Duration::from_secs(1),
             "{last:?}"
         );
-    }
-
-    #[test]
-    fn a_pause_is_never_longer_than_it_says_nor_half_as_long() {
-        let pause = Duration::from_secs(2);
-        for _ in 0..100 {
-            let jittered = jittered(pause);
-            assert!(jittered >= pause / 2 && jittered <= pause, "{jittered:?}");
-        }
     }
 }

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use revoada_core::access::token_digest;
 use revoada_core::error::ErrorKind;
 use revoada_core::limits;
+use revoada_net::random::random_bytes;
 use revoada_store::StoreError;
 use revoada_store::access::Credential;
 use serde_json::{Value, json};
@@ -78,11 +79,9 @@ impl UserWebhook {
         let kubeconfig = kubeconfig.map_err(|_| io::Error::other("the path of the node's folder is not UTF-8"))?;
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
-        let mut secret = [0; blake3::OUT_LEN];
-        getrandom::fill(&mut secret).map_err(|error| std::io::Error::other(error.to_string()))?;
         let webhook = Self {
             address: listener.local_addr()?,
-            secret: blake3::Hash::from_bytes(secret).to_string(),
+            secret: blake3::Hash::from_bytes(random_bytes()?).to_string(),
             kubeconfig,
             token_keys: Mutex::default(),
             supplied: Notify::new(),

@@ -17,6 +17,7 @@ use revoada_host::{ClusterNode, NodeOptions, NodeOutcome, RunningNode};
 use revoada_mesh::identity;
 use revoada_mesh::log::RaftLogOptions;
 use revoada_net::durable_file::{self, FileReaders};
+use revoada_net::random::random_bytes;
 use revoada_store::StoreBackend;
 use revoada_store::admin::{NodeStatus, QuorumState};
 use tokio::net::TcpSocket;
@@ -349,11 +350,8 @@ fn found(declaration: &ClusterDeclaration, folder: &Path, nodes: usize) -> Resul
         let name = format!("node-{number}");
         let node_folder = folder.join("nodes").join(&name);
         durable_file::create_folder(&node_folder, FileReaders::Everyone).map_err(unusable)?;
-        let key = identity::load_or_create(&node_folder.join("node.key"), || {
-            let mut seed = [0; 32];
-            system::entropy(&mut seed).map(|()| seed)
-        })
-        .map_err(|error| unusable(std::io::Error::other(error)))?;
+        let key = identity::load_or_create(&node_folder.join("node.key"), random_bytes)
+            .map_err(|error| unusable(std::io::Error::other(error)))?;
         initial_members.push((key.id(), InitialMember::named(name)));
     }
     let genesis = Genesis::prove(declaration.clone(), initial_members, None).map_err(ClusterRuntimeError::Genesis)?;

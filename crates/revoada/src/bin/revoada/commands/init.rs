@@ -11,6 +11,7 @@ use revoada_core::error::ErrorKind;
 use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_mesh::identity::load_or_create;
 use revoada_net::durable_file::FileReaders;
+use revoada_net::random::random_bytes;
 use serde_json::json;
 
 use super::cluster_file::digest_of_token_file;
@@ -19,7 +20,6 @@ use super::{check, declaration_file, declare, up};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::MachineFolders;
-use crate::local::make::random_bytes;
 use crate::local::ports;
 use crate::output::note;
 

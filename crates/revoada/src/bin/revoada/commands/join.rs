@@ -15,6 +15,7 @@ use revoada_core::genesis::Genesis;
 use revoada_core::host_port::without_brackets;
 use revoada_mesh::identity::{self, load_or_create};
 use revoada_net::durable_file::FileReaders;
+use revoada_net::random::random_bytes;
 use revoada_net::task;
 use serde_json::json;
 
@@ -22,7 +23,6 @@ use super::init::{MachineArguments, NODE_PORT, move_listener, note_reboots};
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::machine::{MachineFolders, NodeRemains, remove};
-use crate::local::make::random_bytes;
 use crate::local::ports;
 use crate::local::removed::RemovedNodeConfig;
 use crate::local::token_input::{OpenedTokenInput, TokenInput};

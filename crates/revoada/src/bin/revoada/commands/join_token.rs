@@ -9,12 +9,12 @@ use revoada_core::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_core::timestamp::milliseconds;
 use revoada_core::untrusted::SourceRange;
+use revoada_net::random::random_bytes;
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use serde_json::json;
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::make::random_bytes;
 use crate::output::{TextTable, note};
 
 /// Creates, lists and revokes join tokens

@@ -6,11 +6,11 @@ use clap::Args;
 use revoada_core::error::ErrorKind;
 use revoada_mesh::identity::{KeyFileError, load_or_create};
 use revoada_net::durable_file::{FileReaders, create_folder, folder_of};
+use revoada_net::random::random_bytes;
 use serde_json::json;
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::local::make::random_bytes;
 
 /// Creates a node's key or shows its id, for your own servers
 #[derive(Debug, Args)]

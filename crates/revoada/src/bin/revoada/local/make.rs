@@ -18,6 +18,7 @@ use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_core::{Digest, FeatureLevel, NodeId};
 use revoada_mesh::identity::load_or_create;
 use revoada_net::durable_file::{self, FileReaders, sync_folder};
+use revoada_net::random::random_bytes;
 
 use super::folder::LocalClusterFolder;
 use super::record::{LocalClusterRecord, NodeEntry};
@@ -184,13 +185,6 @@ pub fn make_key(node: &Path) -> Result<NodeId, CliError> {
     let key = load_or_create(&node.join("node.key"), random_bytes)
         .map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot create the key of a node", &error))?;
     Ok(key.id())
-}
-
-/// Thirty-two bytes from the system.
-pub fn random_bytes() -> io::Result<[u8; 32]> {
-    let mut bytes = [0; 32];
-    revoada::system::entropy(&mut bytes)?;
-    Ok(bytes)
 }
 
 /// A token: thirty-two bytes from the system in hex.

@@ -18,6 +18,7 @@ use revoada_core::genesis::Genesis;
 use revoada_core::topology::{AsAsked, TopologyStrategy};
 use revoada_mesh::identity::{self, KeyFileError};
 use revoada_net::durable_file::{self, FileReaders};
+use revoada_net::random::random_bytes;
 use revoada_net::task;
 use tokio_util::sync::CancellationToken;
 
@@ -97,10 +98,7 @@ pub async fn run(settings: &EtcdServerSettings, stop: &CancellationToken) -> Res
         return Err(MemberStartError::OfEtcd(folder.display().to_string()));
     }
     wal::prepare(folder, settings.wal_dir.as_deref())?;
-    let key = identity::load_or_create(&folder.join("node.key"), || {
-        let mut seed = [0; 32];
-        system::entropy(&mut seed).map(|()| seed)
-    })?;
+    let key = identity::load_or_create(&folder.join("node.key"), random_bytes)?;
     let MemberTlsSettings { server, client } = settings.peer_tls()?;
     let tls = PeerTls {
         server: server

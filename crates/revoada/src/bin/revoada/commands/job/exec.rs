@@ -6,6 +6,7 @@ use futures::{SinkExt as _, StreamExt as _};
 use revoada::client::nomad::{NomadRequest, frame_bytes, frame_field};
 use revoada::client::nomad_json::text;
 use revoada_core::error::ErrorKind;
+use revoada_net::random::random_bytes;
 use serde_json::{Value, json};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -23,8 +24,8 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
         .with("task", task)
         .with("tty", "false")
         .with("command", &json!(arguments.command).to_string());
-    let (request, mut nonce) = (chosen.named.scoped(request), [0; 16]);
-    revoada::system::entropy(&mut nonce).map_err(|error| CliError::file("cannot generate random bytes", &error))?;
+    let request = chosen.named.scoped(request);
+    let nonce = random_bytes().map_err(|error| CliError::file("cannot generate random bytes", &error))?;
     let stream = context
         .call(async |client| client.nomad_socket(&request, nonce).await)
         .await?;

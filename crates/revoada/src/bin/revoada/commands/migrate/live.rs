@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use revoada::client::{Endpoint, Failure};
 use revoada::node::{ETCD_PATH, connect_control};
-use revoada::system;
 use revoada_bridges::etcd::{
     CopyError, CopyPassResult, EtcdAddress, EtcdCallError, EtcdChannel, EtcdClient, EtcdCopy, LeaseTime,
 };
 use revoada_core::error::{ErrorChain, ErrorKind};
 use revoada_core::text::counted;
 use revoada_net::backoff::Backoff;
+use revoada_net::random::insecure_random_u64;
 use revoada_net::tls::{CertificateFiles, ClientTls, ServerTrust, TlsRules};
 
 use super::progress::MigrationProgress;
@@ -74,7 +74,7 @@ async fn migrate(context: &CommandContext, arguments: &MigrateArguments, address
         .confirm("these keys will be copied into this cluster", arguments.yes)
         .await?;
 
-    let attempt = attempt()?;
+    let attempt = insecure_random_u64();
     let mut reconnector = Reconnector::new();
     let mut passes = 0;
     loop {
@@ -358,14 +358,6 @@ async fn done(
         )
     })?;
     Ok(CommandExit::Done)
-}
-
-/// Returns a random number that identifies this attempt.
-fn attempt() -> Result<u64, CliError> {
-    let mut bytes = [0; 8];
-    system::entropy(&mut bytes)
-        .map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot generate random bytes", &error))?;
-    Ok(u64::from_le_bytes(bytes))
 }
 
 fn failed(error: &CopyError) -> CliError {
