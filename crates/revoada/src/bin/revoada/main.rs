@@ -17,6 +17,7 @@ mod local;
 mod logins;
 mod node_client;
 mod output;
+mod polling;
 mod printable;
 #[expect(
     unsafe_code,

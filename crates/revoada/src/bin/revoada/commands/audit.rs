@@ -26,9 +26,8 @@ use crate::connect::{CommandContext, RespondingNode};
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::node_client::on_one_line;
 use crate::output::{OutputFormat, TextStyle, note, paint};
+use crate::polling::next_poll;
 
-/// Polling interval for new lines.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The most nodes that are asked at once.
 const NODES_AT_ONCE_MAX: usize = 16;
 
@@ -217,21 +216,9 @@ async fn show(context: &CommandContext, arguments: AuditArguments) -> CommandOut
             false => Ok(CommandExit::Done),
         };
     }
-    let mut is_alone = false;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        match context.find().await {
-            Ok(found) => {
-                is_alone = false;
-                print_round(context, found, &query, &mut feeds).await?;
-            }
-            Err(error) if error.kind() == ErrorKind::Unavailable => {
-                if !std::mem::replace(&mut is_alone, true) {
-                    note("no node is responding: waiting for one");
-                }
-            }
-            Err(error) => return Err(error),
-        }
+        let found = next_poll(async || context.find().await).await?;
+        print_round(context, found, &query, &mut feeds).await?;
     }
 }
 

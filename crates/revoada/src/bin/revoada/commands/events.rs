@@ -4,15 +4,13 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use revoada_core::error::ErrorKind;
 use revoada_store::admin::{ClusterEvent, ClusterEventKind, ClusterEvents};
 
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
-use crate::output::{OutputFormat, TextStyle, note, paint};
+use crate::output::{OutputFormat, TextStyle, paint};
+use crate::polling::next_poll;
 
-/// Polling interval for new events.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Widths of the columns, which have to be known before the rows.
 const KIND_COLUMNS: usize = 14;
 const NODE_COLUMNS: usize = 12;
@@ -45,7 +43,6 @@ pub async fn run(context: &CommandContext, arguments: &EventsArguments) -> Comma
     let oldest = arguments.since.and_then(|since| SystemTime::now().checked_sub(since));
     let mut printed = BTreeSet::new();
     let mut events = read(context).await?;
-    let mut is_alone = false;
     loop {
         for event in events.items.iter().filter(|event| is_recent(event, oldest)) {
             if !printed.insert(event.id.clone()) {
@@ -59,19 +56,10 @@ pub async fn run(context: &CommandContext, arguments: &EventsArguments) -> Comma
         if !arguments.follow {
             return Ok(CommandExit::Done);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
         // Events that no node reports any more are never printed again.
         let known: BTreeSet<&String> = events.items.iter().map(|event| &event.id).collect();
         printed.retain(|id| known.contains(id));
-        match read(context).await {
-            Ok(newer) => (events, is_alone) = (newer, false),
-            Err(error) if error.kind() == ErrorKind::Unavailable => {
-                if !std::mem::replace(&mut is_alone, true) {
-                    note("no node is responding: waiting for one");
-                }
-            }
-            Err(error) => return Err(error),
-        }
+        events = next_poll(async || read(context).await).await?;
     }
 }
 
