@@ -46,7 +46,7 @@ struct InitialMemberEntry<'a> {
     rack: Option<&'a str>,
 }
 
-const WRITABLE: &str = "a genesis is texts, booleans and finite numbers under texts";
+const WRITABLE: &str = "a cluster file has only string keys, strings, booleans and finite numbers";
 
 fn file(genesis: &Genesis) -> GenesisFile<'_> {
     let initial_members = genesis

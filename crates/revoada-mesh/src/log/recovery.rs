@@ -342,7 +342,7 @@ impl ReplayedLog {
         )
         .map_err(|source| LogOpenError::of("read", &segment.path, source))?;
         if behind.was_durable {
-            let what = "a record cannot be read, and later ones say that it was durable";
+            let what = "a record cannot be read, and later records show that it was durable";
             return Err(LogCorruption {
                 file: segment.path.clone(),
                 offset: self.tail,

@@ -6,7 +6,8 @@
 //! every machine has.
 //!
 //! To try the reset by a watchdog on a virtual machine, run `modprobe softdog`, set `watchdog: /dev/watchdog`, start an
-//! annotated Pod, and stop the guard with `kill -STOP`. The machine should restart after 4 s.
+//! annotated Pod, and stop the guard with `kill -STOP`, together with the node, which would replace it.
+//! The machine should restart after 4 s.
 
 mod folder;
 mod groups;
