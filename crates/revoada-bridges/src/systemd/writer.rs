@@ -98,6 +98,12 @@ impl UnitChangeStep {
         acted_on.map(|after| (verb, after.unit.clone())).into_iter().collect()
     }
 
+    /// Returns true if the change has queued the stop of this unit, and is not rolled back.
+    fn has_stopped(&self, unit: &str) -> bool {
+        let stops = |after: &DesiredUnit| after.active == Some(false) && after.unit == unit;
+        self.goes_on() && !self.acted.is_empty() && self.change.after.as_deref().is_some_and(stops)
+    }
+
     const fn goes_on(&self) -> bool {
         self.failed.is_none() && !self.is_left_out
     }
@@ -467,16 +473,15 @@ impl UnitWriteGroup<'_> {
     async fn job_sequence(&self, wanted: &[(usize, UnitJob)]) -> Vec<(usize, UnitJob)> {
         let mut verbs = Vec::new();
         let is_stopped = |unit: &String| {
-            wanted
-                .iter()
-                .any(|(_, job)| job.0 == UnitOperation::Stop && job.1 == *unit)
+            let stops = |(_, job): &(usize, UnitJob)| job.0 == UnitOperation::Stop && job.1 == *unit;
+            wanted.iter().any(stops) || self.steps.iter().any(|step| step.has_stopped(unit))
         };
         for (index, job) in wanted {
             // The restart for a drop-in would replace the stop.
             if job.0 == UnitOperation::TryRestart && is_stopped(&job.1) {
                 continue;
             }
-            let services = self.services_in_the_way(job).await;
+            let services = self.services_in_the_way(job, &self.steps[*index].acted).await;
             let for_service = |verb, service: &String| (*index, (verb, service.clone()));
             // A single restart could be over before the socket's job arrives. The last job replaces an unfinished stop.
             verbs.extend(services.iter().map(|service| for_service(UnitOperation::Stop, service)));
@@ -488,22 +493,23 @@ impl UnitWriteGroup<'_> {
     }
 
     /// Returns the running services of this bridge whose socket a job starts. systemd refuses to start a socket while its
-    /// service runs, unless a job stops that first.
-    async fn services_in_the_way(&self, (verb, unit): &UnitJob) -> Vec<String> {
+    /// service runs, unless a job stops that first. A service in `acted` counts as running: it may be in mid-restart.
+    async fn services_in_the_way(&self, (verb, unit): &UnitJob, acted: &[String]) -> Vec<String> {
         let book = &self.writer.book;
         let is_active = |unit: &str| book.status(unit).is_some_and(|status| status.is_active());
         let starts = match verb {
-            UnitOperation::Stop => false,
+            UnitOperation::Stop => return Vec::new(),
             UnitOperation::TryRestart => is_active(unit),
             UnitOperation::Start | UnitOperation::Restart | UnitOperation::ReloadOrRestart => true,
         };
-        if !starts || kind_of(unit) != Some("Socket") {
+        if kind_of(unit) != Some("Socket") {
             return Vec::new();
         }
         // After an error the socket's own job fails too, and reports it.
         let properties = self.connected.manager.properties(unit).await;
         let mut services = properties.map(|found| found.texts("Triggers")).unwrap_or_default();
-        services.retain(|service| book.wanted(service).is_some() && is_active(service));
+        services.retain(|service| book.wanted(service).is_some());
+        services.retain(|service| acted.contains(service) || (starts && is_active(service)));
         services
     }
 
