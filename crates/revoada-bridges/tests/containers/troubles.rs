@@ -391,3 +391,32 @@ fn a_removed_probe_does_not_return_while_a_change_waits() {
         },
     );
 }
+
+#[test]
+#[ignore = "needs podman, runc, busybox, dbus-daemon"]
+fn a_manifest_is_recorded_after_a_failed_write() {
+    on_a_machine(
+        "troubles::a_manifest_is_recorded_after_a_failed_write",
+        |world| async move {
+            let record = "/run/revoada/containers/pods/revoada_default_p/manifest";
+            let backend = world.open().await;
+            sh(&format!("mkdir -p {record}")).await;
+            backend.apply(&sleeping_pod("env: [{name: COLOR, value: red}]")).await;
+            backend.ready("p").await;
+            sh(&format!("rmdir {record}")).await;
+
+            let change = "envFrom: [{configMapRef: {name: later}}], readinessProbe: {exec: {command: ['false']}}";
+            backend.apply(&sleeping_pod(change)).await;
+            let waits = |status: &Value| {
+                status["phase"] == "Running" && status["conditions"].to_string().contains("later does not exist")
+            };
+            backend.until("p", "one that waits", waits).await;
+
+            // Without the record, the next process would run the new probe on the old container.
+            drop(backend);
+            let backend = world.open_again().await;
+            let status = backend.until("p", "one that waits", waits).await;
+            assert!(is_ready(&status), "{status:#}");
+        },
+    );
+}

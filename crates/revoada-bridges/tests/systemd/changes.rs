@@ -1,6 +1,7 @@
 //! All kinds of changes, and those that are refused.
 
 use std::fs;
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use revoada_core::error::ErrorKind;
@@ -116,7 +117,7 @@ async fn each_kind_of_unit_does_what_it_is_for() {
     assert!(host.path("run/ticked").exists());
     assert!(host.units().join("default.target.wants/all.target").is_symlink());
 
-    let mut echo = std::os::unix::net::UnixStream::connect(host.path("run/echo")).unwrap();
+    let mut echo = UnixStream::connect(host.path("run/echo")).unwrap();
     std::io::Write::write_all(&mut echo, b"hello").unwrap();
     let mut said = [0; 5];
     std::io::Read::read_exact(&mut echo, &mut said).unwrap();
@@ -274,6 +275,16 @@ async fn start(backend: &revoada_bridges::systemd::SystemdDbusBackend, name: &st
     until(backend, "Service", name, runs).await;
 }
 
+/// Waits until systemd has no jobs.
+async fn until_jobs_end(host: &Host) {
+    let jobs_end = async {
+        while host.call(&["ListJobs"]).trim() != "a(usssoo) 0" {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, jobs_end).await.unwrap();
+}
+
 /// Starts the service `old`, and waits until it has restarted for the drop-in `nice`.
 async fn start_with_drop_in(backend: &revoada_bridges::systemd::SystemdDbusBackend) {
     start(backend, "old", "").await;
@@ -334,13 +345,62 @@ async fn the_rollback_of_a_new_drop_in_leaves_its_unit_running() {
     let error = backend.apply(ApplyRequest::many(changes.into())).await.unwrap_err();
     assert!(format!("{error:?}").contains("TryRestartUnit"), "{error:?}");
     let property = |interface, name| host.property("extended.service", interface, name);
-    let no_job = host.property("fixed.service", "Unit", "Job");
-    let jobs_end = async {
-        while property("Unit", "Job") != no_job {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, jobs_end).await.unwrap();
+    until_jobs_end(&host).await;
     assert_eq!(property("Unit", "ActiveState"), "s \"active\"");
     assert_eq!(property("Service", "Nice"), "i 0");
+}
+
+fn web_socket(path: &str) -> revoada_core::resource::Resource {
+    let spec = format!("{{active: true, Unit: {{DefaultDependencies: 'no'}}, Socket: {{ListenStream: {path}}}}}");
+    unit(&format!("kind: Socket\nmetadata: {{name: web}}\nspec: {spec}\n"))
+}
+
+/// Starts the service `web` and its socket. The service has no process to wait for, so it stops before a rollback.
+async fn start_with_socket(host: &Host, backend: &revoada_bridges::systemd::SystemdDbusBackend) {
+    let web = service("web", "/bin/true", "Type=oneshot\nRemainAfterExit=yes");
+    for resource in [web, web_socket("/run/old.sock")] {
+        apply(backend, resource).await.unwrap();
+        until_jobs_end(host).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs systemd, dbus-daemon, busctl, unshare, setpriv"]
+async fn a_socket_is_rolled_back_while_its_service_runs() {
+    let Some(host) = Host::boot("a_socket_is_rolled_back_while_its_service_runs") else {
+        return;
+    };
+    let backend = host.backend().await;
+    start_with_socket(&host, &backend).await;
+    start(&backend, "fixed", "[Unit]\nRefuseManualStop=yes").await;
+    let changes = [drop_in("fails", "fixed", true), web_socket("/run/new.sock")];
+    let error = backend.apply(ApplyRequest::many(changes.into())).await.unwrap_err();
+    assert!(format!("{error:?}").contains("TryRestartUnit"), "{error:?}");
+    until_jobs_end(&host).await;
+    for name in ["web.socket", "web.service"] {
+        assert_eq!(host.property(name, "Unit", "ActiveState"), "s \"active\"", "{name}");
+    }
+    UnixStream::connect(host.path("run/old.sock")).unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs systemd, dbus-daemon, busctl, unshare, setpriv"]
+async fn the_rollback_of_a_deleted_drop_in_restarts_its_unit() {
+    let Some(host) = Host::boot("the_rollback_of_a_deleted_drop_in_restarts_its_unit") else {
+        return;
+    };
+    let backend = host.backend().await;
+    start_with_socket(&host, &backend).await;
+    let spec = "{of: web.socket, restart: true, Socket: {ListenStream: /run/more.sock}}";
+    let more = unit(&format!("kind: DropIn\nmetadata: {{name: more}}\nspec: {spec}\n"));
+    apply(&backend, more).await.unwrap();
+    until_jobs_end(&host).await;
+    // The deletion restarts the socket, and then fails to start its service again.
+    let folder = host.units().join("web.service.d");
+    fs::create_dir_all(&folder).unwrap();
+    fs::write(folder.join("refusal.conf"), "[Unit]\nRefuseManualStart=yes\n").unwrap();
+    let error = backend.delete(&address("DropIn", "more"), None).await.unwrap_err();
+    assert!(format!("{error:?}").contains("rejected RestartUnit"), "{error:?}");
+    until_jobs_end(&host).await;
+    UnixStream::connect(host.path("run/more.sock")).unwrap();
 }
