@@ -1,19 +1,6 @@
-//! Small conversions in the forms that Go's programs read and write.
+//! Decodes the parts of a URL.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-
-/// The characters that a query escapes. A space becomes `+`.
-const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~')
-    .remove(b' ');
-
-/// Escapes a name or a value of a query.
-pub(crate) fn query_escape(text: &str) -> String {
-    utf8_percent_encode(text, IN_QUERY).to_string().replace(' ', "+")
-}
+use percent_encoding::percent_decode_str;
 
 /// Replaces each `%XX`.
 pub(crate) fn percent_decoded(text: &str) -> String {

@@ -1,9 +1,11 @@
-//! Durations and booleans as Go's programs read and write them, for the flags, files and APIs of etcd and Nomad.
+//! Durations, booleans and URL queries in Go's syntax, for the flags, files and APIs of etcd and Nomad.
 //!
-//! The syntax is that of `time.ParseDuration` and `strconv.ParseBool`. Rejected: the crate `humantime`, which accepts
-//! `5 min`, and writes `1h 30m` where Nomad's clients expect `1h30m0s`.
+//! The syntax is that of `time.ParseDuration`, `strconv.ParseBool` and `url.QueryEscape`. Rejected: the crate
+//! `humantime`, which accepts `5 min`, and writes `1h 30m` where Nomad's clients expect `1h30m0s`.
 
 use std::time::Duration;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// One second, in the unit of Go's durations.
 pub const SECOND_NS: u64 = 1_000_000_000;
@@ -94,9 +96,20 @@ pub fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
+/// Escapes a name or a value of a URL query. A space becomes `+`.
+pub fn query_escape(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string().replace("%20", "+")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_query_keeps_only_unreserved_characters() {
+        assert_eq!(query_escape("a-_.~ +*%20&=é"), "a-_.~+%2B%2A%2520%26%3D%C3%A9");
+    }
 
     #[test]
     fn durations_are_read_and_written_as_go_does() {

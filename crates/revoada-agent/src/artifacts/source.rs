@@ -6,13 +6,13 @@ use std::io::Read as _;
 use base64::Engine as _;
 use hyper::Uri;
 use md5::Digest as _;
-use revoada_core::go_syntax::parse_bool;
+use revoada_core::go_syntax::{parse_bool, query_escape};
 use revoada_core::jobs::StringMap;
 use revoada_net::outbound_url::{absolute_url, escape_typed};
 use ring::digest;
 
 use super::ArtifactError;
-use crate::encoding::{percent_decoded, query_escape, query_pair};
+use crate::encoding::{percent_decoded, query_pair};
 
 /// The endings of the archives that go-getter unpacks, longer ones first; none for those that are refused.
 const ARCHIVES: [(&str, Option<ArchiveKind>); 14] = [

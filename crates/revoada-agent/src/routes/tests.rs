@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{SinkExt as _, StreamExt as _};
 use parking_lot::Mutex;
+use revoada_core::go_syntax::query_escape;
 use revoada_core::jobs::TaskPhase;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::timeout;
@@ -15,7 +16,6 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::*;
 use crate::duplex::body_of;
-use crate::encoding::query_escape;
 use crate::fixtures::{PATIENCE, SampleTask};
 
 struct SampleHost {

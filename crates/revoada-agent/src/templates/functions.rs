@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{GeneralPurpose, STANDARD, URL_SAFE};
 use md5::Digest as _;
 use regex_lite::{Regex, RegexBuilder};
-use revoada_core::go_syntax::parse_bool;
+use revoada_core::go_syntax::{parse_bool, query_escape};
 use ring::{digest, hmac};
 
 use super::formats;
@@ -17,7 +17,6 @@ use super::limits::{NESTING_MAX, REGEX_BYTES_MAX, REGEX_INPUT_BYTES_MAX, STEP_BY
 use super::sources::TemplateSources;
 use super::value::GoValue::{Bool, Float, Int, List, Map, Nil, Text};
 use super::value::{Evaluated, GoValue, require_room};
-use crate::encoding::query_escape;
 
 /// A function with the numbers of arguments that it takes.
 pub(super) struct TemplateFunction {

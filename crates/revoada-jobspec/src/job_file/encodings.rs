@@ -3,15 +3,13 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use revoada_core::go_syntax::query_escape;
 use ring::digest::{self, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA512};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::Value;
 
 use super::values::{Computed, VALUE_BYTES_MIN, number, of_map, of_number, room, string};
 
-/// The characters that Go escapes in a query.
-const URL_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// The longest text that `yamldecode` reads. Aliases multiply it.
 const YAML_BYTES_MAX: usize = 64 << 10;
 /// The most aliases in that text.
@@ -28,9 +26,7 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Computed<Option<Value>> {
             let bytes = STANDARD.decode(string(text)?).map_err(|error| error.to_string())?;
             String::from_utf8(bytes).map_err(|_| "the result is not UTF-8")?
         }
-        ("urlencode", [text]) => utf8_percent_encode(&string(text)?, URL_ESCAPED)
-            .to_string()
-            .replace("%20", "+"),
+        ("urlencode", [text]) => query_escape(&string(text)?),
         ("jsonencode", [value]) => value
             .to_string()
             .replace('<', "\\u003c")
