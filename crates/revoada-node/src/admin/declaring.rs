@@ -191,13 +191,7 @@ async fn decide<R: Runtime>(driver: &Driver<R>, request: DeclarationRequest) -> 
 
 /// The leader's answer to another node.
 pub(super) async fn answer<R: Runtime>(driver: &Driver<R>, body: &Bytes) -> Bytes {
-    let answer = match serde_json::from_slice(body) {
-        Ok(request) => decide(driver, request).await,
-        Err(error) => Err(LeaderRefusal::new(ErrorKind::Invalid, error.to_string())),
-    };
-    serde_json::to_vec(&answer)
-        .expect("an answer has string keys only")
-        .into()
+    forwarding::respond(body, |request| decide(driver, request)).await
 }
 
 impl<R: Runtime> NodeAdmin<R> {

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use revoada_core::error::ErrorKind;
 use revoada_core::limits;
 use revoada_mesh::consensus::ProposeError;
 use revoada_mesh::runtime::{Instant as _, InstantOf, Runtime};
@@ -15,11 +16,28 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::NodeAdmin;
+use crate::refusal::LeaderRefusal;
 
 /// Encodes a request for [`NodeAdmin::ask_other_leader`].
 pub(super) fn encode(request: &impl Serialize) -> Result<Bytes, Unavailable> {
     let body = serde_json::to_vec(request).map_err(|error| Unavailable::because("cannot ask the leader", error))?;
     Ok(body.into())
+}
+
+/// Decodes a forwarded request on the leader, and encodes the result of `decide` for [`NodeAdmin::ask_other_leader`].
+pub(super) async fn respond<Q, A, F>(body: &Bytes, decide: impl FnOnce(Q) -> F) -> Bytes
+where
+    Q: DeserializeOwned,
+    A: Serialize,
+    F: Future<Output = Result<A, LeaderRefusal>>,
+{
+    let answer = match serde_json::from_slice(body) {
+        Ok(request) => decide(request).await,
+        Err(error) => Err(LeaderRefusal::new(ErrorKind::Invalid, error.to_string())),
+    };
+    serde_json::to_vec(&answer)
+        .expect("an answer has string keys only")
+        .into()
 }
 
 impl<R: Runtime> NodeAdmin<R> {

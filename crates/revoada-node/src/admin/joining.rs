@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use revoada_core::FeatureLevel;
-use revoada_core::error::ErrorKind;
 use revoada_mesh::runtime::Runtime;
 use revoada_store::OutcomeUnknown;
 use revoada_store::admin::AdminError;
@@ -40,13 +39,7 @@ async fn decide<R: Runtime>(driver: &Driver<R>, query: PermitQuery) -> PermitAns
 
 /// The leader's answer to another node.
 pub(super) async fn answer<R: Runtime>(driver: &Driver<R>, body: &Bytes) -> Bytes {
-    let answer = match serde_json::from_slice(body) {
-        Ok(query) => decide(driver, query).await,
-        Err(error) => Err(LeaderRefusal::new(ErrorKind::Invalid, error.to_string())),
-    };
-    serde_json::to_vec(&answer)
-        .expect("an answer has string keys only")
-        .into()
+    forwarding::respond(body, |query| decide(driver, query)).await
 }
 
 impl<R: Runtime> NodeAdmin<R> {
