@@ -182,6 +182,7 @@ async fn a_migration_exits_if_a_later_one_started_while_it_was_disconnected() {
 
     let error = migrate(&from, &cluster.nodes[0].config.control_socket(), 6).await;
     assert!(error.contains("has taken over"), "{error}");
+    assert!(error.contains("let that migration finish"), "{error}");
     let record = here.run(&["get", RECORD_PREFIX, "--prefix", "--print-value-only"]);
     assert_eq!(record.trim(), LATER_RECORD);
 }
@@ -201,5 +202,6 @@ async fn a_migration_exits_if_it_reconnects_to_another_etcd_cluster() {
 
     let error = migrate(&from, &cluster.nodes[0].config.control_socket(), 6).await;
     assert!(error.contains("another etcd cluster"), "{error}");
+    assert!(error.contains("an address of the original cluster"), "{error}");
     assert_eq!(here.run(&["get", "foreign"]), "");
 }

@@ -128,6 +128,9 @@ impl Reconnector {
         error: &CopyError,
         connecting: impl Future<Output = Result<(), CliError>>,
     ) -> Result<(), CliError> {
+        if matches!(error, CopyError::TakenOver) {
+            return Err(failed(error).hint("let that migration finish: running this command again would stop it"));
+        }
         if !error.is_passing() || self.attempts >= RECONNECTS_MAX {
             return Err(failed(error).hint(GO_ON));
         }
@@ -136,6 +139,8 @@ impl Reconnector {
         self.attempts += 1;
         match connecting.await {
             Err(error) if self.attempts < RECONNECTS_MAX && error.kind() == ErrorKind::Unavailable => Ok(()),
+            // Another cluster at the address: the same command would copy its keys.
+            Err(error) if error.kind() == ErrorKind::Conflict => Err(error),
             connected => connected.map_err(|error| error.hint(GO_ON)),
         }
     }
@@ -150,11 +155,9 @@ async fn reconnect(
 ) -> Result<(), CliError> {
     let (source, source_cluster) = identified_source(arguments, addresses).await?;
     if source_cluster != sides.source_cluster {
-        let message = format!(
-            "another etcd cluster now answers at {}: check that address",
-            arguments.from
-        );
-        return Err(CliError::new(ErrorKind::Conflict, message));
+        let message = format!("another etcd cluster now answers at {}", arguments.from);
+        return Err(CliError::new(ErrorKind::Conflict, message)
+            .hint("the copied part stays: to continue, pass an address of the original cluster to --from"));
     }
     sides.copy.source = source;
     sides.copy.destination = etcd_of(context).await?;
