@@ -18,7 +18,6 @@ mod containers;
 mod driver;
 mod driver_detection;
 mod duplex;
-mod encoding;
 mod environment;
 mod fingerprint;
 #[cfg(test)]

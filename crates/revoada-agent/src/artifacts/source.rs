@@ -6,13 +6,13 @@ use std::io::Read as _;
 use base64::Engine as _;
 use hyper::Uri;
 use md5::Digest as _;
+use percent_encoding::percent_decode_str;
 use revoada_core::go_syntax::{parse_bool, query_escape};
 use revoada_core::jobs::StringMap;
 use revoada_net::outbound_url::{absolute_url, escape_typed};
 use ring::digest;
 
 use super::ArtifactError;
-use crate::encoding::{percent_decoded, query_pair};
 
 /// The endings of the archives that go-getter unpacks, longer ones first; none for those that are refused.
 const ARCHIVES: [(&str, Option<ArchiveKind>); 14] = [
@@ -284,4 +284,15 @@ impl ArtifactChecksum {
         };
         (actual == self.digits).then_some(()).ok_or_else(mismatch)
     }
+}
+
+/// Replaces each `%XX`.
+fn percent_decoded(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
+}
+
+/// Returns the name and the value of one part of a query.
+fn query_pair(part: &str) -> (String, String) {
+    let mut pairs = form_urlencoded::parse(part.as_bytes()).into_owned();
+    pairs.next().unwrap_or_default()
 }
