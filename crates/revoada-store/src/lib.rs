@@ -18,6 +18,7 @@ mod backend;
 mod capability;
 mod clock;
 pub mod conformance;
+mod durable_name;
 mod error;
 mod folder;
 mod group;

@@ -105,8 +105,7 @@ impl AccessControl {
                 then: ops,
                 otherwise: Vec::new(),
             };
-            let (revision, answer) = self.commit_recorded(caller, &state, txn).await?;
-            if answer.succeeded {
+            if let Some(revision) = self.commit_recorded(caller, &state, txn).await? {
                 let changed = results
                     .iter_mut()
                     .filter(|result| result.action != ApplyAction::Unchanged);

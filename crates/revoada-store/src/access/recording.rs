@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use revoada_core::FeatureLevel;
 use revoada_core::access::{AccessKind, OPERATOR};
 use revoada_core::error::ErrorKind;
-use revoada_core::keyspace::{KeyRange, Revision, Txn, TxnAnswer, TxnOp, space};
+use revoada_core::keyspace::{KeyRange, Revision, Txn, TxnOp, space};
 use revoada_core::limits::ACCESS_CONFIRMED_FOR;
 use revoada_core::resource::parse_key;
 use tokio::time::Instant;
@@ -115,15 +115,16 @@ impl AccessControl {
         log.offer_refusal(actor.did("login", reference, ErrorKind::Unauthenticated.name()));
     }
 
-    /// Commits a change of `state`, and returns when its lines are durable.
+    /// Commits a change of `state`, and returns its revision when its lines are durable; none if a comparison failed.
     pub(super) async fn commit_recorded(
         &self,
         caller: &AuthenticatedCaller,
         state: &AccessState,
         txn: Txn,
-    ) -> Result<(Revision, TxnAnswer), KeyspaceError> {
+    ) -> Result<Option<Revision>, KeyspaceError> {
         let Some(log) = self.audit_log() else {
-            return self.keyspace().txn(txn).await;
+            let (revision, result) = self.keyspace().txn(txn).await?;
+            return Ok(result.succeeded.then_some(revision));
         };
         let actor = self.audit_actor(&log, caller.user(), Some(caller.address()), caller.api());
         let writes: Vec<_> = txn.then.iter().filter_map(|op| RecordedWrite::of(op, state)).collect();
@@ -141,6 +142,6 @@ impl AccessControl {
             let lines = writes.into_iter().map(|write| line(write).at(Some(revision)));
             log.record_if_possible(lines.collect()).await;
         }
-        Ok((revision, result))
+        Ok(result.succeeded.then_some(revision))
     }
 }

@@ -167,12 +167,3 @@ impl AuditFile {
         self.file.sync_data()
     }
 }
-
-/// Makes the file's name durable. `revoada_net::durable_file` would bring TLS and HTTP into this crate.
-pub(super) fn sync_folder(path: &Path) -> std::io::Result<()> {
-    let folder = path
-        .parent()
-        .filter(|folder| !folder.as_os_str().is_empty())
-        .unwrap_or_else(|| Path::new("."));
-    File::open(folder)?.sync_all()
-}

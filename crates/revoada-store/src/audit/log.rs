@@ -16,10 +16,11 @@ use parking_lot::Mutex;
 use revoada_core::error::{ErrorChain, ErrorKind};
 use tokio::sync::{mpsc, oneshot};
 
-use super::file::{AuditFile, OpenAuditError, sync_folder};
+use super::file::{AuditFile, OpenAuditError};
 use super::record::{AuditActor, AuditRecord, LOG_ITSELF};
 use super::rotation;
 use crate::clock::MillisClock;
+use crate::durable_name::sync_parent;
 use crate::limits::{
     AUDIT_FILE_BYTES_MAX, AUDIT_GROUP_LINES_MAX, AUDIT_QUEUE_LINES_MAX, AUDIT_REFUSALS_PER_MINUTE_MAX,
     AUDIT_WAIT_MS_MAX,
@@ -127,7 +128,7 @@ impl AuditLog {
             &[AuditActor::named(LOG_ITSELF).did("open", None, outcome)],
             &*state.clock,
         )
-        .and_then(|()| sync_folder(path))
+        .and_then(|()| sync_parent(path))
         .map_err(|source| failed("written", source))?;
         let thread = AuditThread::start(Arc::clone(state), Some(file));
         let thread = thread.map_err(|source| failed("written in a thread", source))?;

@@ -9,9 +9,10 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use super::file::{AuditFile, sync_folder};
+use super::file::AuditFile;
 use super::line::{AuditLine, NOTHING_BEFORE};
 use super::record::{AuditActor, AuditRecord, LOG_ITSELF};
+use crate::durable_name::sync_parent;
 use crate::limits::AUDIT_FILES_MAX;
 
 const BEGIN_FILE: &str = "begin-file";
@@ -60,7 +61,7 @@ pub(super) fn append(
     file_bytes_max: u64,
 ) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(folder) {
-        Ok(()) => sync_folder(folder)?,
+        Ok(()) => sync_parent(folder)?,
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         Err(error) => return Err(error),
     }

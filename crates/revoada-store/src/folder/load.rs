@@ -15,6 +15,7 @@ use super::error::OpenFolderError;
 use super::file::{LINE_BYTES_MAX, ResourceFile};
 use super::names::{ResourceFilePath, SUFFIX, TEMPORARY};
 use super::state::{FILE, FILE_TEMPORARY, FORMAT, FolderState, RESOURCES};
+use crate::durable_name::sync_parent;
 use crate::locked_file::{LockRefusal, LockedFile};
 
 /// The file that the process holds locked while it uses the folder.
@@ -120,7 +121,7 @@ fn open_root(path: &Path) -> Result<FolderHandle, OpenFolderError> {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(failed(path, "created")(error)),
         Err(_) => {}
         // Otherwise a power loss can take the new folder, with every write in it.
-        Ok(()) => match std::fs::File::open(path.join("..")).and_then(|parent| parent.sync_all()) {
+        Ok(()) => match sync_parent(path) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             synced => synced.map_err(failed(path, "created"))?,
         },

@@ -35,8 +35,11 @@ fn the_sections_of_a_snapshot_are_pinned() {
         let listed: Vec<Bytes> = [space::ETCD, space::ETCD_RECORDS].map(Bytes::from_static).into();
         let encode = |spaces: &Vec<Bytes>| spaces::encode(spaces).unwrap();
         file.case(section::SPACES, &listed, encode, spaces::decode);
-        let leases = vec![(LEASE, 5_000)];
-        let encode = |leases: &Vec<(u64, u64)>| spaces::encode_leases(leases).unwrap();
+        let leases = vec![spaces::SnapshotLease {
+            id: LEASE,
+            ttl_ms: 5_000,
+        }];
+        let encode = |leases: &Vec<spaces::SnapshotLease>| spaces::encode_leases(leases).unwrap();
         file.case(section::LEASES, &leases, encode, spaces::decode_leases);
 
         let (mut keys, mut numbers) = (Vec::new(), Vec::new());

@@ -21,7 +21,8 @@ use revoada_core::snapshot::{
     SnapshotWriter, WriteSnapshotError, section,
 };
 
-use super::{give_way, login_secret, spaces};
+use super::spaces::{self, SnapshotLease};
+use super::{give_way, login_secret};
 use crate::backend::RestoreResult;
 use crate::error::StoreError;
 use crate::keyspace::{Consistency, Keyspace, KeyspaceError, SnapshotExtras, SnapshotSection};
@@ -228,7 +229,8 @@ fn write_keys<E: From<StoreError>>(
     let unwritten = |error| E::from(unwritten(error));
     let mut writer = SnapshotWriter::new(sink, header).map_err(unwritten)?;
     write_contents(&mut writer, contents.contents)?;
-    let leases = spaces::encode_leases(contents.leases)?;
+    let leases = contents.leases.iter().map(|&(id, ttl_ms)| SnapshotLease { id, ttl_ms });
+    let leases = spaces::encode_leases(&leases.collect::<Vec<_>>())?;
     writer.section(section::LEASES, &leases).map_err(unwritten)?;
     let spaces = spaces::encode(contents.spaces)?;
     writer.section(section::SPACES, &spaces).map_err(unwritten)?;

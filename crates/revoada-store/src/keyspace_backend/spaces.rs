@@ -41,16 +41,26 @@ pub(super) fn decode(section: &[u8]) -> Result<Vec<Bytes>, StoreError> {
         .map_err(|error| StoreError::invalid_because("the snapshot's list of prefixes cannot be read", error))
 }
 
-/// Encodes leases, with their TTL in milliseconds, as a section.
-pub(super) fn encode_leases(leases: &[(LeaseId, u64)]) -> Result<Vec<u8>, StoreError> {
-    cbor4ii::serde::to_vec(Vec::new(), &leases)
+/// A lease without its keys. A snapshot stores it as the pair `[id, ttl_ms]`.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct SnapshotLease {
+    pub(super) id: LeaseId,
+    pub(super) ttl_ms: u64,
+}
+
+/// Encodes leases as a section.
+pub(super) fn encode_leases(leases: &[SnapshotLease]) -> Result<Vec<u8>, StoreError> {
+    let pairs: Vec<_> = leases.iter().map(|lease| (lease.id, lease.ttl_ms)).collect();
+    cbor4ii::serde::to_vec(Vec::new(), &pairs)
         .map_err(|error| StoreError::unavailable_because("the snapshot cannot be written", error))
 }
 
-/// Decodes the leases of a section, with their TTL in milliseconds.
-pub(super) fn decode_leases(section: &[u8]) -> Result<Vec<(LeaseId, u64)>, StoreError> {
-    cbor4ii::serde::from_slice(section)
-        .map_err(|error| StoreError::invalid_because("the snapshot's leases cannot be read", error))
+/// Decodes the leases of a section.
+pub(super) fn decode_leases(section: &[u8]) -> Result<Vec<SnapshotLease>, StoreError> {
+    let pairs: Vec<(LeaseId, u64)> = cbor4ii::serde::from_slice(section)
+        .map_err(|error| StoreError::invalid_because("the snapshot's leases cannot be read", error))?;
+    let leases = pairs.into_iter().map(|(id, ttl_ms)| SnapshotLease { id, ttl_ms });
+    Ok(leases.collect())
 }
 
 /// Reads the keys of a view under some prefixes, part by part.
@@ -163,7 +173,7 @@ fn put_sized(part: &mut Vec<u8>, bytes: &[u8]) {
 /// Appends the keys of all parts to `entries`, and returns the leases with their keys.
 pub(super) fn read_parts(
     parts: &[Bytes],
-    granted: Vec<(LeaseId, u64)>,
+    granted: Vec<SnapshotLease>,
     entries: &mut Vec<(Bytes, Bytes)>,
 ) -> Result<Vec<RestoredLease>, StoreError> {
     let mut attached: BTreeMap<LeaseId, Vec<Bytes>> = BTreeMap::new();
@@ -179,7 +189,7 @@ pub(super) fn read_parts(
             entries.push((key, value));
         }
     }
-    let lease = |(id, ttl_ms): (LeaseId, u64)| RestoredLease {
+    let lease = |SnapshotLease { id, ttl_ms }| RestoredLease {
         id,
         ttl_ms,
         keys: attached.remove(&id).unwrap_or_default(),
@@ -215,7 +225,7 @@ impl CheckedKeys {
     }
 
     pub(super) fn check_leases(&mut self, section: &[u8]) -> Result<(), StoreError> {
-        for (id, ttl_ms) in decode_leases(section)? {
+        for SnapshotLease { id, ttl_ms } in decode_leases(section)? {
             if id == NO_LEASE || ttl_ms == 0 || ttl_ms > LEASE_TTL_MS_MAX {
                 return Err(StoreError::invalid(format_args!(
                     "the snapshot's lease {id} has a TTL of {ttl_ms} ms, which is out of range"

@@ -75,7 +75,7 @@ impl AccessControl {
             for _ in 0..ACCESS_CHANGE_ATTEMPTS_MAX {
                 let state = self.newest().await?;
                 let txn = self.replacement(caller, &state, users, &policy)?;
-                if self.commit_recorded(caller, &state, txn).await?.1.succeeded {
+                if self.commit_recorded(caller, &state, txn).await?.is_some() {
                     drop(self.newest().await);
                     return Ok(restored);
                 }
