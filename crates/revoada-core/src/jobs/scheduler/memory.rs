@@ -80,6 +80,12 @@ pub(super) struct NodeLoad {
     pub leaving: ResourceAmount,
 }
 
+/// The number of live allocations that one group has on a node.
+pub(super) struct NodeOccupancy {
+    pub node: WorkId,
+    pub count: u32,
+}
+
 /// The sums over all allocations.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct AllocationSums {
@@ -362,16 +368,16 @@ impl AllocationSums {
     }
 
     /// Returns the nodes with live allocations of a group, and their numbers.
-    pub fn nodes_of_group(&self, job: &NamespacedName, group: &str) -> impl Iterator<Item = (WorkId, u32)> {
+    pub fn nodes_of_group(&self, job: &NamespacedName, group: &str) -> impl Iterator<Item = NodeOccupancy> {
         let key = |node| (job.clone(), group.to_owned(), WorkId(node));
         let entries = self.occupants.range(key(0)..=key(u128::MAX));
-        entries.map(|(key, count)| (key.2, *count))
+        entries.map(|(&(_, _, node), &count)| NodeOccupancy { node, count })
     }
 
     /// Returns the same for each group of a job.
-    pub fn nodes_of_job<'a>(&'a self, job: &'a NamespacedName) -> impl Iterator<Item = (WorkId, u32)> {
+    pub fn nodes_of_job<'a>(&'a self, job: &'a NamespacedName) -> impl Iterator<Item = NodeOccupancy> {
         let entries = self.occupants.range((job.clone(), String::new(), WorkId(0))..);
         let entries = entries.take_while(move |(key, _)| key.0 == *job);
-        entries.map(|(key, count)| (key.2, *count))
+        entries.map(|(&(_, _, node), &count)| NodeOccupancy { node, count })
     }
 }

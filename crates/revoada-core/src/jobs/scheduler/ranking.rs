@@ -220,12 +220,12 @@ impl NodeRanking {
 
     fn count_occupants(&mut self, state: &WorkState) {
         let (job, group) = (self.version.job.key(), self.group().name.clone());
-        for (node, count) in state.memory.sums.nodes_of_group(&job, &group) {
-            self.count_in(node, count.cast_signed(), false);
+        for occupancy in state.memory.sums.nodes_of_group(&job, &group) {
+            self.count_in(occupancy.node, occupancy.count.cast_signed(), false);
         }
         if self.distinct_in_job || self.distinct_properties.iter().any(|(tally, _)| tally.counts_whole_job) {
-            for (node, count) in state.memory.sums.nodes_of_job(&job) {
-                self.count_in(node, count.cast_signed(), true);
+            for occupancy in state.memory.sums.nodes_of_job(&job) {
+                self.count_in(occupancy.node, occupancy.count.cast_signed(), true);
             }
         }
     }
