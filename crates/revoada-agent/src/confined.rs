@@ -41,6 +41,13 @@ pub(crate) struct ConfinedSubfolder {
 #[derive(Debug)]
 pub(crate) struct ConfinedFolder(OwnedFd);
 
+/// An entry in the listing of a folder.
+pub(crate) struct ListedEntry {
+    pub name: OsString,
+    /// The metadata of the entry itself, also if it is a symbolic link.
+    pub stat: Stat,
+}
+
 /// The end of a path, which may not exist: an open folder, and a name in it.
 #[derive(Debug)]
 pub(crate) struct ConfinedEntry {
@@ -208,7 +215,7 @@ impl ConfinedEntry {
     }
 
     /// Returns the entries of a folder by name, or an error if it has more than `entries_max`.
-    pub fn list(&self, entries_max: usize) -> io::Result<Vec<(OsString, Stat)>> {
+    pub fn list(&self, entries_max: usize) -> io::Result<Vec<ListedEntry>> {
         let folder = fs::openat(&self.parent, &self.name, FOLDER, Mode::empty())?;
         let mut entries = Vec::new();
         for entry in fs::Dir::read_from(&folder)? {
@@ -221,10 +228,10 @@ impl ConfinedEntry {
             }
             // An entry that was deleted meanwhile is left out.
             if let Ok(stat) = fs::statat(&folder, &name, AtFlags::SYMLINK_NOFOLLOW) {
-                entries.push((name, stat));
+                entries.push(ListedEntry { name, stat });
             }
         }
-        entries.sort_by(|a, b| a.0.cmp(&b.0));
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 }

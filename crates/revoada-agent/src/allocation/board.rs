@@ -121,6 +121,12 @@ pub(super) struct LiveTask {
     pub signals: Vec<String>,
 }
 
+/// A task's specification with its stored state.
+pub(super) struct BoardTask<'a> {
+    pub spec: &'a TaskSpec,
+    pub stored: &'a StoredTask,
+}
+
 /// The whole state of an allocation.
 pub(super) struct AllocationBoard {
     /// The allocation, with its job.
@@ -195,12 +201,11 @@ impl AllocationBoard {
     }
 
     /// Returns its tasks in the order of the job.
-    pub fn tasks(&self) -> impl Iterator<Item = (&TaskSpec, &StoredTask)> + Clone {
-        self.context
-            .group
-            .tasks
-            .iter()
-            .map(|spec| (spec, self.task(&spec.name)))
+    pub fn tasks(&self) -> impl Iterator<Item = BoardTask<'_>> + Clone {
+        self.context.group.tasks.iter().map(|spec| BoardTask {
+            spec,
+            stored: self.task(&spec.name),
+        })
     }
 
     /// Returns true if all its tasks have ended for good.
@@ -340,9 +345,9 @@ impl AllocationBoard {
         let has = |phase| self.progress.tasks.values().any(|task| task.state.phase == phase);
         let is_winding_up = || {
             let mut tasks = self.tasks();
-            tasks.clone().any(|(_, task)| task.state.started_ns > 0)
-                && tasks.all(|(spec, task)| {
-                    task.state.phase == TaskPhase::Dead || LifecycleRole::of(spec) == LifecycleRole::Poststop
+            tasks.clone().any(|task| task.stored.state.started_ns > 0)
+                && tasks.all(|BoardTask { spec, stored }| {
+                    stored.state.phase == TaskPhase::Dead || LifecycleRole::of(spec) == LifecycleRole::Poststop
                 })
         };
         match self.progress.ending.and_then(AllocationEnding::loss) {
@@ -374,17 +379,17 @@ impl AllocationBoard {
             .filter(|service| is_serving && stays(&service.task));
         let mut main = self
             .tasks()
-            .filter(|(spec, _)| LifecycleRole::of(spec) == LifecycleRole::Main);
+            .filter(|task| LifecycleRole::of(task.spec) == LifecycleRole::Main);
         AllocationState {
             status,
             description,
             tasks: self
                 .tasks()
-                .map(|(spec, task)| (spec.name.clone(), task.state.clone()))
+                .map(|task| (task.spec.name.clone(), task.stored.state.clone()))
                 .collect(),
             health: self.progress.health.clone(),
             services: services.cloned().collect(),
-            ready: is_serving && self.checks_pass() && main.all(|(spec, _)| stays(&spec.name)),
+            ready: is_serving && self.checks_pass() && main.all(|task| stays(&task.spec.name)),
             listening: if self.progress.is_over {
                 Vec::new()
             } else {

@@ -59,9 +59,9 @@ impl HealthRule {
 fn tasks_work(board: &AllocationBoard) -> bool {
     board
         .tasks()
-        .all(|(spec, task)| match (LifecycleRole::of(spec), task.state.phase) {
+        .all(|task| match (LifecycleRole::of(task.spec), task.stored.state.phase) {
             (LifecycleRole::Poststop, _) | (_, TaskPhase::Dead) => true,
-            (LifecycleRole::Prestart, TaskPhase::Running) => is_sidecar(spec),
+            (LifecycleRole::Prestart, TaskPhase::Running) => is_sidecar(task.spec),
             (_, phase) => phase == TaskPhase::Running,
         })
 }
@@ -85,7 +85,7 @@ impl HealthWatch {
         if self.rule.is_none_or(|(known, _)| known != rule) {
             (self.rule, self.working) = (Some((rule, now)), None);
         }
-        let restarts = board.tasks().map(|(_, task)| u64::from(task.state.restarts)).sum();
+        let restarts = board.tasks().map(|task| u64::from(task.stored.state.restarts)).sum();
         let works = tasks_work(board) && (board.checks_pass() || !rule.needs_checks);
         let unbroken = self.working.filter(|(known, _)| *known == restarts);
         self.working = works.then(|| unbroken.unwrap_or((restarts, now)));

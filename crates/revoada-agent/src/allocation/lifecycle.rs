@@ -5,7 +5,7 @@
 
 use revoada_core::jobs::{META_ORDERED_INIT, TaskPhase, TaskSpec};
 
-use super::board::{AllocationBoard, AllocationEnding, StoredTask};
+use super::board::{AllocationBoard, AllocationEnding, BoardTask, StoredTask};
 
 /// The place of a task among the others, in the order of their starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,21 +67,21 @@ impl AllocationBoard {
             .meta
             .get(META_ORDERED_INIT)
             .is_some_and(|value| value == "true");
-        let earlier = self.tasks().take_while(|(other, _)| other.name != task.name);
-        let is_far_enough = |(other, stored): (&TaskSpec, &StoredTask)| match LifecycleRole::of(other) {
-            _ if is_dead(stored) => true,
+        let earlier = self.tasks().take_while(|other| other.spec.name != task.name);
+        let is_far_enough = |other: BoardTask<'_>| match LifecycleRole::of(other.spec) {
+            _ if is_dead(other.stored) => true,
             _ if role == LifecycleRole::Poststop => false,
-            LifecycleRole::Prestart if !is_sidecar(other) => false,
-            _ => stored.has_started,
+            LifecycleRole::Prestart if !is_sidecar(other.spec) => false,
+            _ => other.stored.has_started,
         };
         let mut in_order = earlier
-            .filter(|(other, _)| is_ordered && role == LifecycleRole::Prestart && LifecycleRole::of(other) == role);
+            .filter(|other| is_ordered && role == LifecycleRole::Prestart && LifecycleRole::of(other.spec) == role);
         self.is_assigned == Some(true)
             && self.progress.is_admitted
             && self.live.values().all(|live| live.is_examined)
             && self
                 .tasks()
-                .filter(|(other, _)| LifecycleRole::of(other) < role)
+                .filter(|other| LifecycleRole::of(other.spec) < role)
                 .all(is_far_enough)
             && in_order.all(is_far_enough)
     }
@@ -92,7 +92,7 @@ impl AllocationBoard {
             return Some(TaskStopReason::Failed);
         }
         if LifecycleRole::of(task) == LifecycleRole::Poststop {
-            let has_run = || self.progress.is_admitted && self.tasks().any(|(_, other)| other.state.started_ns > 0);
+            let has_run = || self.progress.is_admitted && self.tasks().any(|other| other.stored.state.started_ns > 0);
             let ending = self
                 .progress
                 .ending
@@ -101,16 +101,16 @@ impl AllocationBoard {
         }
         let mut working = self
             .tasks()
-            .filter(|(other, _)| LifecycleRole::of(other) != LifecycleRole::Poststop);
+            .filter(|other| LifecycleRole::of(other.spec) != LifecycleRole::Poststop);
         if let Some(ending) = self.progress.ending {
             Some(TaskStopReason::Ending(ending))
-        } else if let Some((failed, _)) = self.tasks().find(|(_, other)| other.state.failed) {
-            Some(TaskStopReason::Sibling(failed.name.clone()))
-        } else if self.tasks().any(|(other, stored)| other.leader && is_dead(stored)) {
+        } else if let Some(failed) = self.tasks().find(|other| other.stored.state.failed) {
+            Some(TaskStopReason::Sibling(failed.spec.name.clone()))
+        } else if self.tasks().any(|other| other.spec.leader && is_dead(other.stored)) {
             Some(TaskStopReason::Leader)
         } else {
-            let has_main = working.clone().any(|(other, _)| !is_sidecar(other));
-            (has_main && working.all(|(other, stored)| is_sidecar(other) || is_dead(stored)))
+            let has_main = working.clone().any(|other| !is_sidecar(other.spec));
+            (has_main && working.all(|other| is_sidecar(other.spec) || is_dead(other.stored)))
                 .then_some(TaskStopReason::MainTasks)
         }
     }
@@ -122,6 +122,6 @@ impl AllocationBoard {
         is_lost
             || self
                 .tasks()
-                .all(|(other, stored)| rank(other) >= rank(task) || stored.state.phase != TaskPhase::Running)
+                .all(|other| rank(other.spec) >= rank(task) || other.stored.state.phase != TaskPhase::Running)
     }
 }

@@ -87,7 +87,7 @@ fn list(of: &AllocationContext, path: &str) -> ClientAnswer {
         .list(LISTED_ENTRIES_MAX)
         .map_err(|error| refusal(path, &error))?;
     Ok(json_answer(
-        &entries.iter().map(|(name, stat)| describe(name, stat)).collect(),
+        &entries.iter().map(|entry| describe(&entry.name, &entry.stat)).collect(),
     ))
 }
 

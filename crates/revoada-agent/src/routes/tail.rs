@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::files;
 use super::limits::{FILE_HEARTBEAT, FOLLOW_PAUSES, FRAME_BYTES_MAX, LISTED_ENTRIES_MAX};
 use super::request::ClientRefusal;
-use crate::confined::kind_of;
+use crate::confined::{ListedEntry, kind_of};
 use crate::task::AllocationContext;
 
 /// The folder of the logs, in an allocation's.
@@ -146,7 +146,7 @@ impl FileTail {
                 .map_err(|error| files::refusal(LOGS, &error))
         });
         let mut logs = Vec::new();
-        for (name, stat) in unless_absent(listed)?.unwrap_or_default() {
+        for ListedEntry { name, stat } in unless_absent(listed)?.unwrap_or_default() {
             let number = name
                 .to_str()
                 .and_then(|name| name.strip_prefix(stem)?.parse::<u32>().ok())
