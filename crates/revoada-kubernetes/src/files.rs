@@ -42,13 +42,18 @@ struct ComponentCertificate {
     key: KeyPair,
 }
 
+/// A file in the folder of keys whose content depends on no key.
+pub(super) struct SettingsFile {
+    pub name: &'static str,
+    pub text: String,
+}
+
 /// The files that were written.
 pub(super) struct KubernetesKeyFiles {
     folder: PathBuf,
     keys: KubernetesKeys,
     leaves: Vec<ComponentCertificate>,
-    /// Names and contents of further files, which depend on no key.
-    settings: Vec<(&'static str, String)>,
+    settings: Vec<SettingsFile>,
     issued: SystemTime,
     /// Hashes of the contents, by file name.
     written: Mutex<BTreeMap<String, blake3::Hash>>,
@@ -60,7 +65,7 @@ impl KubernetesKeyFiles {
         folder: &Path,
         keys: KubernetesKeys,
         place: &KubernetesAddresses,
-        settings: Vec<(&'static str, String)>,
+        settings: Vec<SettingsFile>,
         now: SystemTime,
     ) -> Result<Self, KubernetesKeyFilesError> {
         let folder = folder.join(KEYS);
@@ -121,7 +126,7 @@ impl KubernetesKeyFiles {
             let text = kubeconfig::render("kubernetes", name, place.api, &credentials);
             self.put(&format!("{name}.kubeconfig"), &text)?;
         }
-        for (name, text) in &self.settings {
+        for SettingsFile { name, text } in &self.settings {
             self.put(name, text)?;
         }
         self.sign(&self.keys, now)

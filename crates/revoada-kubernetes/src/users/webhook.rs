@@ -36,6 +36,7 @@ use super::credentials::{KubeconfigTokenKey, TOKEN_PREFIX, label_of};
 use super::request::ReviewedRequest;
 use crate::KubernetesHost;
 use crate::admission::{self, ServeWebhook};
+use crate::files::SettingsFile;
 use crate::flags::{AUTHORIZERS, KEYS, WEBHOOK_KUBECONFIG};
 use crate::keys::KubernetesKeys;
 use crate::kubeconfig::{self, KubeconfigCredentials};
@@ -101,8 +102,8 @@ impl UserWebhook {
         }
     }
 
-    /// Returns the names and contents of the API server's files.
-    pub fn files(&self) -> Vec<(&'static str, String)> {
+    /// Returns the API server's files.
+    pub fn files(&self) -> Vec<SettingsFile> {
         let credentials = KubeconfigCredentials::Webhook {
             authority: "ca.crt",
             token: &self.secret,
@@ -128,7 +129,16 @@ impl UserWebhook {
                 {"type": "RBAC", "name": "rbac"},
             ],
         });
-        vec![(WEBHOOK_KUBECONFIG, kubeconfig), (AUTHORIZERS, authorizers.to_string())]
+        vec![
+            SettingsFile {
+                name: WEBHOOK_KUBECONFIG,
+                text: kubeconfig,
+            },
+            SettingsFile {
+                name: AUTHORIZERS,
+                text: authorizers.to_string(),
+            },
+        ]
     }
 }
 
