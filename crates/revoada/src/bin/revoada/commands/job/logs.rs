@@ -70,7 +70,7 @@ pub async fn run(context: &CommandContext, chosen: &ChosenTasks<'_>, arguments: 
     let session = LogSession {
         context,
         chosen,
-        has_prefixes: chosen.declared().map(|(group, _)| copies(group)).sum::<u64>() > 1,
+        has_prefixes: chosen.declared().map(|task| copies(task.group)).sum::<u64>() > 1,
         is_terminal: io::stdout().is_terminal(),
         live: RefCell::default(),
     };

@@ -20,6 +20,13 @@ const KINDS: [(&str, &str, &str); 4] = [
     ("StatefulSet", "apps", "statefulset-"),
 ];
 
+/// A task in the specification of a job.
+pub struct DeclaredTask<'a> {
+    /// The group that contains it.
+    pub group: &'a Value,
+    name: &'a str,
+}
+
 /// Some tasks of a job.
 pub struct ChosenTasks<'a> {
     /// The name of the job.
@@ -60,15 +67,15 @@ impl<'a> ChosenTasks<'a> {
         if self.declared().next().is_some() {
             return Ok(self);
         }
-        let all = tasks_of(&self.job).map(|(group, task)| format!("--group {} -c {task}", text(&group["Name"])));
+        let all = tasks_of(&self.job).map(|task| format!("--group {} -c {}", text(&task.group["Name"]), task.name));
         let mut error = CliError::invalid(format!("{} has no such group or task; select one with:", self.of.pod));
         error.failure.causes = all.collect();
         Err(error)
     }
 
     /// Returns the chosen tasks of the job, each with its group.
-    pub fn declared(&self) -> impl Iterator<Item = (&Value, &str)> {
-        tasks_of(&self.job).filter(|(group, task)| self.has(text(&group["Name"]), task))
+    pub fn declared(&self) -> impl Iterator<Item = DeclaredTask<'_>> {
+        tasks_of(&self.job).filter(|task| self.has(text(&task.group["Name"]), task.name))
     }
 
     fn has(&self, group: &str, task: &str) -> bool {
@@ -101,12 +108,13 @@ impl<'a> ChosenTasks<'a> {
     }
 }
 
-fn tasks_of(job: &Value) -> impl Iterator<Item = (&Value, &str)> {
+fn tasks_of(job: &Value) -> impl Iterator<Item = DeclaredTask<'_>> {
     let groups = items(&job["TaskGroups"]).iter();
     groups.flat_map(|group| {
-        items(&group["Tasks"])
-            .iter()
-            .map(move |task| (group, text(&task["Name"])))
+        items(&group["Tasks"]).iter().map(move |task| DeclaredTask {
+            group,
+            name: text(&task["Name"]),
+        })
     })
 }
 
