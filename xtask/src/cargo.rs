@@ -42,7 +42,7 @@ pub fn target() -> Result<PathBuf> {
     let metadata = metadata(&["--no-deps"])?;
     let target = metadata["target_directory"]
         .as_str()
-        .context("cargo metadata names no target directory")?;
+        .context("cargo metadata reports no target directory")?;
     Ok(PathBuf::from(target))
 }
 
@@ -81,7 +81,7 @@ pub fn metadata(arguments: &[&str]) -> Result<Value> {
         .args(["metadata", "--format-version", "1", "--locked"])
         .args(arguments)
         .output()
-        .context("cargo metadata does not start")?;
+        .context("cannot start cargo metadata")?;
     if !output.status.success() {
         bail!(
             "cargo metadata failed: {}",
@@ -96,7 +96,7 @@ pub fn test_targets() -> Result<BTreeSet<String>> {
     let metadata = metadata(&["--no-deps"])?;
     let packages = metadata["packages"]
         .as_array()
-        .context("cargo metadata names no packages")?;
+        .context("cargo metadata reports no packages")?;
     let targets = packages
         .iter()
         .flat_map(|package| package["targets"].as_array())
@@ -116,7 +116,7 @@ pub fn test_targets() -> Result<BTreeSet<String>> {
 pub fn release_binary(target: &Path) -> Result<Option<PathBuf>> {
     let status = command(target, &["build", "--release", "--package", "revoada"])
         .status()
-        .context("cargo build does not start")?;
+        .context("cannot start cargo build")?;
     Ok(status.success().then(|| target.join("release").join("revoada")))
 }
 

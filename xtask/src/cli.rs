@@ -37,7 +37,7 @@ impl CommandLineCluster {
     /// Starts a new cluster below `base` with `up --detach`, and returns the time that took.
     pub fn up(binary: &Path, base: &Path, topology: &str, nodes: u32) -> Result<StartedCommandLineCluster> {
         let folder = base.join(format!("{topology}-{}", std::process::id()));
-        fs::create_dir_all(base).with_context(|| format!("cannot make {}", base.display()))?;
+        fs::create_dir_all(base).with_context(|| format!("cannot create {}", base.display()))?;
         Self::up_in(binary, folder, &["--topology", topology, "--nodes", &nodes.to_string()])
     }
 
@@ -74,9 +74,9 @@ impl CommandLineCluster {
             .command(arguments)
             .stdout(Stdio::null())
             .status()
-            .context("the release binary does not start")?;
+            .context("cannot start the release binary")?;
         if !status.success() {
-            bail!("revoada {} ended with {status}", arguments.join(" "));
+            bail!("revoada {} exited with {status}", arguments.join(" "));
         }
         Ok(())
     }
@@ -88,9 +88,9 @@ impl CommandLineCluster {
             .args(["-o", "json"])
             .stderr(Stdio::inherit())
             .output()
-            .context("the release binary does not start")?;
+            .context("cannot start the release binary")?;
         if !matches!(output.status.code(), Some(0 | 1)) {
-            bail!("revoada {} ended with {}", arguments.join(" "), output.status);
+            bail!("revoada {} exited with {}", arguments.join(" "), output.status);
         }
         serde_json::from_slice(&output.stdout)
             .with_context(|| format!("revoada {} printed no JSON ({})", arguments.join(" "), output.status))
@@ -99,9 +99,9 @@ impl CommandLineCluster {
     /// Runs a command that has to succeed, and returns its output.
     pub fn text(&self, arguments: &[&str]) -> Result<String> {
         let output = self.command(arguments).stderr(Stdio::inherit()).output();
-        let output = output.context("the release binary does not start")?;
+        let output = output.context("cannot start the release binary")?;
         if !output.status.success() {
-            bail!("revoada {} ended with {}", arguments.join(" "), output.status);
+            bail!("revoada {} exited with {}", arguments.join(" "), output.status);
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
@@ -161,7 +161,7 @@ impl CommandLineCluster {
 impl Drop for CommandLineCluster {
     fn drop(&mut self) {
         if let Err(error) = self.run(&["down", "--purge"]) {
-            eprintln!("warning: {} is left behind: {error:#}", self.folder.display());
+            eprintln!("warning: cannot remove {}: {error:#}", self.folder.display());
         }
     }
 }

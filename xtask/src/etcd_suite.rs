@@ -81,7 +81,7 @@ pub fn run(binary: &Path, names: &[&str]) -> Result<EtcdSuiteOutcome> {
         .filter(|test| names.is_empty() || names.contains(&test.as_str()))
         .collect();
     if let Some(unknown) = names.iter().find(|name| !listed.iter().any(|test| test == *name)) {
-        bail!("etcd's end-to-end tests have no {unknown}");
+        bail!("etcd's end-to-end suite has no test {unknown}");
     }
     let mut failed = Vec::new();
     for test in &chosen {
@@ -91,7 +91,7 @@ pub fn run(binary: &Path, names: &[&str]) -> Result<EtcdSuiteOutcome> {
         if passed {
             fs::remove_file(&log).with_context(|| format!("cannot remove {}", log.display()))?;
         } else {
-            println!("  what it printed: {}", log.display());
+            println!("  log: {}", log.display());
             failed.push((*test).clone());
         }
     }
@@ -122,14 +122,14 @@ struct EtcdSuiteFolders {
 
 impl EtcdSuiteFolders {
     fn make(base: &Path, binary: &Path, peers: &Path) -> Result<Self> {
-        let failed = || format!("cannot make {}", base.display());
+        let failed = || format!("cannot create {}", base.display());
         if base.exists() {
             fs::remove_dir_all(base).with_context(failed)?;
         }
         let (bin, work) = (base.join("bin"), base.join("tests").join("common"));
         fs::create_dir_all(&bin).with_context(failed)?;
         fs::create_dir_all(&work).with_context(failed)?;
-        let binary = fs::canonicalize(binary).with_context(|| format!("there is no {}", binary.display()))?;
+        let binary = fs::canonicalize(binary).with_context(|| format!("cannot find {}", binary.display()))?;
         symlink(binary, bin.join("etcd")).with_context(failed)?;
         for tool in ["etcdctl", "etcdutl"] {
             symlink(peers.join(tool), bin.join(tool)).with_context(failed)?;
@@ -158,7 +158,7 @@ impl EtcdSuiteFolders {
 
     fn list(&self) -> Result<Vec<String>> {
         let output = self.command().args(["-test.list", "."]).output();
-        let output = output.context("etcd's end-to-end tests do not start")?;
+        let output = output.context("cannot start etcd's end-to-end tests")?;
         let text = String::from_utf8_lossy(&output.stdout);
         Ok(text
             .lines()
@@ -169,7 +169,7 @@ impl EtcdSuiteFolders {
 
     fn test(&self, name: &str, log: &Path) -> Result<bool> {
         let file = fs::File::create(log).with_context(|| format!("cannot write {}", log.display()))?;
-        let errors = file.try_clone().context("cannot share a file")?;
+        let errors = file.try_clone().context("cannot duplicate a file descriptor")?;
         let status = self
             .command()
             .args(["-test.v", "-test.timeout", TEST_TIMEOUT, "-test.run"])
@@ -177,7 +177,7 @@ impl EtcdSuiteFolders {
             .stdout(file)
             .stderr(errors)
             .status()
-            .context("etcd's end-to-end tests do not start")?;
+            .context("cannot start etcd's end-to-end tests")?;
         Ok(status.success())
     }
 }

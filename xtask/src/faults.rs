@@ -28,13 +28,15 @@ const CLIENTS: [&str; 4] = ["bridges::", "etcd::", "kubernetes::", "machines::"]
 pub const USAGE: &str = "\
 usage: cargo xtask faults [--times N] [--jobs ROUNDS] [--only NAME] [-o json]
 
-  --times N      the number of rounds (1)
-  --jobs ROUNDS  the number of rounds that run at once (1)
-  --only NAME    only tests whose names contain NAME; by default all but those of other projects' clients
-  -o json        prints one object
+Repeats the process tests N times, to find flaky tests. They run with CI=1, so
+a test fails if a prerequisite is missing (root, nft, libfaketime, the
+linearizability checker).
 
-Runs the tests of real processes N times in a row. They run with CI=1: a test that lacks something (root, nft, libfaketime,
-the checker of histories) fails, and does not count as passed.
+  --times N      number of rounds (default: 1)
+  --jobs ROUNDS  number of rounds that run in parallel (default: 1)
+  --only NAME    runs only the tests whose names contain NAME (default: all
+                 except bridges::, etcd::, kubernetes:: and machines::)
+  -o json        prints one JSON object
 ";
 
 /// The arguments of the command.
@@ -88,15 +90,15 @@ pub fn program() -> Result<PathBuf> {
     let output = cargo::command(&cargo::target()?, &arguments)
         .stderr(Stdio::inherit())
         .output()
-        .context("cargo test does not start")?;
+        .context("cannot start cargo test")?;
     if !output.status.success() {
-        bail!("the tests of real processes do not build");
+        bail!("cannot build the process tests");
     }
     let text = String::from_utf8_lossy(&output.stdout);
     let messages = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let mut programs = messages.filter(|message| message["target"]["name"] == "processes");
     let program = programs.find_map(|message| message["executable"].as_str().map(PathBuf::from));
-    program.context("cargo names no program of the tests of real processes")
+    program.context("cargo reports no executable for the process tests")
 }
 
 /// Runs all rounds and prints the results; tells whether no test failed in any.
@@ -104,14 +106,14 @@ pub fn run(plan: &FaultTestPlan) -> Result<bool> {
     test::install_tools();
     let target = cargo::target()?;
     let logs = target.join("xtask/faults");
-    fs::create_dir_all(&logs).with_context(|| format!("cannot make {}", logs.display()))?;
+    fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
     let (program, binary) = (program()?, cargo::measured_binary(&target)?);
     let listed = round(&program, plan.only.as_deref()).arg("--list").output();
-    let listed = listed.context("the tests do not start")?;
+    let listed = listed.context("cannot start the tests")?;
     let peers = match peers::build(&needed_peers(&String::from_utf8_lossy(&listed.stdout))) {
         Ok(bin) => Some(bin),
         Err(error) => {
-            eprintln!("other projects' programs are missing: {error:#}");
+            eprintln!("cannot build the peers: {error:#}");
             None
         }
     };
@@ -139,7 +141,7 @@ pub fn run(plan: &FaultTestPlan) -> Result<bool> {
         let lanes: Vec<_> = (0..plan.jobs).map(|_| scope.spawn(lane)).collect();
         let joined = lanes.into_iter().map(|lane| lane.join());
         joined
-            .map(|lane| lane.unwrap_or_else(|_| bail!("a round has panicked")))
+            .map(|lane| lane.unwrap_or_else(|_| bail!("a round panicked")))
             .collect()
     });
     let mut rounds = Vec::new();
@@ -192,12 +194,12 @@ struct FaultTestRound {
 
 impl FaultTestRound {
     fn run(command: &mut Command, log: PathBuf) -> Result<Self> {
-        let (reader, writer) = io::pipe().context("cannot make a pipe")?;
+        let (reader, writer) = io::pipe().context("cannot create a pipe")?;
         command
-            .stdout(writer.try_clone().context("cannot share a pipe")?)
+            .stdout(writer.try_clone().context("cannot duplicate a pipe")?)
             .stderr(writer);
         let began = Instant::now();
-        let mut child = command.spawn().context("the tests do not start")?;
+        let mut child = command.spawn().context("cannot start the tests")?;
         // The command would keep the writing ends open, and with them the loop below.
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let mut kept = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
@@ -244,7 +246,7 @@ impl FaultTestRound {
             write!(text, "\n  {name}: {}", self.log.display()).expect("text can be appended to");
         }
         if !self.succeeded && failed.is_empty() {
-            write!(text, ", and ended early: {}", self.log.display()).expect("text can be appended to");
+            write!(text, ", and exited early: {}", self.log.display()).expect("text can be appended to");
         }
         text
     }
@@ -303,7 +305,7 @@ fn as_table(rounds: &[FaultTestRound]) -> String {
             if round.held() || failed > 0 {
                 ""
             } else {
-                "  ended early"
+                "  exited early"
             }
         ));
     }
@@ -322,7 +324,7 @@ fn as_table(rounds: &[FaultTestRound]) -> String {
         ));
     }
     let held = rounds.iter().filter(|round| round.held()).count();
-    add(format!("{held} of {} rounds held", rounds.len()));
+    add(format!("{held} of {} rounds passed", rounds.len()));
     text
 }
 
@@ -410,7 +412,7 @@ mod tests {
         ];
         let text = as_table(&rounds);
         assert!(text.contains("a: failed 1 of 2 times: round.log"), "{text}");
-        assert!(text.contains("1 of 2 rounds held"), "{text}");
+        assert!(text.contains("1 of 2 rounds passed"), "{text}");
         assert_eq!(slowest(&rounds), [("b", 6.0, 7.0), ("a", 2.0, 3.0)]);
         let reported = as_json(&rounds);
         assert_eq!(

@@ -45,7 +45,7 @@ pub fn alone(texts: &[&str]) -> Result<bool> {
 pub fn run(binary: &Path, texts: &[&str]) -> Result<bool> {
     let peers = peers::build_versions(&["kubernetes", "kubernetes-e2e"], PeerVersions::Pinned)?;
     let base = cargo::target()?.join("xtask");
-    fs::create_dir_all(&base).with_context(|| format!("cannot make {}", base.display()))?;
+    fs::create_dir_all(&base).with_context(|| format!("cannot create {}", base.display()))?;
     let declaration = base.join("kubernetes-suite.yaml");
     fs::write(&declaration, declared(&peers)).context("cannot write the declaration")?;
     let declaration = declaration.display().to_string();
@@ -105,12 +105,12 @@ fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str],
         .arg("--ginkgo.no-color")
         .current_dir(base)
         .stdin(Stdio::null())
-        .stderr(written.try_clone().context("cannot share a file")?)
+        .stderr(written.try_clone().context("cannot duplicate a file descriptor")?)
         .stdout(written);
     let (ended, kills) = (AtomicBool::new(false), AtomicUsize::new(0));
     thread::scope(|scope| {
         let killing = is_killed.then(|| scope.spawn(|| kill(cluster, &ended, &kills)));
-        let status = suite.status().context("Kubernetes' tests do not start");
+        let status = suite.status().context("cannot start Kubernetes' tests");
         ended.store(true, Ordering::Relaxed);
         killing.map_or(Ok(()), |killing| {
             killing
@@ -125,7 +125,7 @@ fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str],
         println!("FAILED {name}");
     }
     println!(
-        "{title}: {passed} passed, {again} of them not at once, {} failed; {} kills; what they printed: {}",
+        "{title}: {passed} passed, {again} of them after a retry, {} failed; {} kills; log: {}",
         failed.len(),
         kills.load(Ordering::Relaxed),
         log.display()

@@ -1,4 +1,4 @@
-//! The long runs of `cargo xtask test --long`: drills in rows, and full load while no node is killed.
+//! The long runs of `cargo xtask test --long`: repeated drills, and full load while no node is killed.
 //!
 //! Every run goes on after one that missed its goal, so that one call shows all results.
 

@@ -24,35 +24,47 @@ mod tidy;
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-usage: cargo xtask COMMAND; docs, sim, faults, soak, package and peers explain more with --help
+usage: cargo xtask COMMAND
 
-  tidy                 checks the crate graph, purity, names, comments, texts, licences, formatting and lints
+  tidy
+      Checks the crate graph, purity, names, comments, docs, licences,
+      formatting and lints.
   test [--long] [--only STEP]…
-                       runs everything that CI runs; with --long also what takes hours; STEP: a part of the
-                       names that it prints behind ==>, to repeat those steps alone; it shares the build of
-                       `cargo test` if there is one, and else builds without incremental state and line tables
-  long                 runs drills in rows, and ten minutes of full load
+      Runs everything that CI runs. --long adds tests that take hours. --only
+      selects the steps whose names, printed after ==>, contain STEP. Outside
+      CI it reuses an existing `cargo test` build; otherwise it builds without
+      incremental compilation and debug info.
+  long
+      Runs five drills 20 times each, then ten minutes of full write load.
   docs [--write] [PAGE]…
-                       runs the commands of the manual, or writes the reference of the declaration
+      Runs the manual's commands, or regenerates the declaration reference.
   bench [--quick] [PART]…
-                       measures the release binary, and updates docs/benchmarks.md unless --quick shortens everything;
-                       parts: writes five drills resources costs steady kubernetes simulation build;
-                       without any, all and etcd
-  bench etcd [--rounds N] [--only NAME]… [--quick] [-o json]
-                       compares three nodes with three of etcd, side by side; NAME: the beginning of a case, as put-256
-  sim [--seeds N] [--from S] [--scenario NAME] [--minutes M] [--nodes N] [-o json]
-                       simulates clusters, one for each seed; a failure prints the command that repeats it
+      Benchmarks the release binary and updates docs/benchmarks.md. --quick
+      shortens the runs and saves nothing. PART is writes, five, drills,
+      resources, costs, steady, kubernetes, simulation or build (default: all,
+      then `bench etcd`).
+  bench etcd [--rounds N] [--only PREFIX]… [--quick] [-o json]
+      Compares three revoada nodes with three etcd members. --only selects the
+      cases whose names start with PREFIX, such as put-256.
+  sim [--seeds N] [--from S] [--scenario NAME] [OPTION]…
+      Simulates one cluster per seed. A failure prints the command that
+      reproduces it.
   faults [--times N] [--jobs ROUNDS] [--only NAME] [-o json]
-                       runs the tests of real processes N times in a row
+      Repeats the process tests N times, to find flaky tests.
   soak --minutes M [--seed S] [-o json]
-                       runs real processes under load and random faults, until Ctrl-C or for M minutes
+      Runs real processes under load and random faults for M minutes.
   package [--only x86-64|arm64] [--out DIR]
-                       builds a program without shared libraries, and a .deb, an .rpm and a container image of it
-  etcd-suite [TEST]…   runs etcd's own end-to-end tests against revoada, all or the named ones
+      Builds a static binary, a .deb, an .rpm and a container image.
+  etcd-suite [TEST]…
+      Runs etcd's end-to-end tests against revoada (default: all).
   kubernetes-suite [TEXT]…
-                       runs Kubernetes' own conformance tests that need no Pods, on two clusters, one of which loses
-                       nodes meanwhile; all, or those whose names contain TEXT
-  peers [NAME]…        builds the real peers that tests and benchmarks use into the cache folder
+      Runs Kubernetes' API conformance tests that need no Pods on two clusters,
+      and kills nodes in one of them. TEXT selects the tests whose names
+      contain it (default: all).
+  peers [NAME]…
+      Installs the third-party programs that tests and benchmarks use.
+
+docs, sim, faults, soak, package and peers have their own --help.
 ";
 
 fn main() -> ExitCode {
@@ -137,4 +149,18 @@ fn misused_as(command: &str) -> ExitCode {
 fn misused() -> ExitCode {
     eprint!("{USAGE}");
     ExitCode::from(2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_help_text_fits_80_columns() {
+        for command in ["help", "docs", "sim", "faults", "soak", "package", "peers"] {
+            for line in usage_of(command).lines() {
+                assert!(line.chars().count() <= 80, "{command}: {line}");
+            }
+        }
+    }
 }

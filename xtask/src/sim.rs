@@ -17,10 +17,10 @@ pub fn run(arguments: &[&str]) -> Result<ExitCode> {
     let status = command(&cargo::target()?)
         .args(arguments)
         .status()
-        .context("cargo does not start")?;
+        .context("cannot start cargo")?;
     match status.code().map(u8::try_from) {
         Some(Ok(code)) => Ok(ExitCode::from(code)),
-        _ => bail!("the simulation did not end by itself: {status}"),
+        _ => bail!("the simulation was killed: {status}"),
     }
 }
 

@@ -18,12 +18,15 @@ const TEST: &str = "soak::real_processes_under_load_survive_random_faults";
 pub const USAGE: &str = "\
 usage: cargo xtask soak --minutes M [--seed S] [-o json]
 
-  --minutes M  for how long, a year at most; Ctrl-C ends it sooner, and what there is until then is judged
-  --seed S     which faults come in which order (1)
-  -o json      prints one object
+Runs real processes under load and random faults, and checks the history.
 
-Real processes under load and random faults. Without Go or porcupine's checker our own oracle judges alone, and what is
-printed says so (`judges`).
+  --minutes M  duration, at most a year; Ctrl-C stops early and checks the
+               history so far
+  --seed S     seed of the fault schedule (default: 1)
+  -o json      prints one JSON object
+
+Building the porcupine checker needs Go. Without porcupine, only the built-in
+checker runs. The JSON field `judges` lists the checkers that ran.
 ";
 
 /// The longest, in minutes: a year.
@@ -85,9 +88,9 @@ pub fn run(plan: &SoakTestPlan) -> Result<bool> {
         Ok(bin) => {
             command.env(test::PEERS, bin);
         }
-        Err(error) => eprintln!("without porcupine: {error:#}"),
+        Err(error) => eprintln!("warning: running without porcupine: {error:#}"),
     }
-    Err(command.exec()).context("the soak does not start")
+    Err(command.exec()).context("cannot start the soak test")
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ pub fn files(root: &Path) -> Result<Vec<SourceFile>> {
             let entry = entry.with_context(|| format!("cannot list {}", folder.display()))?;
             let kind = entry
                 .file_type()
-                .with_context(|| format!("cannot look at {}", entry.path().display()))?;
+                .with_context(|| format!("cannot stat {}", entry.path().display()))?;
             if kind.is_dir() && !is_skipped(&entry.file_name().to_string_lossy()) {
                 folders.push(entry.path());
             } else if kind.is_file() && entry.file_name() != ".git" {

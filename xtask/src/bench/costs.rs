@@ -96,7 +96,7 @@ fn leader(cluster: &CommandLineCluster) -> Result<String> {
     let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
     let leader = nodes.iter().find(|node| node["leader"] == Value::Bool(true));
     let pid = leader.and_then(|node| node["pid"].as_u64());
-    Ok(pid.context("nobody leads")?.to_string())
+    Ok(pid.context("the cluster has no leader")?.to_string())
 }
 
 /// Runs a command line of perf with its file, and gives what it printed.
@@ -110,10 +110,10 @@ fn perf(line: &str, file_option: &[&str], file: &Path) -> Result<String> {
         .args(words)
         .stdin(Stdio::null())
         .output()
-        .context("perf does not start: Debian's package linux-perf has it")?;
+        .context("cannot start perf; on Debian, install linux-perf")?;
     if !output.status.success() {
         let printed = String::from_utf8_lossy(&output.stderr);
-        bail!("{line} ended with {}: {}", output.status, printed.trim());
+        bail!("{line} exited with {}: {}", output.status, printed.trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -94,13 +94,13 @@ pub fn measure(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
         .env(test::PEERS, peers)
         .stderr(Stdio::inherit())
         .output()
-        .context("the test does not start")?;
+        .context("cannot start the test")?;
     let text = String::from_utf8_lossy(&output.stdout);
     print!("{text}");
     let Some(figures) = text.lines().find_map(|line| line.strip_prefix(MARK)) else {
-        bail!("{TEST} ended with {} and no figures", output.status);
+        bail!("{TEST} exited with {} and printed no metrics", output.status);
     };
-    let figures: Value = serde_json::from_str(figures).context("the figures are no JSON")?;
+    let figures: Value = serde_json::from_str(figures).context("the metrics are not JSON")?;
     let row = |(path, name, promise): &(&[&str], &str, PromisedBound)| {
         Ok(BenchmarkRow::new(
             format!("Kubernetes: {name}"),

@@ -118,7 +118,7 @@ pub fn run(plan: &BenchmarkPlan) -> Result<bool> {
                 rows.extend(measured.into_iter().map(|row| (*name, row)));
             }
             Err(error) => {
-                println!("{name} could not be measured: {error:#}");
+                println!("cannot measure {name}: {error:#}");
                 broken.push(*name);
             }
         }
@@ -132,7 +132,7 @@ pub fn run(plan: &BenchmarkPlan) -> Result<bool> {
     }
     let kept = rows.iter().all(|(_, row)| row.is_kept()) && beside.iter().all(etcd::RatioLine::is_reached);
     if !plan.quick {
-        println!("kept in {}", results::keep(&rows, &beside)?.display());
+        println!("saved to {}", results::keep(&rows, &beside)?.display());
     }
     if !broken.is_empty() {
         println!("not measured: {}", broken.join(", "));
@@ -319,9 +319,9 @@ fn simulation(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
         .args(["-o", "json"])
         .stderr(Stdio::inherit())
         .output()
-        .context("cargo does not start")?;
+        .context("cannot start cargo")?;
     let reported: Value = serde_json::from_slice(&output.stdout)
-        .with_context(|| format!("the simulation ended with {} and printed no JSON", output.status))?;
+        .with_context(|| format!("the simulation exited with {} and printed no JSON", output.status))?;
     Ok(vec![BenchmarkRow::new(
         "simulated minutes of five nodes per second, on one core",
         PromisedBound::AtLeast(20.0),

@@ -23,7 +23,7 @@ pub fn children_cpu_us(pid: u32) -> Result<f64> {
 fn read_cpu_us(pid: u32, field: usize) -> Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
-    parse_cpu_us(&text, field).with_context(|| format!("{path} is not what it should be: {text}"))
+    parse_cpu_us(&text, field).with_context(|| format!("cannot parse {path}: {text}"))
 }
 
 /// Adds a field and the next one. Field 2 is a name in brackets, which may have blanks.

@@ -93,8 +93,8 @@ fn output_of(program: &str, arguments: &[&str]) -> Result<String> {
         .args(arguments)
         .current_dir(cargo::root())
         .output();
-    let output = output.with_context(|| format!("{program} does not start"))?;
-    anyhow::ensure!(output.status.success(), "{program} ended with {}", output.status);
+    let output = output.with_context(|| format!("cannot start {program}"))?;
+    anyhow::ensure!(output.status.success(), "{program} exited with {}", output.status);
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 

@@ -50,11 +50,11 @@ pub fn never_run(page: &str, block: &ConsoleBlock, files: &[SourceFile]) -> Opti
             .commands
             .iter()
             .find(|command| !command.text.starts_with("cargo "))?;
-        return Some(format!("only commands of cargo run in a clone, not `{}`", other.text));
+        return Some(format!("only cargo commands run in a clone, not `{}`", other.text));
     }
     let unknown = needs.split(',').map(str::trim).find(|need| !PROGRAMS.contains(need))?;
     Some(format!(
-        "no machine for tests has {unknown}; run the block in a test, and name that with test=\"…\""
+        "no test machine has {unknown}; run the block in a test, and name that with test=\"…\""
     ))
 }
 
@@ -94,8 +94,8 @@ fn run_cargo(line: &str, binary: &Path, target: &Path) -> Result<()> {
     let arguments: Vec<&str> = line.split_whitespace().skip(1).collect();
     let mut command = cargo::command(target, &arguments);
     let status = command.env(test::BINARY, binary).stdin(Stdio::null()).status();
-    let status = status.with_context(|| format!("`{line}` does not start"))?;
-    ensure!(status.success(), "`{line}` ended with {status}");
+    let status = status.with_context(|| format!("cannot start `{line}`"))?;
+    ensure!(status.success(), "`{line}` exited with {status}");
     Ok(())
 }
 

@@ -33,22 +33,25 @@ const EXAMPLE: (&str, &str) = ("<!-- example: ", " -->");
 pub const USAGE: &str = "\
 usage: cargo xtask docs [--write] [PAGE]…
 
-  --write  generates the reference in docs/declaration.md anew, and runs nothing
-  PAGE     a page, as in docs/backup.md; all pages where none is named
+Runs the manual's commands: the lines that start with `$ ` in `console` blocks.
+Each page gets an empty folder and its own shell, in which `revoada` is the
+binary in REVOADA_BIN (default: the release build).
 
-Runs the commands of the manual: the lines that begin with `$ ` in blocks marked `console`. Each page has an empty folder and
-a shell of its own, with the program that REVOADA_BIN names, or the release build, as `revoada`.
+  --write  only regenerates the reference in docs/declaration.md
+  PAGE     page to run, such as docs/backup.md (default: all)
 
-  ```console                  each command has to exit with 0
-  ```console background       runs until the end of the page, which sends it Ctrl-C
-  ```console needs=\"a, b\"     runs only where the programs a and b are found
+Markers in a page:
+  ```console               each command must exit with 0
+  ```console background    runs until the end of the page, then gets Ctrl-C
+  ```console needs=\"a, b\"  runs only if the programs a and b are installed
   ```console needs=\"a clone of this repository\"
-                              runs in this checkout, in cargo xtask test --long
-  ```console test=\"NAME\"      is run by the function NAME, which reads the page
-  $ revoada …  # fails        has to exit with another code than 0
+                           runs in this checkout, in `cargo xtask test --long`
+  ```console test=\"NAME\"   the function NAME reads the page and runs the block
+  $ revoada …  # fails     the command must exit with a non-zero code
+  <!-- example: FILE -->   the next block must be identical to FILE
 
-A block of commands that nothing runs is an error. A page has to stop what it starts.
-A block below `<!-- example: FILE -->` has to be the same as that file.
+A block of commands that never runs is an error. A page must stop every process
+that it starts.
 ";
 
 /// The arguments of the command.
@@ -185,7 +188,7 @@ fn run_page(
             report.commands += 1;
             if block.background {
                 if let Some(output) = session.start_background(&command.text)? {
-                    let what = format!("`{}` ended before Ctrl-C", first_line(command));
+                    let what = format!("`{}` exited before Ctrl-C", first_line(command));
                     report.fail(page, command.line, &what, &output);
                 }
                 continue;
@@ -202,7 +205,7 @@ fn run_page(
     let left = session.end()?;
     if !left.is_empty() {
         let last = blocks.last().map_or(1, |block| block.line);
-        report.fail(page, last, "the page does not stop what it started:", &left.join("\n"));
+        report.fail(page, last, "the page leaves processes running:", &left.join("\n"));
     }
     println!("{}: {:.1} s", page.path, began.elapsed().as_secs_f64());
     Ok(())
@@ -257,7 +260,7 @@ fn check_reference(page: &SourceFile, binary: &Path, report: &mut DocsReport) ->
         report.fail(
             page,
             line,
-            "the reference is not that of the program; run cargo xtask docs --write",
+            "the reference is out of date; run cargo xtask docs --write",
             "",
         );
     }
@@ -276,7 +279,7 @@ fn write_reference(binary: &Path) -> Result<()> {
 
 fn generated_reference(binary: &Path) -> Result<String> {
     let output = Command::new(binary).args(["check", "--schema"]).output();
-    let output = output.with_context(|| format!("{} does not start", binary.display()))?;
+    let output = output.with_context(|| format!("cannot start {}", binary.display()))?;
     let schema: Value = serde_json::from_slice(&output.stdout).context("revoada check --schema printed no JSON")?;
     Ok(reference::render(&schema))
 }

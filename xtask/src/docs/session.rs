@@ -76,12 +76,12 @@ pub enum CommandEnd {
 impl PageSession {
     /// Starts the shell below `base`. `binary` is found as `revoada`, and the programs in `peers` by their names.
     pub fn start(base: &Path, binary: &Path, peers: Option<&Path>) -> Result<Self> {
-        let failed = || format!("cannot make {}", base.display());
+        let failed = || format!("cannot create {}", base.display());
         let [bin, home, page] = ["bin", "home", "page"].map(|name| base.join(name));
         for folder in [&bin, &home, &page] {
             fs::create_dir_all(folder).with_context(failed)?;
         }
-        let binary = fs::canonicalize(binary).with_context(|| format!("there is no {}", binary.display()))?;
+        let binary = fs::canonicalize(binary).with_context(|| format!("cannot find {}", binary.display()))?;
         symlink(binary, bin.join("revoada")).with_context(failed)?;
         let path = std::env::var_os("PATH").unwrap_or_default();
         let added = [Some(bin), peers.map(Path::to_owned)].into_iter().flatten();
@@ -109,7 +109,7 @@ impl PageSession {
             .stderr(Stdio::null())
             .process_group(0)
             .spawn()
-            .context("bash does not start")?;
+            .context("cannot start bash")?;
         let input = shell.stdin.take().context("the shell has no input")?;
         let lines = BufReader::new(shell.stdout.take().context("the shell has no output")?).lines();
         let (answer, answers) = channel();
@@ -128,11 +128,11 @@ impl PageSession {
     pub fn run(&mut self, command: &str) -> Result<PageCommandOutcome> {
         let (call, log) = self.write(command)?;
         let end = match self.ask(&format!("{call}; echo $?"))? {
-            Ok(code) => CommandEnd::Exit(code.parse().with_context(|| format!("the shell answered {code:?}"))?),
+            Ok(code) => CommandEnd::Exit(code.parse().with_context(|| format!("the shell returned {code:?}"))?),
             Err(RecvTimeoutError::Timeout) => {
-                CommandEnd::Stuck(format!("did not end within {} s", COMMAND_MAX.as_secs()))
+                CommandEnd::Stuck(format!("did not exit within {} s", COMMAND_MAX.as_secs()))
             }
-            Err(RecvTimeoutError::Disconnected) => CommandEnd::Stuck("ended the shell".to_owned()),
+            Err(RecvTimeoutError::Disconnected) => CommandEnd::Stuck("exited the shell".to_owned()),
         };
         Ok(PageCommandOutcome {
             end,
@@ -195,7 +195,7 @@ impl PageSession {
 
     /// Gives the shell a line, and waits for the line that it answers.
     fn ask(&mut self, line: &str) -> Result<Result<String, RecvTimeoutError>> {
-        writeln!(self.input, "{line}").context("the shell takes no more commands")?;
+        writeln!(self.input, "{line}").context("cannot send a command to the shell")?;
         Ok(self.answers.recv_timeout(COMMAND_MAX))
     }
 
@@ -238,7 +238,7 @@ impl Drop for PageSession {
         {
             for pid in &left {
                 if let Err(error) = signal("KILL", pid) {
-                    eprintln!("warning: process {pid} is left running: {error:#}");
+                    eprintln!("warning: cannot stop process {pid}: {error:#}");
                     return;
                 }
             }
@@ -246,7 +246,7 @@ impl Drop for PageSession {
         }
         let removed = self.shell.wait().and_then(|_| fs::remove_dir_all(&self.base));
         if let Err(error) = removed {
-            eprintln!("warning: {} is left behind: {error}", self.base.display());
+            eprintln!("warning: cannot remove {}: {error}", self.base.display());
         }
     }
 }
@@ -255,7 +255,7 @@ impl Drop for PageSession {
 fn signal(name: &str, target: &str) -> Result<bool> {
     let mut kill = Command::new("kill");
     let status = kill.args(["-s", name, "--", target]).stderr(Stdio::null()).status();
-    Ok(status.context("kill does not start")?.success())
+    Ok(status.context("cannot start kill")?.success())
 }
 
 fn command_line(pid: &str) -> String {
@@ -293,7 +293,7 @@ mod tests {
             run("echo $B; basename $PWD >&2; false"),
             (CommandEnd::Exit(1), "c\na".to_owned())
         );
-        assert_eq!(run("exit 3").0, CommandEnd::Stuck("ended the shell".to_owned()));
+        assert_eq!(run("exit 3").0, CommandEnd::Stuck("exited the shell".to_owned()));
         assert_eq!(session.end().unwrap(), [""; 0]);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     }

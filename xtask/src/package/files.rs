@@ -67,9 +67,9 @@ pub fn collect(program: &Path, runnable: &Path, target: &Path) -> Result<Vec<Pac
         .env_clear()
         .stdout(Stdio::null())
         .status()
-        .with_context(|| format!("{} does not start", runnable.display()))?;
+        .with_context(|| format!("cannot start {}", runnable.display()))?;
     if !status.success() {
-        bail!("revoada install --root ended with {status}");
+        bail!("revoada install --root exited with {status}");
     }
     let mut files = vec![
         PackagedFile::folder("etc/revoada", 0o755),

@@ -30,16 +30,20 @@ pub use program::Architecture;
 pub const USAGE: &str = "\
 usage: cargo xtask package [--only x86-64|arm64] [--out DIR]
 
-Builds revoada as a program without shared libraries, and a .deb, an .rpm and a container image of it: for x86-64, and for
-ARM64 where its target is installed. The same commit gives the same files.
+Builds a static binary, a .deb, an .rpm and a container image for x86-64, and
+for ARM64 if its Rust target is installed. The same commit produces the same
+files.
 
-  --only  builds for one of them
-  --out   folder of the files; by default `package` in cargo's target folder
+  --only ARCH  builds for one architecture
+  --out DIR    output folder (default: `package` in cargo's target folder)
 
-  rustup target add x86_64-unknown-linux-musl     once, and aarch64-unknown-linux-musl for ARM64
-  apt install musl-tools                          musl's C compiler; on Fedora: dnf install musl-gcc
+Prerequisites:
+  rustup target add x86_64-unknown-linux-musl
+  rustup target add aarch64-unknown-linux-musl  # for ARM64
+  apt install musl-tools                        # Fedora: dnf install musl-gcc
 
-For another C compiler, as ARM64 needs on a machine that is none, set CC_aarch64_unknown_linux_musl.
+To cross-compile for ARM64, set CC_aarch64_unknown_linux_musl to a C compiler
+for that target.
 ";
 
 const NAME: &str = "revoada";
@@ -93,7 +97,7 @@ pub struct BuiltPackages {
 pub fn run(arguments: &PackageArguments) -> Result<bool> {
     let target = cargo::target()?;
     let out = match &arguments.out {
-        Some(out) => std::path::absolute(out).context("--out is no path")?,
+        Some(out) => std::path::absolute(out).context("--out is not a valid path")?,
         None => target.join("package"),
     };
     let architectures = match arguments.only {
@@ -123,7 +127,7 @@ pub fn build(architecture: Architecture, target: &Path, out: &Path) -> Result<Bu
         time,
         files: &files,
     };
-    fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
+    fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     let (debian, machine) = (architecture.debian(), architecture.machine());
     let packages = BuiltPackages {
         deb: out.join(format!("{NAME}_{VERSION}_{debian}.deb")),
@@ -146,22 +150,22 @@ fn write(path: &Path, bytes: &[u8]) -> Result<()> {
 /// that are not committed.
 fn commit_time() -> Result<u32> {
     if let Ok(given) = std::env::var("SOURCE_DATE_EPOCH") {
-        return given.parse().context("SOURCE_DATE_EPOCH is no number of seconds");
+        return given.parse().context("SOURCE_DATE_EPOCH is not a number of seconds");
     }
     let git = |arguments: &[&str]| -> Result<String> {
         let output = Command::new("git").args(arguments).current_dir(cargo::root()).output();
-        let output = output.context("git does not start")?;
+        let output = output.context("cannot start git")?;
         if !output.status.success() {
-            bail!("this is no clone of the repository: set SOURCE_DATE_EPOCH to the time of the release");
+            bail!("this is not a git checkout: set SOURCE_DATE_EPOCH to the time of the release");
         }
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     if !git(&["status", "--porcelain", "--untracked-files=no"])?.is_empty() {
-        eprintln!("warning: there are changes that are not committed, and they are in the packages");
+        eprintln!("warning: the packages include uncommitted changes");
     }
     git(&["log", "-1", "--format=%ct"])?
         .parse()
-        .context("git prints no time")
+        .context("git printed no commit time")
 }
 
 /// The digests of the files in `out`, as `sha256sum` prints them. They are in the file `SHA256SUMS` as well.

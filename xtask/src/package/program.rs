@@ -124,7 +124,7 @@ pub fn build(architecture: Architecture, target: &Path) -> Result<PathBuf> {
         .env("CARGO_ENCODED_RUSTFLAGS", remapped_paths()?.join("\x1f"))
         .env("SOURCE_DATE_EPOCH", C_TIME)
         .status()
-        .context("cargo build does not start")?;
+        .context("cannot start cargo build")?;
     if !status.success() {
         bail!("the build for {triple} failed");
     }
@@ -149,7 +149,7 @@ fn registries() -> Result<Vec<PathBuf>> {
     let metadata = cargo::metadata(&[])?;
     let packages = metadata["packages"]
         .as_array()
-        .context("cargo metadata names no packages")?;
+        .context("cargo metadata reports no packages")?;
     let foreign = packages.iter().filter(|package| !package["source"].is_null());
     let manifests = foreign.filter_map(|package| package["manifest_path"].as_str());
     let mut folders: Vec<PathBuf> = manifests
@@ -173,7 +173,7 @@ fn rustc(arguments: &[&str]) -> Result<String> {
     let output = Command::new(program)
         .args(arguments)
         .output()
-        .context("rustc does not start")?;
+        .context("cannot start rustc")?;
     if !output.status.success() {
         bail!(
             "rustc {} failed: {}",

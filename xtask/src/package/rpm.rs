@@ -69,7 +69,7 @@ pub fn package(content: &PackageContent<'_>) -> Result<Vec<u8>> {
 }
 
 fn size(bytes: usize) -> Result<u32> {
-    u32::try_from(bytes).context("the package has more than 4 GB")
+    u32::try_from(bytes).context("the package is larger than 4 GB")
 }
 
 /// The beginning of the file, by which `file` knows it.

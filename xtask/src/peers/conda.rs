@@ -20,7 +20,7 @@ pub fn pinned_text(packages: &[&str]) -> String {
 pub fn install(packages: &[&str], folder: &Path) -> Result<()> {
     let wanted = packages.join(", ");
     if cargo::on_path("micromamba").is_none() {
-        bail!("{wanted} comes from conda-forge, and there is no `micromamba` on the search path");
+        bail!("{wanted} comes from conda-forge, but `micromamba` is not in PATH");
     }
     match fs::remove_dir_all(folder) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -43,9 +43,9 @@ pub fn install(packages: &[&str], folder: &Path) -> Result<()> {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .status()
-        .context("micromamba does not start")?;
+        .context("cannot start micromamba")?;
     if !status.success() {
-        bail!("micromamba ended with {status}, and did not install {wanted}");
+        bail!("micromamba exited with {status}, and did not install {wanted}");
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ pub fn unpack(packages: &[&str], needs: Option<&str>, folder: &Path) -> Result<P
     for program in ["apt-get", "dpkg-deb"] {
         if cargo::on_path(program).is_none() {
             bail!(
-                "{} needs Debian's package, and there is no `{program}` on the search path",
+                "{} needs Debian's package, but `{program}` is not in PATH",
                 packages.join(", ")
             );
         }
@@ -28,7 +28,7 @@ pub fn unpack(packages: &[&str], needs: Option<&str>, folder: &Path) -> Result<P
         if folder.is_dir() {
             fs::remove_dir_all(folder).with_context(|| format!("cannot remove {}", folder.display()))?;
         }
-        fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     }
     let lists = folder.join("lists");
     let mut wanted: BTreeSet<String> = packages.iter().map(ToString::to_string).collect();
@@ -43,8 +43,8 @@ pub fn unpack(packages: &[&str], needs: Option<&str>, folder: &Path) -> Result<P
     }
     for archive in listed(&archives)? {
         let status = Command::new("dpkg-deb").arg("-x").args([&archive, &files]).status();
-        if !status.context("dpkg-deb does not start")?.success() {
-            bail!("{} cannot be unpacked", archive.display());
+        if !status.context("cannot start dpkg-deb")?.success() {
+            bail!("cannot unpack {}", archive.display());
         }
     }
     Ok(files)
@@ -72,9 +72,9 @@ fn listed(folder: &Path) -> Result<Vec<PathBuf>> {
 /// The packages that this one depends on, as far as their names begin so.
 fn dependencies(archive: &Path, beginning: &str) -> Result<Vec<String>> {
     let output = Command::new("dpkg-deb").arg("-f").arg(archive).arg("Depends").output();
-    let output = output.context("dpkg-deb does not start")?;
+    let output = output.context("cannot start dpkg-deb")?;
     if !output.status.success() {
-        bail!("{} cannot be read", archive.display());
+        bail!("cannot read {}", archive.display());
     }
     let printed = String::from_utf8_lossy(&output.stdout);
     let names = printed.split(',').filter_map(|one| one.split_whitespace().next());
@@ -95,7 +95,7 @@ fn download(packages: &[&str], into: &Path, lists: Option<&Path>) -> bool {
 fn update(lists: &Path) -> Result<bool> {
     for part in ["state/lists/partial", "cache/archives/partial"] {
         let part = lists.join(part);
-        fs::create_dir_all(&part).with_context(|| format!("cannot make {}", part.display()))?;
+        fs::create_dir_all(&part).with_context(|| format!("cannot create {}", part.display()))?;
     }
     Ok(apt(Some(lists))
         .arg("update")

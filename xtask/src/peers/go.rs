@@ -46,10 +46,7 @@ impl GoModule {
     /// Builds the programs `names`, in the folder `module`.
     pub fn build(&self, module: &Path, names: &[&str], bin: &Path) -> Result<()> {
         if cargo::on_path("go").is_none() {
-            bail!(
-                "{} needs a Go toolchain, and there is no `go` on the search path",
-                module.display()
-            );
+            bail!("{} needs a Go toolchain, but `go` is not in PATH", module.display());
         }
         let version = self.expected.map(|expected| expected.flags(module)).transpose()?;
         let flags = format!("-w {}", version.unwrap_or_default());
@@ -100,11 +97,11 @@ fn compile(module: &Path, bin: &Path, name: &str, verb: &[&str], package: &str) 
         .env("CGO_ENABLED", "0")
         .env("GOFLAGS", "-mod=readonly")
         .status()
-        .context("go does not start")?;
+        .context("cannot start go")?;
     if !status.success() {
-        bail!("go {} {package} ended with {status}", verb.join(" "));
+        bail!("go {} {package} exited with {status}", verb.join(" "));
     }
-    fs::rename(&part, bin.join(name)).with_context(|| format!("cannot put {name} in its place"))
+    fs::rename(&part, bin.join(name)).with_context(|| format!("cannot install {name}"))
 }
 
 /// Copies the files of the folder `fixtures` in the module of this path, which Go keeps read-only.
@@ -127,7 +124,7 @@ fn listed(module: &Path, what: &str, path: &str) -> Result<String> {
         .current_dir(module)
         .env("GOFLAGS", "-mod=readonly")
         .output()
-        .context("go does not start")?;
+        .context("cannot start go")?;
     if !output.status.success() {
         bail!("go list -m {path}: {}", String::from_utf8_lossy(&output.stderr).trim());
     }

@@ -268,12 +268,15 @@ const PEERS: &[PeerRecipe] = &[
 
 /// The arguments, for `--help`.
 pub const USAGE: &str = "\
-usage: cargo xtask peers [etcd] [etcd-benchmark] [etcd-clients] [etcd-e2e] [etcd-client-rs] [etcdctl-3.4] [checker]
-                         [etcd-gateway-python] [kubernetes] [kubernetes-e2e] [kubernetes-clients] [coredns] [containerd]
-                         [nomad] [oci-conformance] [axe-core]
+usage: cargo xtask peers [NAME]…
 
-Installs or builds the real peers that tests and benchmarks use into the cache folder, those that are named or all, and
-prints where they are. What is there already is not made again.
+Downloads or builds the third-party programs (peers) that tests and benchmarks
+use, and prints their folder in the cache. Skips peers that are up to date.
+
+Names (default: all):
+  etcd, etcd-benchmark, etcd-clients, etcd-e2e, etcd-client-rs, etcdctl-3.4,
+  etcd-gateway-python, kubernetes, kubernetes-e2e, kubernetes-clients, coredns,
+  containerd, nomad, oci-conformance, checker, axe-core
 ";
 
 /// Returns the names of the peers that tests need, the long ones included.
@@ -308,7 +311,7 @@ pub fn build(names: &[&str]) -> Result<PathBuf> {
 pub fn build_versions(names: &[&str], versions: PeerVersions) -> Result<PathBuf> {
     let peers = cargo::cache()?.join("peers");
     let bin = peers.join("bin");
-    fs::create_dir_all(&bin).with_context(|| format!("cannot make {}", bin.display()))?;
+    fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
     let wanted = |peer: &&PeerRecipe| names.is_empty() || names.iter().any(|name| peer.is_called(name));
     for peer in PEERS.iter().filter(wanted) {
         peer.make(versions, &peers, &bin)?;
@@ -356,7 +359,7 @@ impl PeerRecipe {
         if let Some(packages) = ready_made {
             match install(packages, self.puts) {
                 Ok(()) => return write_stamp(conda::pinned_text(packages)),
-                Err(error) => eprintln!("{error:#}; Go builds {} instead", self.module),
+                Err(error) => eprintln!("{error:#}; building {} with Go instead", self.module),
             }
         }
         match &self.made {
@@ -380,7 +383,7 @@ fn put(program: &Path, bin: &Path, name: &str) -> Result<()> {
     let part = bin.join(format!(".{name}.part"));
     fs::copy(program, &part)
         .and_then(|_| fs::rename(&part, bin.join(name)))
-        .with_context(|| format!("cannot put {} into {}", program.display(), bin.display()))
+        .with_context(|| format!("cannot copy {} to {}", program.display(), bin.display()))
 }
 
 /// The pinned versions, and the peer's own text.

@@ -26,10 +26,10 @@ impl NpmFile {
         let package = self.package;
         ensure!(
             cargo::on_path("npm").is_some(),
-            "{package} comes from the npm registry, and there is no `npm` on the search path"
+            "{package} comes from the npm registry, but `npm` is not in PATH"
         );
         eprintln!("downloading {package}");
-        fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let (archive, member) = (format!("{}.tgz", package.replace('@', "-")), format!("package/{name}"));
         run(folder, "npm", &["pack", "--silent", "--ignore-scripts", package])?;
         run(folder, "tar", &["-xzf", &archive, &member])?;
@@ -48,7 +48,7 @@ impl NpmFile {
 fn run(folder: &Path, program: &str, arguments: &[&str]) -> Result<()> {
     let mut command = Command::new(program);
     command.args(arguments).current_dir(folder).stdout(Stdio::null());
-    let status = command.status().with_context(|| format!("{program} does not start"))?;
-    ensure!(status.success(), "{command:?} ended with {status}");
+    let status = command.status().with_context(|| format!("cannot start {program}"))?;
+    ensure!(status.success(), "{command:?} exited with {status}");
     Ok(())
 }

@@ -24,15 +24,13 @@ pub fn build(module: &Path, name: &str, peers: &Path, bin: &Path) -> Result<()> 
     fs::write(&part, text)
         .and_then(|()| fs::set_permissions(&part, fs::Permissions::from_mode(0o755)))
         .and_then(|()| fs::rename(&part, bin.join(name)))
-        .with_context(|| format!("cannot put {name} into {}", bin.display()))
+        .with_context(|| format!("cannot install {name} in {}", bin.display()))
 }
 
 fn run(command: &mut Command) -> Result<()> {
-    let status = command
-        .status()
-        .with_context(|| format!("{command:?} does not start"))?;
+    let status = command.status().with_context(|| format!("cannot start {command:?}"))?;
     if !status.success() {
-        bail!("{command:?} ended with {status}");
+        bail!("{command:?} exited with {status}");
     }
     Ok(())
 }

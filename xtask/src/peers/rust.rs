@@ -20,14 +20,14 @@ pub fn build(module: &Path, name: &str, peers: &Path, bin: &Path) -> Result<()> 
     command.arg(module.join("Cargo.toml"));
     if cargo::on_path("protoc").is_none() && std::env::var_os("PROTOC").is_none() {
         let files = debian::unpack(&PROTOC, Some(LIBRARIES), &peers.join("protoc"))
-            .context("it needs protoc, which is not on the search path, and of Debian's packages could not be had")?;
+            .context("protoc is not in PATH, and installing it from Debian's packages failed")?;
         command.env("PROTOC", files.join("usr/bin/protoc"));
         command.env("LD_LIBRARY_PATH", libraries(&files)?);
     }
     eprintln!("building {name}");
-    let status = command.status().context("cargo does not start")?;
+    let status = command.status().context("cannot start cargo")?;
     if !status.success() {
-        bail!("cargo build of {} ended with {status}", module.display());
+        bail!("cargo build of {} exited with {status}", module.display());
     }
     put(&target.join("debug").join(name), bin, name)
 }

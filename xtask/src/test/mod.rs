@@ -182,7 +182,7 @@ fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
 fn outside_the_workspace(report: &mut TestRunReport, target: &Path) -> Result<()> {
     let run = |folder: &str, arguments: &[&str]| {
         let status = cargo::command(&target.join(folder), arguments).status();
-        Ok(passed(status.context("cargo does not start")?.success()))
+        Ok(passed(status.context("cannot start cargo")?.success()))
     };
     step(report, STORAGE_BENCHMARK, || {
         let manifest = "--manifest-path=benches/storage/Cargo.toml";
@@ -198,7 +198,7 @@ fn outside_the_workspace(report: &mut TestRunReport, target: &Path) -> Result<()
 fn clippy(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
     step(report, CLIPPY, || {
         let status = lanes::in_spare_time(&tidy::clippy(&suites.target)).status();
-        Ok(passed(status.context("cargo clippy does not start")?.success()))
+        Ok(passed(status.context("cannot start cargo clippy")?.success()))
     })
 }
 
@@ -207,7 +207,7 @@ fn without_test_features(report: &mut TestRunReport, suites: &CargoSuites) -> Re
     step(report, WITHOUT_TEST_FEATURES, || {
         let arguments = ["check", "--locked", "--package", "revoada"];
         let status = lanes::in_spare_time(&cargo::command(&suites.target.join("clippy"), &arguments)).status();
-        Ok(passed(status.context("cargo check does not start")?.success()))
+        Ok(passed(status.context("cannot start cargo check")?.success()))
     })
 }
 
@@ -262,7 +262,7 @@ fn etcds_own_tests(report: &mut TestRunReport, suites: &CargoSuites) -> Result<(
     }
     let Some(program) = program(suites) else { return Ok(()) };
     if let Err(error) = peers::build(&["etcd", "etcd-e2e"]) {
-        let reason = format!("needs a toolchain of Go and its modules: {error:#}");
+        let reason = format!("needs a Go toolchain and its modules: {error:#}");
         report.not_run.push(NotRun::new(ETCDS_OWN_TESTS, reason));
         return Ok(());
     }
@@ -303,7 +303,7 @@ fn real_peers(report: &mut TestRunReport, builds: &RequiredBuilds) -> Result<Opt
         Ok(Ok(printed.join(", ")))
     })?;
     for name in missing {
-        let reason = "it could not be made; see the step peers";
+        let reason = "the peer failed to build; see the step `peers`";
         report
             .not_run
             .push(NotRun::new(format!("tests with the peer {name}"), reason));
@@ -318,7 +318,7 @@ fn dependencies(report: &mut TestRunReport, target: &Path) -> Result<()> {
             let arguments = ["deny", "check", "licenses", "bans", "sources"];
             let status = cargo::command(target, &arguments)
                 .status()
-                .context("cargo deny does not start")?;
+                .context("cannot start cargo deny")?;
             Ok(passed(status.success()))
         })?;
     }

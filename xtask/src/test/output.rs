@@ -135,11 +135,11 @@ impl TestOutcomes {
 
 /// Runs `command`, passing on what it says on both streams in the order it says it; whether it succeeded.
 pub fn follow(command: &mut Command, outcomes: &mut TestOutcomes) -> Result<bool> {
-    let (reader, writer) = io::pipe().context("cannot make a pipe")?;
+    let (reader, writer) = io::pipe().context("cannot create a pipe")?;
     command
-        .stdout(writer.try_clone().context("cannot share a pipe")?)
+        .stdout(writer.try_clone().context("cannot duplicate a pipe")?)
         .stderr(writer);
-    let mut child = command.spawn().context("cargo test does not start")?;
+    let mut child = command.spawn().context("cannot start cargo test")?;
     // The command keeps the writing ends open, and with them the loop below, unless it gets others.
     command
         .stdout(std::process::Stdio::null())
@@ -148,12 +148,12 @@ pub fn follow(command: &mut Command, outcomes: &mut TestOutcomes) -> Result<bool
     let (mut line, mut last) = (Vec::new(), VecDeque::new());
     while lines
         .read_until(b'\n', &mut line)
-        .context("cannot read what cargo test says")?
+        .context("cannot read the output of cargo test")?
         > 0
     {
         io::stdout()
             .write_all(&line)
-            .context("cannot pass on what cargo test says")?;
+            .context("cannot forward the output of cargo test")?;
         let text = String::from_utf8_lossy(&line);
         outcomes.read(&text);
         if last.len() == LAST_LINES {
@@ -162,10 +162,12 @@ pub fn follow(command: &mut Command, outcomes: &mut TestOutcomes) -> Result<bool
         last.push_back(format!("    {text}"));
         line.clear();
     }
-    let succeeded = child.wait().context("cargo test does not end")?.success();
+    let succeeded = child.wait().context("cannot wait for cargo test")?.success();
     if !succeeded && outcomes.failures.is_empty() {
         let last: String = last.into_iter().collect();
-        outcomes.failures.push(format!("cargo test ended with\n{last}"));
+        outcomes
+            .failures
+            .push(format!("cargo test failed; its last lines:\n{last}"));
     }
     Ok(succeeded)
 }
@@ -178,7 +180,7 @@ fn count(result: &str, what: &str) -> u64 {
 /// The name and the reason of `test NAME ... ignored, REASON`.
 fn ignored(line: &str) -> Option<(&str, &str)> {
     let (name, rest) = line.strip_prefix("test ")?.split_once(" ... ignored")?;
-    Some((name, rest.strip_prefix(", ").unwrap_or("no reason is stated")))
+    Some((name, rest.strip_prefix(", ").unwrap_or("no reason given")))
 }
 
 /// Reads `line` into `outcomes`, for tests of what is made of them.
@@ -240,7 +242,7 @@ test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
             .iter()
             .map(|(name, why)| (name.as_str(), why.as_str()))
             .collect();
-        assert_eq!(left, [("d", "needs podman"), ("e", "no reason is stated")]);
+        assert_eq!(left, [("d", "needs podman"), ("e", "no reason given")]);
     }
 
     #[test]

@@ -91,7 +91,7 @@ fn unpack(archive: &Path, program: &Path) -> Result<()> {
     let mut command = Command::new("zstd");
     command.args(["--decompress", "--force", "--quiet", "-o"]);
     let status = command.args([program, archive]).status();
-    let status = status.context("zstd does not start")?;
+    let status = status.context("cannot start zstd")?;
     ensure!(status.success(), "cannot unpack {}", archive.display());
     fs::set_permissions(program, fs::Permissions::from_mode(0o755))
         .with_context(|| format!("cannot make {} executable", program.display()))
@@ -99,7 +99,7 @@ fn unpack(archive: &Path, program: &Path) -> Result<()> {
 
 fn etcdctl() -> Result<PathBuf, String> {
     let built = peers::build(&["etcd"]).map(|bin| bin.join("etcdctl"));
-    built.map_err(|error| format!("needs a toolchain of Go and its modules: {error:#}"))
+    built.map_err(|error| format!("needs a Go toolchain and its modules: {error:#}"))
 }
 
 /// Returns what the scripts need and do not find: their folder, or one of these programs.
@@ -131,9 +131,9 @@ fn judged(script: &Path, arguments: &[&Path]) -> Result<Result<String, String>> 
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())
         .output()
-        .with_context(|| format!("{} does not start", script.display()))?;
+        .with_context(|| format!("cannot start {}", script.display()))?;
     let printed = String::from_utf8_lossy(&output.stdout);
-    let verdict = printed.lines().last().unwrap_or("no verdict").to_owned();
+    let verdict = printed.lines().last().unwrap_or("no result").to_owned();
     Ok(if output.status.success() {
         Ok(verdict)
     } else {

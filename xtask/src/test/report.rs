@@ -19,7 +19,7 @@ pub const OUT_OF_TIME: &str = "out of time:";
 /// programs, which are too large for the repository: what needs one of them cannot be held against CI.
 const UNSERVED: &[&str] = &[
     "the advisory database",
-    "a toolchain of Go",
+    "a Go toolchain",
     super::released::BESIDE_CHECKOUT,
 ];
 
@@ -112,7 +112,7 @@ impl TestRunReport {
         for (binary, result) in &self.outcomes.results {
             println!("  {binary}\n    {result}");
         }
-        println!("\nwhat ran                            took  result");
+        println!("\nstep                                took  result");
         for step in &self.steps {
             let (Ok(printed) | Err(printed)) = &step.outcome;
             let mark = if step.outcome.is_ok() { "" } else { "FAILED: " };
@@ -123,7 +123,7 @@ impl TestRunReport {
             );
         }
         println!("  {:<30} {:>6.1} s", "all", took.as_secs_f64());
-        println!("\nwhat did not run");
+        println!("\nnot run");
         for left_out in self.left_out() {
             let mark = if strict && !left_out.is_excused() {
                 "FAILED: "
@@ -229,12 +229,12 @@ mod tests {
         let served = report(Ok("passed".to_owned()), "needs strace");
         assert!(served.passed(false));
         assert!(!served.passed(true));
-        assert!(report(Ok("passed".to_owned()), "needs a toolchain of Go").passed(true));
+        assert!(report(Ok("passed".to_owned()), "needs a Go toolchain").passed(true));
     }
 
     #[test]
     fn a_failed_step_and_a_run_without_tests_fail() {
-        assert!(!report(Err("failed".to_owned()), "needs a toolchain of Go").passed(false));
+        assert!(!report(Err("failed".to_owned()), "needs a Go toolchain").passed(false));
         assert!(!TestRunReport::default().passed(false));
     }
 

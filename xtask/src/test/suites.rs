@@ -83,7 +83,7 @@ pub fn compile(report: &mut TestRunReport, target: &Path, length: TestRunLength)
         if length == TestRunLength::Usual && std::env::var_os("RUSTC_WRAPPER").is_none() {
             command.env("RUSTC_WRAPPER", RUSTC_WRAPPER);
         }
-        Ok(passed(command.status().context("cargo test does not start")?.success()))
+        Ok(passed(command.status().context("cannot start cargo test")?.success()))
     })
 }
 
@@ -154,7 +154,8 @@ impl CargoSuites {
                 continue;
             }
             if self.length == TestRunLength::Usual && cargo::in_ci() && self.began.elapsed() > BUDGET {
-                let reason = format!("{OUT_OF_TIME} this run is slow already; cargo test --workspace --test {bridge}");
+                let reason =
+                    format!("{OUT_OF_TIME} the time budget is spent; run cargo test --workspace --test {bridge}");
                 report.not_run.push(NotRun::new(bridge, reason));
                 continue;
             }
@@ -222,7 +223,7 @@ fn suite(report: &mut TestRunReport, name: &str, mut command: Command) -> Result
         let failed = outcomes.failed();
         Ok(match (succeeded, failed) {
             (true, _) => Ok(format!("{} passed", outcomes.passed())),
-            (false, 0) => Err("does not build, or a test process ended early".to_owned()),
+            (false, 0) => Err("the build failed, or a test process exited early".to_owned()),
             (false, failed) => Err(format!("{} passed, {failed} failed", outcomes.passed())),
         })
     })?;

@@ -56,7 +56,10 @@ pub fn install_missing(tools: &[(&str, &str)]) {
     let names: Vec<_> = missing.iter().map(|(program, _)| *program).collect();
     let packages: Vec<_> = missing.iter().map(|(_, package)| *package).collect();
     if !is_root() || !is_there("apt-get") {
-        eprintln!("missing: {}; the tests that need them will say so", names.join(", "));
+        eprintln!(
+            "missing: {}; the tests that need them are reported as not run",
+            names.join(", ")
+        );
         return;
     }
     eprintln!("installing {}", packages.join(", "));
@@ -66,7 +69,7 @@ pub fn install_missing(tools: &[(&str, &str)]) {
     // A fresh machine has no list of packages yet.
     if !(update_lists() && apt(&["install"], &packages)) {
         eprintln!(
-            "could not install {}; the tests that need them will say so",
+            "cannot install {}; the tests that need them are reported as not run",
             packages.join(", ")
         );
     }

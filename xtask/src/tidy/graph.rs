@@ -192,7 +192,7 @@ fn undecided(built: &DependencyGraph) -> Vec<TidyFinding> {
     for name in allowed.keys().filter(|name| !built.contains_key(**name)) {
         findings.push(TidyFinding::of(
             TABLE,
-            format!("the table of allowed edges has {name}, which is no crate"),
+            format!("the table of allowed edges has {name}, which is not a crate"),
         ));
     }
     findings
@@ -205,21 +205,21 @@ fn differences(built: &DependencyGraph, printed: &DependencyGraph) -> Vec<TidyFi
     for name in names {
         if built.contains_key(name) != printed.contains_key(name) {
             let what = if built.contains_key(name) {
-                "does not print the crate"
+                "omits the crate"
             } else {
-                "prints what is no crate:"
+                "lists the unknown crate"
             };
             findings.push(TidyFinding::of(PAGE, format!("{what} {name}")));
             continue;
         }
         let (built, printed) = (built.get(name).unwrap_or(&none), printed.get(name).unwrap_or(&none));
         for edge in built.difference(printed) {
-            findings.push(TidyFinding::of(PAGE, format!("does not print {name} → {edge}")));
+            findings.push(TidyFinding::of(PAGE, format!("omits {name} → {edge}")));
         }
         for edge in printed.difference(built) {
             findings.push(TidyFinding::of(
                 PAGE,
-                format!("prints {name} → {edge}, which does not exist"),
+                format!("lists {name} → {edge}, which does not exist"),
             ));
         }
     }
@@ -322,7 +322,7 @@ mod tests {
         check_text(
             &metadata(&[]),
             &page("revoada-core"),
-            &["ARCHITECTURE.md: prints revoada-attest → revoada-core, which does not exist"],
+            &["ARCHITECTURE.md: lists revoada-attest → revoada-core, which does not exist"],
         );
         check_text(
             &metadata(&[]),

@@ -72,10 +72,7 @@ pub fn run() -> Result<bool> {
     let target = cargo::target()?;
     let findings = check()?;
     let formatted = formatting(&target)?;
-    let linted = clippy(&target)
-        .status()
-        .context("cargo clippy does not start")?
-        .success();
+    let linted = clippy(&target).status().context("cannot start cargo clippy")?.success();
     let tidy = findings && formatted && linted;
     if tidy {
         println!("tidy");
@@ -107,7 +104,7 @@ pub fn check() -> Result<bool> {
         println!("{finding}");
     }
     if !findings.is_empty() {
-        println!("{} findings in {} files", findings.len(), files.len());
+        println!("{} errors; {} files checked", findings.len(), files.len());
     }
     Ok(findings.is_empty())
 }
@@ -122,7 +119,7 @@ fn is_own_code(file: &SourceFile) -> bool {
 pub fn formatting(target: &Path) -> Result<bool> {
     let status = cargo::command(target, &["fmt", "--all", "--", "--check"])
         .status()
-        .context("cargo fmt does not start")?;
+        .context("cannot start cargo fmt")?;
     Ok(status.success())
 }
 

@@ -36,7 +36,7 @@ pub fn measure(files: &[&SourceFile]) -> LimitedFigure {
         let worst = shared.iter().take(LISTED);
         let worst = worst.map(|(name, places)| format!("\n  {name}: {}", places.join(" ")));
         let what = format!(
-            "several types may share {SHARED_MAX} names at most. Name each type after its subject, first of all:{}",
+            "several types may share {SHARED_MAX} names at most. Name each type after its subject, starting with:{}",
             worst.collect::<String>()
         );
         TidyFinding::of("type names", what)

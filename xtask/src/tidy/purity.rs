@@ -84,7 +84,7 @@ const RULES: &[ForbiddenNamesRule] = &[
             "UnixListener",
             "UnixStream",
         ],
-        why: "a store knows no protocol",
+        why: "a store depends on no protocol",
     },
     ForbiddenNamesRule {
         below: "crates/revoada-faces/",
@@ -105,7 +105,7 @@ pub fn check(files: &[SourceFile]) -> Vec<TidyFinding> {
         let code = source::code(&file.text);
         for rule in RULES.iter().filter(|rule| rule.covers(file)) {
             for name in rule.names {
-                let what = format!("`{name}` must not be named here: {}", rule.why);
+                let what = format!("`{name}` must not be used here: {}", rule.why);
                 let lines = source::lines_with(&code, name);
                 findings.extend(
                     lines

@@ -50,7 +50,7 @@ fn check_one(file: &SourceFile) -> Vec<TidyFinding> {
             .iter()
             .map(|(a, b)| format!("{a}{b}"))
             .filter(|folder| is_rooted(line, folder));
-        findings.extend(machine.map(|folder| at(format!("{folder}… is a path of one machine"))));
+        findings.extend(machine.map(|folder| at(format!("{folder}… is a machine-specific path"))));
     }
     if file.is_rust() {
         findings.extend(check_rust(file));
@@ -79,7 +79,7 @@ fn check_rust(file: &SourceFile) -> Vec<TidyFinding> {
         findings.push(TidyFinding::at(
             &*file.path,
             1,
-            "a crate opens with what it is (`//! …`)",
+            "a crate must begin with its description (`//! …`)",
         ));
     }
     findings

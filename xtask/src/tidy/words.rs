@@ -20,7 +20,7 @@ pub fn measure(files: &[SourceFile]) -> LimitedFigure {
         .filter(|file| file.path.ends_with(".md") && file.path != GENERATED);
     let written = pages.filter_map(|page| page.text.split(docs::REFERENCE).next());
     let words: usize = written.map(|text| text.split_whitespace().count()).sum();
-    let what = format!("it may have {WORDS_MAX} words at most; remove what stands twice or is outdated");
+    let what = format!("the limit is {WORDS_MAX} words; remove duplicated or outdated text");
     LimitedFigure {
         figure: format!("{words} words are in the manual"),
         finding: (words > WORDS_MAX).then(|| TidyFinding::of("the manual", what)),

@@ -312,7 +312,7 @@ fn client(side: &ComparedSide, words: &[&str]) -> Result<Value> {
         .args(words)
         .stdin(Stdio::null())
         .output()
-        .context("etcd-clients does not start")?;
+        .context("cannot start etcd-clients")?;
     if !output.status.success() {
         let printed = String::from_utf8_lossy(&output.stderr);
         bail!("{} on {}: {}", words.join(" "), side.name, printed.trim());

@@ -31,7 +31,7 @@ pub fn measure(side: &mut ComparedSide, _: &ComparisonSize) -> Result<MeasuredRo
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .context("etcd-clients does not start")?;
+        .context("cannot start etcd-clients")?;
     let acked = follow(&mut writer)?;
     let killed = under_load(side, leader, &acked);
     // It ends when its standard input does.
@@ -41,11 +41,11 @@ pub fn measure(side: &mut ComparedSide, _: &ComparisonSize) -> Result<MeasuredRo
     }
     let mut times = killed?;
     times.extend(acked.iter());
-    writer.wait().context("etcd-clients was not waited for")?;
+    writer.wait().context("cannot wait for etcd-clients")?;
     side.resume()?;
     times.sort_unstable();
     let gap = times.windows(2).map(|pair| pair[1] - pair[0]).max();
-    let gap_us = gap.context("less than two writes were acknowledged")?;
+    let gap_us = gap.context("fewer than two writes were acknowledged")?;
     let command = format!("etcd-clients --endpoints ALL {}; kill -9 LEADER", words.join(" "));
     Ok(MeasuredRound {
         sample: vec![gap_us as f64 / 1e3],
@@ -70,7 +70,7 @@ fn follow(writer: &mut Child) -> Result<Receiver<u64>> {
 }
 
 fn under_load(side: &mut ComparedSide, leader: usize, acked: &Receiver<u64>) -> Result<Vec<u64>> {
-    let mut times = vec![acked.recv_timeout(PATIENCE).context("no write is acknowledged")?];
+    let mut times = vec![acked.recv_timeout(PATIENCE).context("no write was acknowledged")?];
     collect(acked, BEFORE, &mut times)?;
     side.kill(leader)?;
     // What was acknowledged before is still on its way to us.
@@ -78,7 +78,7 @@ fn under_load(side: &mut ComparedSide, leader: usize, acked: &Receiver<u64>) -> 
     times.push(
         acked
             .recv_timeout(PATIENCE)
-            .context("no write is acknowledged after the kill")?,
+            .context("no write was acknowledged after the kill")?,
     );
     collect(acked, AFTER, &mut times)?;
     Ok(times)
@@ -91,7 +91,7 @@ fn collect(acked: &Receiver<u64>, time: Duration, times: &mut Vec<u64>) -> Resul
         match acked.recv_timeout(until.saturating_duration_since(Instant::now())) {
             Ok(at) => times.push(at),
             Err(RecvTimeoutError::Timeout) => return Ok(()),
-            Err(RecvTimeoutError::Disconnected) => bail!("etcd-clients ended"),
+            Err(RecvTimeoutError::Disconnected) => bail!("etcd-clients exited"),
         }
     }
 }

@@ -30,7 +30,7 @@ pub fn benchmark(side: &ComparedSide, words: &[String], total: usize) -> Result<
         .args(words)
         .stdin(Stdio::null())
         .output()
-        .context("benchmark does not start")?;
+        .context("cannot start benchmark")?;
     let took_us = process::cpu_us(pid)? - before;
     let (printed, stderr) = (
         String::from_utf8_lossy(&output.stdout),
@@ -39,7 +39,7 @@ pub fn benchmark(side: &ComparedSide, words: &[String], total: usize) -> Result<
     let command = format!("benchmark --endpoints=LEADER {}", words.join(" "));
     if !output.status.success() {
         bail!(
-            "{command} ended with {} on {}: {}",
+            "{command} exited with {} on {}: {}",
             output.status,
             side.name,
             stderr.trim()
@@ -49,9 +49,9 @@ pub fn benchmark(side: &ComparedSide, words: &[String], total: usize) -> Result<
         bail!("{command} had errors on {}: {}", side.name, errors.trim());
     }
     if side.leader()? != leader {
-        bail!("{command}: {} changed its leader meanwhile", side.name);
+        bail!("{command}: {} changed its leader during the run", side.name);
     }
-    let (per_second, p50_ms, p99_ms) = read(&printed).with_context(|| format!("of {command}"))?;
+    let (per_second, p50_ms, p99_ms) = read(&printed).with_context(|| format!("in the output of {command}"))?;
     Ok(LoadResult {
         per_second,
         p50_ms,

@@ -163,7 +163,7 @@ pub fn run(plan: &EtcdComparisonPlan) -> Result<bool> {
     let reached = lines.iter().all(|line| line.is_reached());
     if !plan.quick {
         let kept = results::keep(&[], &lines)?;
-        eprintln!("kept in {}", kept.display());
+        eprintln!("saved to {}", kept.display());
     }
     Ok(reached && broken.is_empty())
 }
@@ -183,7 +183,7 @@ pub fn compare(plan: &EtcdComparisonPlan, binary: &Path, base: &Path) -> Result<
         None => peers::build(&["etcd", peers::ETCD_BENCHMARK, "etcd-clients"])?,
     };
     let base = base.join(format!("beside-etcd-{}", std::process::id()));
-    fs::create_dir_all(&base).with_context(|| format!("cannot make {}", base.display()))?;
+    fs::create_dir_all(&base).with_context(|| format!("cannot create {}", base.display()))?;
     let setting = ComparisonSetting {
         binary,
         tools: &tools,
@@ -202,7 +202,7 @@ pub fn compare(plan: &EtcdComparisonPlan, binary: &Path, base: &Path) -> Result<
                 compared.push(measured);
             }
             Err(error) => {
-                eprintln!("{} could not be measured: {error:#}", case.name);
+                eprintln!("cannot measure {}: {error:#}", case.name);
                 broken.push(case.name);
                 // What is left of it may disturb the next.
                 pair = None;
@@ -212,7 +212,7 @@ pub fn compare(plan: &EtcdComparisonPlan, binary: &Path, base: &Path) -> Result<
     drop(pair);
     fs::remove_dir_all(&base).with_context(|| format!("cannot remove {}", base.display()))?;
     if compared.is_empty() && broken.is_empty() {
-        bail!("no case has such a name");
+        bail!("no case matches --only");
     }
     Ok(EtcdComparisonResults { compared, broken })
 }

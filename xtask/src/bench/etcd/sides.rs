@@ -71,7 +71,7 @@ impl ComparedSide {
     /// Three etcd as their documentation starts them.
     pub fn etcd(setting: &ComparisonSetting, name: &str) -> Result<Self> {
         let folder = setting.base.join(format!("{name}-etcd"));
-        fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let mut members = EtcdMembers {
             program: setting.tools.join("etcd"),
             folder,
@@ -119,7 +119,7 @@ impl ComparedSide {
         match &self.members {
             SideMembers::Etcd(members) => {
                 let process = members.processes[member].as_ref();
-                Ok(process.context("that etcd does not run")?.id())
+                Ok(process.context("that etcd member is not running")?.id())
             }
             SideMembers::Revoada(cluster) => {
                 let name = cluster.record()?["nodes"][member]["name"].clone();
@@ -127,7 +127,7 @@ impl ComparedSide {
                 let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
                 let pid = nodes.iter().find(|node| node["name"] == name);
                 let pid = pid.and_then(|node| node["pid"].as_u64()?.try_into().ok());
-                pid.context("that node does not run")
+                pid.context("that node is not running")
             }
         }
     }
@@ -136,9 +136,11 @@ impl ComparedSide {
     pub fn kill(&mut self, member: usize) -> Result<()> {
         match &mut self.members {
             SideMembers::Etcd(members) => {
-                let mut process = members.processes[member].take().context("that etcd does not run")?;
+                let mut process = members.processes[member]
+                    .take()
+                    .context("that etcd member is not running")?;
                 process.kill().context("cannot kill etcd")?;
-                process.wait().context("etcd was not waited for")?;
+                process.wait().context("cannot wait for etcd")?;
                 Ok(())
             }
             SideMembers::Revoada(cluster) => {
@@ -175,12 +177,12 @@ impl ComparedSide {
             .args(["--endpoints", &self.endpoints[leader], "--command-timeout=120s"])
             .args(["compaction", "--physical", &revision.to_string()])
             .output()
-            .context("etcdctl does not start")?;
+            .context("cannot start etcdctl")?;
         let printed = String::from_utf8_lossy(&output.stderr);
         // Nothing was written since the last time.
         if !output.status.success() && !printed.contains("has been compacted") {
             bail!(
-                "{}: compaction ended with {}: {}",
+                "{}: compaction exited with {}: {}",
                 self.name,
                 output.status,
                 printed.trim()
@@ -195,7 +197,7 @@ impl ComparedSide {
             .args(["--endpoints", &self.all(), "endpoint", "status", "--write-out=json"])
             .stdin(Stdio::null())
             .output()
-            .context("etcdctl does not start")?;
+            .context("cannot start etcdctl")?;
         Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
     }
 
@@ -216,14 +218,14 @@ impl ComparedSide {
                     "value",
                 ])
                 .output()
-                .context("etcdctl does not start")?;
+                .context("cannot start etcdctl")?;
             if put.status.success() {
                 return self.leader().map(drop);
             }
             printed = String::from_utf8_lossy(&put.stderr).into_owned();
         }
         bail!(
-            "{} took no write within {} s: {}",
+            "{} accepted no write within {} s: {}",
             self.name,
             READY_WITHIN.as_secs(),
             printed.trim()
@@ -256,7 +258,7 @@ impl EtcdMembers {
             .create(true)
             .append(true)
             .open(folder.join(format!("e{n}.log")))
-            .context("cannot make a log file")?;
+            .context("cannot create a log file")?;
         Command::new(&self.program)
             .args(["--name", &format!("e{n}"), "--data-dir"])
             .arg(folder.join(format!("e{n}")))
@@ -273,7 +275,7 @@ impl EtcdMembers {
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
-            .context("etcd does not start")
+            .context("cannot start etcd")
     }
 }
 
@@ -281,11 +283,11 @@ impl Drop for EtcdMembers {
     fn drop(&mut self) {
         for process in self.processes.iter_mut().flatten() {
             if let Err(error) = process.kill().and_then(|()| process.wait()) {
-                eprintln!("warning: an etcd is left running: {error}");
+                eprintln!("warning: cannot stop an etcd member: {error}");
             }
         }
         if let Err(error) = fs::remove_dir_all(&self.folder) {
-            eprintln!("warning: {} is left behind: {error}", self.folder.display());
+            eprintln!("warning: cannot remove {}: {error}", self.folder.display());
         }
     }
 }

@@ -32,7 +32,7 @@ fn two_servers(first: &BareMachine, second: &BareMachine, deb: &Path) -> Result<
     let reported = typed(first, &install, "")?;
     ensure!(
         reported.contains("`revoada init`"),
-        "dpkg does not tell what comes next: {reported}"
+        "dpkg did not print the next step: {reported}"
     );
     ensure!(!is_active(first)?, "the node runs before it has a configuration");
     let (invite, init) = init.split_last().context("the block has no commands")?;
@@ -40,7 +40,7 @@ fn two_servers(first: &BareMachine, second: &BareMachine, deb: &Path) -> Result<
     let took = began.elapsed();
     ensure!(
         took <= INSTALL_GOAL,
-        "a running node took {took:.1?}, more than {INSTALL_GOAL:?}"
+        "starting a node took {took:.1?}, more than {INSTALL_GOAL:?}"
     );
 
     let package = second.receive(deb)?;
@@ -95,7 +95,7 @@ fn upgrade(machine: &BareMachine, package: &str, restart: &[String]) -> Result<(
     let reported = machine.does(&["dpkg", "-i", package], "")?;
     ensure!(
         reported.contains("systemctl restart revoada"),
-        "dpkg does not name the restart: {reported}"
+        "dpkg did not print the restart command: {reported}"
     );
     ensure!(before == process()?, "an upgrade of the package restarts the node");
     typed(machine, restart, "")?;
@@ -107,7 +107,7 @@ fn remove(machine: &BareMachine, package: &str) -> Result<()> {
     let reported = machine.does(&["dpkg", "--purge", "revoada"], "")?;
     ensure!(
         reported.contains("stay in /var/lib/revoada"),
-        "dpkg does not say where the data is: {reported}"
+        "dpkg did not print the data directory: {reported}"
     );
     ensure!(!is_active(machine)?, "the node runs without its package");
     machine.does(&["test", "-e", "/var/lib/revoada/node.key"], "")?;
@@ -115,7 +115,7 @@ fn remove(machine: &BareMachine, package: &str) -> Result<()> {
     let reported = machine.does(&["revoada", "join"], "")?;
     ensure!(
         reported.contains("joined as node-2"),
-        "the machine is another node: {reported}"
+        "the machine rejoined as a different node: {reported}"
     );
     wait_for_nodes(machine, 2)
 }

@@ -33,16 +33,19 @@ pub fn one_container(image: &Path, target: &Path) -> Result<Result<String, Strin
     };
     let commands = commands.join("\n").replace("amd64", architecture);
     let folder = target.join(format!("podman-{}", std::process::id()));
-    fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let output = Command::new("unshare")
         .args(["--fork", "--kill-child", "-mpn", "--mount-proc"])
         .args(["sh", "-c", include_str!("image.sh"), "image.sh"])
-        .args([&folder, image.parent().context("the image is in no folder")?])
+        .args([
+            &folder,
+            image.parent().context("the image's path has no parent folder")?,
+        ])
         .arg(commands)
         .stdin(Stdio::null())
         .output();
     fs::remove_dir_all(&folder).with_context(|| format!("cannot delete {}", folder.display()))?;
-    let output = output.context("unshare does not start")?;
+    let output = output.context("cannot start unshare")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(passed(true))
 }

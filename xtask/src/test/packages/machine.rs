@@ -36,20 +36,20 @@ fn debian() -> Result<PathBuf> {
     if folder.is_dir() {
         return Ok(folder);
     }
-    fs::create_dir_all(&cache).with_context(|| format!("cannot make {}", cache.display()))?;
+    fs::create_dir_all(&cache).with_context(|| format!("cannot create {}", cache.display()))?;
     let unfinished = cache.join(format!("debian-{}", std::process::id()));
-    eprintln!("making a Debian in {}", folder.display());
+    eprintln!("bootstrapping Debian in {}", folder.display());
     let output = Command::new("debootstrap")
         .args(["--variant=minbase", "--include=systemd-sysv", RELEASE])
         .arg(&unfinished)
         .output()
-        .context("debootstrap does not start")?;
+        .context("cannot start debootstrap")?;
     if !output.status.success() {
         let _ = fs::remove_dir_all(&unfinished);
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         bail!("debootstrap failed: {}", printed.lines().last().unwrap_or_default());
     }
-    fs::rename(&unfinished, &folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    fs::rename(&unfinished, &folder).with_context(|| format!("cannot create {}", folder.display()))?;
     Ok(folder)
 }
 
@@ -98,10 +98,7 @@ impl Drop for Wire {
 }
 
 fn ip(arguments: &[&str]) -> Result<()> {
-    let output = Command::new("ip")
-        .args(arguments)
-        .output()
-        .context("ip does not start")?;
+    let output = Command::new("ip").args(arguments).output().context("cannot start ip")?;
     if !output.status.success() {
         let reason = String::from_utf8_lossy(&output.stderr).into_owned();
         bail!("ip {} failed: {}", arguments.join(" "), reason.trim());
@@ -120,7 +117,7 @@ impl BareMachine {
     pub fn boot(wire: &Wire, number: usize, below: &Path) -> Result<Self> {
         let network = &wire.networks[number];
         let folder = below.join(network);
-        fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let script = folder.join("machine.sh");
         fs::write(&script, include_str!("machine.sh")).context("cannot write a script")?;
         let process = Command::new("setsid")
@@ -130,7 +127,7 @@ impl BareMachine {
             .arg(network)
             .stdin(Stdio::null())
             .spawn()
-            .context("setsid does not start")?;
+            .context("cannot start setsid")?;
         let mut machine = Self { folder, process };
         machine.wait_until_booted()?;
         Ok(machine)
@@ -143,7 +140,7 @@ impl BareMachine {
             if self.process.try_wait()?.is_some() || Instant::now() > deadline {
                 let console = fs::read_to_string(self.folder.join("console")).unwrap_or_default();
                 bail!(
-                    "a machine does not boot: {}",
+                    "a machine failed to boot: {}",
                     console.lines().last().unwrap_or("see above")
                 );
             }
@@ -160,8 +157,9 @@ impl BareMachine {
 
     /// Runs a command as its root, with `input` as its input.
     pub fn run(&self, command: &[&str], input: &str) -> Result<MachineOutput> {
-        let first = fs::read_to_string(self.group()?.join("init.scope/cgroup.procs")).context("no systemd runs")?;
-        let first = first.lines().next().context("no systemd runs")?;
+        let first =
+            fs::read_to_string(self.group()?.join("init.scope/cgroup.procs")).context("systemd is not running")?;
+        let first = first.lines().next().context("systemd is not running")?;
         let mut process = Command::new("nsenter");
         process
             .args([
@@ -179,7 +177,7 @@ impl BareMachine {
         let output = process
             .stdin(fs::File::open(&given)?)
             .output()
-            .context("nsenter does not start")?;
+            .context("cannot start nsenter")?;
         Ok(MachineOutput {
             is_success: output.status.success(),
             printed: String::from_utf8_lossy(&output.stdout).into_owned(),

@@ -75,7 +75,7 @@ fn packages(report: &mut TestRunReport, target: &Path) -> Result<Option<BuiltPac
     let Some(architecture) = Architecture::of_machine() else {
         report
             .not_run
-            .push(NotRun::new(BUILD, "there are none for this processor"));
+            .push(NotRun::new(BUILD, "there are no packages for this architecture"));
         return Ok(None);
     };
     // Where rustup manages the toolchain. Otherwise the next lines report what is missing.

@@ -27,11 +27,11 @@ pub fn install(target: &Path) -> Result<Result<String, String>> {
     let root = folder.path.join("installed");
     let mut command = folder.cargo(&["install", "--debug", "--locked", "--force", "--git", &folder.url()]);
     let status = command.arg("--root").arg(&root).arg("revoada").status();
-    if !status.context("cargo install does not start")?.success() {
+    if !status.context("cannot start cargo install")?.success() {
         return Ok(Err("cargo install failed".to_owned()));
     }
     let output = Command::new(root.join("bin/revoada")).arg("--version").output();
-    let version = String::from_utf8_lossy(&output.context("the installed program does not start")?.stdout).into_owned();
+    let version = String::from_utf8_lossy(&output.context("cannot start the installed program")?.stdout).into_owned();
     Ok(match version.trim() == concat!("revoada ", env!("CARGO_PKG_VERSION")) {
         true => Ok(version.trim().to_owned()),
         false => Err(format!("the installed program prints {version:?}")),
@@ -42,7 +42,7 @@ pub fn install(target: &Path) -> Result<Result<String, String>> {
 pub fn library(target: &Path) -> Result<Result<String, String>> {
     let folder = OutsideFolder::prepare(target)?;
     let program = folder.path.join("program");
-    fs::create_dir_all(program.join("src")).context("cannot make the folder of a program")?;
+    fs::create_dir_all(program.join("src")).context("cannot create the folder of a program")?;
     let root = cargo::root();
     let manifest = format!(
         "[package]\nname = \"program\"\nedition = \"2024\"\n\n[dependencies]\n\
@@ -59,12 +59,12 @@ pub fn library(target: &Path) -> Result<Result<String, String>> {
         .arg(program.join("Cargo.toml"))
         .stderr(std::process::Stdio::inherit())
         .output()
-        .context("cargo run does not start")?;
+        .context("cannot start cargo run")?;
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     Ok(match output.status.success() && printed.contains(OUTPUT) {
         true => Ok(printed.lines().next().unwrap_or_default().to_owned()),
         false => Err(format!(
-            "the program ended with {} and printed {printed:?}",
+            "the program exited with {} and printed {printed:?}",
             output.status
         )),
     })
@@ -77,14 +77,14 @@ pub fn crates(target: &Path) -> Result<Result<String, String>> {
     git_clone(&[], &folder.repository(), &checkout)?;
     let mut command = folder.cargo(&["package", "--workspace", "--locked", "--manifest-path"]);
     let status = command.arg(checkout.join("Cargo.toml")).status();
-    Ok(passed(status.context("cargo package does not start")?.success()))
+    Ok(passed(status.context("cannot start cargo package")?.success()))
 }
 
 fn git_clone(options: &[&str], from: &Path, to: &Path) -> Result<()> {
     let mut command = Command::new("git");
     command.args(["clone", "--quiet"]).args(options).args([from, to]);
-    let status = command.status().context("git does not start")?;
-    ensure!(status.success(), "git clone ended with {status}");
+    let status = command.status().context("cannot start git")?;
+    ensure!(status.success(), "git clone exited with {status}");
     Ok(())
 }
 
@@ -105,7 +105,7 @@ impl OutsideFolder {
                 fs::remove_dir_all(old).with_context(|| format!("cannot delete {}", old.display()))?;
             }
         }
-        fs::create_dir_all(home.join("registry")).with_context(|| format!("cannot make {}", home.display()))?;
+        fs::create_dir_all(home.join("registry")).with_context(|| format!("cannot create {}", home.display()))?;
         // The downloads of other people's crates, and the settings with which this machine gets them. Not the unpacked
         // sources: `cargo package` would leave ours there, and use them for later commits.
         let users = users_home()?;
@@ -117,8 +117,8 @@ impl OutsideFolder {
         git_clone(&["--bare"], &cargo::root(), &clone)?;
         let mut clean = folder.cargo(&["clean", "--workspace", "--locked", "--manifest-path"]);
         let status = clean.arg(cargo::root().join("Cargo.toml")).status();
-        let status = status.context("cargo clean does not start")?;
-        ensure!(status.success(), "cargo clean ended with {status}");
+        let status = status.context("cannot start cargo clean")?;
+        ensure!(status.success(), "cargo clean exited with {status}");
         Ok(folder)
     }
 
