@@ -50,9 +50,14 @@ pub struct EtcdSuiteOutcome {
 }
 
 impl EtcdSuiteOutcome {
+    /// Returns the number of tests that passed.
+    pub fn passed(&self) -> usize {
+        self.ran - self.failed.len()
+    }
+
     /// A summary in one line.
     pub fn summary(&self) -> String {
-        let passed = self.ran - self.failed.len();
+        let passed = self.passed();
         if self.failed.is_empty() {
             format!("{passed} passed")
         } else {

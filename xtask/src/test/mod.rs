@@ -270,15 +270,16 @@ fn etcds_own_tests(report: &mut TestRunReport, suites: &CargoSuites) -> Result<(
         TestRunLength::Usual => etcd_suite::USUAL,
         TestRunLength::Long => &[],
     };
+    let mut finished = None;
     step(report, ETCDS_OWN_TESTS, || {
         let outcome = etcd_suite::run(&program, names)?;
         let summary = outcome.summary();
-        Ok(if outcome.failed.is_empty() {
-            Ok(summary)
-        } else {
-            Err(summary)
-        })
-    })
+        let all_passed = outcome.failed.is_empty();
+        finished = Some(outcome);
+        Ok(if all_passed { Ok(summary) } else { Err(summary) })
+    })?;
+    report.etcd_suite = finished;
+    Ok(())
 }
 
 /// The folder of the peers that tests start, built if need be. Where one cannot be, the tests that need it say so, and so

@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 
 use super::failures;
 use super::output::{LONG, TestOutcomes};
+use crate::etcd_suite::EtcdSuiteOutcome;
 
 /// Prefixes of the reasons of `#[ignore]` for tests that are left out on purpose, and run on demand.
 const ON_DEMAND: &[&str] = &[LONG, "measures:", "on demand:", OUT_OF_TIME];
@@ -22,6 +23,9 @@ const UNSERVED: &[&str] = &[
     "a Go toolchain",
     super::released::BESIDE_CHECKOUT,
 ];
+
+/// The failure of a whole run in which cargo ran no test, or changed the format of its output.
+const NO_CARGO_TEST: &str = "cargo's output shows no passed test";
 
 /// Number of parts in the list of the slowest ones.
 const SLOWEST_SHOWN: usize = 10;
@@ -66,6 +70,8 @@ pub struct TestRunReport {
     pub steps: Vec<TestRunStep>,
     pub not_run: Vec<NotRun>,
     pub outcomes: TestOutcomes,
+    /// The result of etcd's own tests. It is separate from `outcomes`, so that it cannot hide that cargo ran no test.
+    pub etcd_suite: Option<EtcdSuiteOutcome>,
 }
 
 impl TestRunReport {
@@ -82,6 +88,7 @@ impl TestRunReport {
         self.steps.extend(lane.steps);
         self.not_run.extend(lane.not_run);
         self.outcomes.extend(lane.outcomes);
+        self.etcd_suite = self.etcd_suite.take().or(lane.etcd_suite);
     }
 
     /// Returns true if the user asked for a step.
@@ -95,13 +102,15 @@ impl TestRunReport {
         self.only.iter().filter(move |part| !is_matched(part))
     }
 
-    /// Returns true if every step passed and at least one test ran, or a step for each `--only`. With `strict`, also
+    /// Returns true if this is a whole run, and cargo's output shows no passed test.
+    fn lacks_cargo_tests(&self) -> bool {
+        self.only.is_empty() && self.outcomes.passed() == 0
+    }
+
+    /// Returns true if every step passed and cargo ran a test, or a step for each `--only`. With `strict`, also
     /// only if nothing was left out that could have run.
     pub fn passed(&self, strict: bool) -> bool {
-        let any = match self.only.is_empty() {
-            true => self.outcomes.passed() > 0,
-            false => self.unmatched().next().is_none(),
-        };
+        let any = !self.lacks_cargo_tests() && self.unmatched().next().is_none();
         let ran = self.steps.iter().all(|step| step.outcome.is_ok()) && any;
         ran && (!strict || self.left_out().iter().all(NotRun::is_excused))
     }
@@ -140,7 +149,17 @@ impl TestRunReport {
         if !failures.is_empty() {
             println!("\nfailures\n  {}", failures.join("\n  "));
         }
-        println!("\n{} passed, {} failed", self.outcomes.passed(), self.outcomes.failed());
+        println!("\n{}", self.totals());
+    }
+
+    /// Returns the last line, which counts cargo's tests and etcd's own.
+    fn totals(&self) -> String {
+        let (mut passed, mut failed) = (self.outcomes.passed(), self.outcomes.failed());
+        if let Some(suite) = &self.etcd_suite {
+            passed += suite.passed() as u64;
+            failed += suite.failed.len() as u64;
+        }
+        format!("{passed} passed, {failed} failed")
     }
 
     /// Returns the steps that are missing or failed, and then the output of each failed test and command.
@@ -153,7 +172,8 @@ impl TestRunReport {
             )
         });
         let tests = self.outcomes.failures.iter().cloned();
-        unmatched.chain(steps).chain(tests).collect()
+        let no_test = self.lacks_cargo_tests().then(|| NO_CARGO_TEST.to_owned());
+        unmatched.chain(no_test).chain(steps).chain(tests).collect()
     }
 
     /// Returns the ten slowest parts, the slowest first. A step with tests counts as its test programs, and the rest of it
@@ -221,7 +241,34 @@ mod tests {
             steps,
             not_run: vec![NotRun::new("peer", reason)],
             outcomes,
+            etcd_suite: None,
         }
+    }
+
+    #[test]
+    fn the_last_line_counts_etcds_own_tests_of_any_lane() {
+        let mut whole = report(Ok("passed".to_owned()), "");
+        let (mut etcd, other) = (whole.for_lane(), whole.for_lane());
+        let failed = vec!["TestWatch".to_owned()];
+        etcd.etcd_suite = Some(EtcdSuiteOutcome { ran: 3, failed });
+        assert_eq!(etcd.totals(), "2 passed, 1 failed");
+        whole.add_lane(etcd);
+        whole.add_lane(other);
+        assert_eq!(whole.totals(), "3 passed, 1 failed");
+    }
+
+    #[test]
+    fn etcds_own_tests_alone_do_not_pass_a_whole_run() {
+        let mut run = report(Ok("3 passed".to_owned()), "");
+        run.outcomes = TestOutcomes::default();
+        run.etcd_suite = Some(EtcdSuiteOutcome {
+            ran: 3,
+            failed: Vec::new(),
+        });
+        assert!(!run.passed(false));
+        assert_eq!(run.failures(), [NO_CARGO_TEST]);
+        run.only = vec!["x".to_owned()];
+        assert!(run.passed(false) && run.failures().is_empty());
     }
 
     #[test]
