@@ -22,6 +22,7 @@ use serde_json::Value;
 use crate::cli::{CommandLineCluster, StartedCommandLineCluster, number};
 use crate::{cargo, long, sim};
 use page::{BenchmarkRow, PromisedBound};
+use results::MeasuredPart;
 
 /// The parts to measure, and for how long.
 pub struct BenchmarkPlan {
@@ -105,7 +106,7 @@ pub fn run(plan: &BenchmarkPlan) -> Result<bool> {
         base: target.join("xtask"),
         size,
     };
-    let mut rows = Vec::new();
+    let mut measured = Vec::new();
     let mut broken = Vec::new();
     for (name, part) in PARTS
         .iter()
@@ -113,9 +114,9 @@ pub fn run(plan: &BenchmarkPlan) -> Result<bool> {
     {
         println!("==> {name}");
         match part(&bench) {
-            Ok(measured) => {
-                measured.iter().for_each(|row| println!("{row}"));
-                rows.extend(measured.into_iter().map(|row| (*name, row)));
+            Ok(rows) => {
+                rows.iter().for_each(|row| println!("{row}"));
+                measured.push(MeasuredPart { name, rows });
             }
             Err(error) => {
                 println!("cannot measure {name}: {error:#}");
@@ -130,9 +131,10 @@ pub fn run(plan: &BenchmarkPlan) -> Result<bool> {
         beside.extend(results.compared.iter().flat_map(etcd::MeasuredCase::lines));
         broken.extend(results.broken);
     }
-    let kept = rows.iter().all(|(_, row)| row.is_kept()) && beside.iter().all(etcd::RatioLine::is_reached);
+    let mut rows = measured.iter().flat_map(|part| &part.rows);
+    let kept = rows.all(BenchmarkRow::is_kept) && beside.iter().all(etcd::RatioLine::is_reached);
     if !plan.quick {
-        println!("saved to {}", results::keep(&rows, &beside)?.display());
+        println!("saved to {}", results::keep(&measured, &beside)?.display());
     }
     if !broken.is_empty() {
         println!("not measured: {}", broken.join(", "));

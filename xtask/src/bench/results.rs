@@ -24,9 +24,14 @@ pub const COMPARED: &str = "compared_with_etcd";
 /// with `UPDATE_EXPECT=1`.
 pub const LONG_TESTS: &str = "long_tests";
 
-/// Replaces the figures that were measured again, adds new ones, and renders the page. `rows` come with the part of the
-/// benchmark that measured them. Returns the path of the page.
-pub fn keep(rows: &[(&str, BenchmarkRow)], compared: &[RatioLine]) -> Result<PathBuf> {
+/// The rows that one part of the benchmark measured.
+pub struct MeasuredPart {
+    pub name: &'static str,
+    pub rows: Vec<BenchmarkRow>,
+}
+
+/// Replaces the figures that were measured again, adds new ones, and renders the page. Returns the path of the page.
+pub fn keep(parts: &[MeasuredPart], compared: &[RatioLine]) -> Result<PathBuf> {
     let file = cargo::root().join(RESULTS);
     let text = fs::read(&file).with_context(|| format!("cannot read {RESULTS}"))?;
     let mut results: Value = serde_json::from_slice(&text).with_context(|| format!("{RESULTS} is not JSON"))?;
@@ -36,7 +41,12 @@ pub fn keep(rows: &[(&str, BenchmarkRow)], compared: &[RatioLine]) -> Result<Pat
         entry["day"] = json!(day);
         entry
     };
-    merge(&mut results[OWN], rows.iter().map(|(part, row)| dated(row.entry(part))));
+    for part in parts {
+        merge(
+            &mut results[OWN],
+            part.rows.iter().map(|row| dated(row.entry(part.name))),
+        );
+    }
     merge(&mut results[COMPARED], compared.iter().map(|line| dated(line.entry())));
     fs::write(&file, written(&results)).with_context(|| format!("cannot write {RESULTS}"))?;
     let page = cargo::root().join(page::PAGE);

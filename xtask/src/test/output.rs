@@ -17,6 +17,13 @@ pub const LONG: &str = "long:";
 /// Number of lines that are kept of a run that failed without a failed test.
 const LAST_LINES: usize = 30;
 
+/// A test program or a step, with its duration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TimedTestPart {
+    pub name: String,
+    pub took: Duration,
+}
+
 /// The results of one or more runs of `cargo test`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct TestOutcomes {
@@ -45,14 +52,19 @@ impl TestOutcomes {
     }
 
     /// Returns the time of each test program, as it printed it (`finished in 1.23s`).
-    pub fn times(&self) -> Vec<(String, Duration)> {
+    pub fn times(&self) -> Vec<TimedTestPart> {
         let time = |result: &str| {
             let (_, seconds) = result.rsplit_once("finished in ")?;
             seconds.trim_end_matches('s').parse().ok().map(Duration::from_secs_f64)
         };
         let times = self.results.iter();
         times
-            .filter_map(|(name, result)| Some((name.clone(), time(result)?)))
+            .filter_map(|(name, result)| {
+                Some(TimedTestPart {
+                    name: name.clone(),
+                    took: time(result)?,
+                })
+            })
             .collect()
     }
 

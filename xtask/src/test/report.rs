@@ -7,7 +7,7 @@ use std::{fs, io};
 use anyhow::{Context, Result};
 
 use super::failures;
-use super::output::{LONG, TestOutcomes};
+use super::output::{LONG, TestOutcomes, TimedTestPart};
 use crate::etcd_suite::EtcdSuiteOutcome;
 
 /// Prefixes of the reasons of `#[ignore]` for tests that are left out on purpose, and run on demand.
@@ -37,7 +37,7 @@ pub struct TestRunStep {
     pub outcome: Result<String, String>,
     pub took: Duration,
     /// The test programs that it ran, each with its time.
-    pub tests: Vec<(String, Duration)>,
+    pub tests: Vec<TimedTestPart>,
 }
 
 /// One thing that did not run.
@@ -142,7 +142,7 @@ impl TestRunReport {
             println!("  {mark}{}: {}", left_out.name, left_out.reason);
         }
         println!("\nslowest parts");
-        for (name, took) in self.slowest() {
+        for TimedTestPart { name, took } in self.slowest() {
             println!("  {:>6.1} s  {name}", took.as_secs_f64());
         }
         let failures = failures::excerpt(&self.failures());
@@ -178,19 +178,19 @@ impl TestRunReport {
 
     /// Returns the ten slowest parts, the slowest first. A step with tests counts as its test programs, and the rest of it
     /// as a part of its own.
-    fn slowest(&self) -> Vec<(String, Duration)> {
+    fn slowest(&self) -> Vec<TimedTestPart> {
         let mut parts = Vec::new();
         for step in &self.steps {
-            let tests: Duration = step.tests.iter().map(|(_, took)| *took).sum();
+            let tests: Duration = step.tests.iter().map(|test| test.took).sum();
             let rest = step.took.saturating_sub(tests);
             let name = match step.tests.is_empty() {
                 true => step.name.clone(),
                 false => format!("{}: cargo", step.name),
             };
-            parts.push((name, rest));
+            parts.push(TimedTestPart { name, took: rest });
             parts.extend(step.tests.iter().cloned());
         }
-        parts.sort_by_key(|(_, took)| std::cmp::Reverse(*took));
+        parts.sort_by_key(|part| std::cmp::Reverse(part.took));
         parts.truncate(SLOWEST_SHOWN);
         parts
     }
@@ -227,6 +227,13 @@ pub fn printed(file: &Path) -> Result<Vec<NotRun>> {
 mod tests {
     use super::*;
 
+    fn timed(name: &str, seconds: u64) -> TimedTestPart {
+        TimedTestPart {
+            name: name.to_owned(),
+            took: Duration::from_secs(seconds),
+        }
+    }
+
     fn report(outcome: Result<String, String>, reason: &str) -> TestRunReport {
         let mut outcomes = TestOutcomes::default();
         super::super::output::feed(&mut outcomes, "test result: ok. 1 passed; 0 failed; 0 ignored");
@@ -234,7 +241,7 @@ mod tests {
             name: "x".to_owned(),
             outcome,
             took: Duration::from_secs(5),
-            tests: vec![("y".to_owned(), Duration::from_secs(3))],
+            tests: vec![timed("y", 3)],
         }];
         TestRunReport {
             only: Vec::new(),
@@ -299,11 +306,7 @@ mod tests {
     #[test]
     fn cargo_and_each_test_program_are_parts() {
         let parts = report(Ok("passed".to_owned()), "").slowest();
-        let seconds = |seconds| Duration::from_secs(seconds);
-        assert_eq!(
-            parts,
-            [("y".to_owned(), seconds(3)), ("x: cargo".to_owned(), seconds(2))]
-        );
+        assert_eq!(parts, [timed("y", 3), timed("x: cargo", 2)]);
     }
 
     #[test]

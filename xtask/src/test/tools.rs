@@ -8,38 +8,52 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-/// A program or the path of a file, and the Debian package that brings it.
-const TOOLS: &[(&str, &str)] = &[
-    ("strace", "strace"),
-    ("nft", "nftables"),
-    ("ip", "iproute2"),
-    ("faketime", "faketime"),
-    ("busctl", "systemd"),
-    ("dbus-daemon", "dbus-daemon"),
-    ("unshare", "util-linux"),
-    ("setpriv", "util-linux"),
-    ("podman", "podman"),
-    ("skopeo", "skopeo"),
-    ("containerd", "containerd"),
-    ("ctr", "containerd"),
-    ("runc", "runc"),
-    ("busybox", "busybox-static"),
-    ("dockerd", "docker.io"),
-    ("docker-registry", "docker-registry"),
-    ("iptables", "iptables"),
-    ("host-local", "containernetworking-plugins"),
-    ("ssh-keygen", "openssh-client"),
-    ("zstd", "zstd"),
-    ("jq", "jq"),
-    ("minisign", "minisign"),
-    ("python3", "python3"),
-    ("nsenter", "util-linux"),
-    ("flock", "util-linux"),
-    ("git", "git"),
-    ("chromium", "chromium"),
-    ("chromedriver", "chromium-driver"),
-    ("npm", "npm"),
-    ("/usr/share/zoneinfo/Asia/Tokyo", "tzdata"),
+/// A program or file that tests need.
+pub struct SystemTool {
+    /// The name of a program, or the absolute path of a file.
+    program: &'static str,
+    /// The Debian package that provides it.
+    package: &'static str,
+}
+
+impl SystemTool {
+    /// Describes `program`, which the Debian package `package` provides.
+    pub const fn new(program: &'static str, package: &'static str) -> Self {
+        Self { program, package }
+    }
+}
+
+const TOOLS: &[SystemTool] = &[
+    SystemTool::new("strace", "strace"),
+    SystemTool::new("nft", "nftables"),
+    SystemTool::new("ip", "iproute2"),
+    SystemTool::new("faketime", "faketime"),
+    SystemTool::new("busctl", "systemd"),
+    SystemTool::new("dbus-daemon", "dbus-daemon"),
+    SystemTool::new("unshare", "util-linux"),
+    SystemTool::new("setpriv", "util-linux"),
+    SystemTool::new("podman", "podman"),
+    SystemTool::new("skopeo", "skopeo"),
+    SystemTool::new("containerd", "containerd"),
+    SystemTool::new("ctr", "containerd"),
+    SystemTool::new("runc", "runc"),
+    SystemTool::new("busybox", "busybox-static"),
+    SystemTool::new("dockerd", "docker.io"),
+    SystemTool::new("docker-registry", "docker-registry"),
+    SystemTool::new("iptables", "iptables"),
+    SystemTool::new("host-local", "containernetworking-plugins"),
+    SystemTool::new("ssh-keygen", "openssh-client"),
+    SystemTool::new("zstd", "zstd"),
+    SystemTool::new("jq", "jq"),
+    SystemTool::new("minisign", "minisign"),
+    SystemTool::new("python3", "python3"),
+    SystemTool::new("nsenter", "util-linux"),
+    SystemTool::new("flock", "util-linux"),
+    SystemTool::new("git", "git"),
+    SystemTool::new("chromium", "chromium"),
+    SystemTool::new("chromedriver", "chromium-driver"),
+    SystemTool::new("npm", "npm"),
+    SystemTool::new("/usr/share/zoneinfo/Asia/Tokyo", "tzdata"),
 ];
 
 /// Installs what is missing, as root on a machine with apt; says what it does and what it could not do.
@@ -48,13 +62,13 @@ pub fn install() {
 }
 
 /// Installs those of `tools` that are missing, in the same way.
-pub fn install_missing(tools: &[(&str, &str)]) {
-    let missing: Vec<_> = tools.iter().filter(|(program, _)| !is_there(program)).collect();
+pub fn install_missing(tools: &[SystemTool]) {
+    let missing: Vec<_> = tools.iter().filter(|tool| !is_there(tool.program)).collect();
     if missing.is_empty() {
         return;
     }
-    let names: Vec<_> = missing.iter().map(|(program, _)| *program).collect();
-    let packages: Vec<_> = missing.iter().map(|(_, package)| *package).collect();
+    let names: Vec<_> = missing.iter().map(|tool| tool.program).collect();
+    let packages: Vec<_> = missing.iter().map(|tool| tool.package).collect();
     if !is_root() || !is_there("apt-get") {
         eprintln!(
             "missing: {}; the tests that need them are reported as not run",

@@ -15,7 +15,8 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::report::{NotRun, TestRunReport};
-use super::{needed_step, step, tools};
+use super::tools::{self, SystemTool};
+use super::{needed_step, step};
 use crate::package::{self, Architecture, BuiltPackages};
 
 // The names of the steps share a prefix, so that `--only packages` runs them all.
@@ -28,10 +29,10 @@ const CRATES: &str = "packages: the crates";
 pub const STEPS: [&str; 6] = [BUILD, DEB, IMAGE, INSTALL, LIBRARY, CRATES];
 
 /// Programs that these steps need, and the Debian packages that bring them.
-const TOOLS: [(&str, &str); 3] = [
-    ("musl-gcc", "musl-tools"),
-    ("debootstrap", "debootstrap"),
-    ("ip", "iproute2"),
+const TOOLS: [SystemTool; 3] = [
+    SystemTool::new("musl-gcc", "musl-tools"),
+    SystemTool::new("debootstrap", "debootstrap"),
+    SystemTool::new("ip", "iproute2"),
 ];
 
 /// Runs all of it, building to `target`. What cannot run here is reported with the reason.
