@@ -286,7 +286,7 @@ impl CallOutput {
         }
         let reason = self.last_line();
         Err(failed(reason.unwrap_or_else(|| {
-            format!("{} ended with {status}", line.program.display())
+            format!("{} exited with {status}", line.program.display())
         })))
     }
 

@@ -18,8 +18,8 @@ pub struct BackendSpec {
     /// The kind of the backend, with its settings.
     #[serde(flatten)]
     pub config: BackendConfig,
-    /// An audit log records reads as well as changes; its lines are chained, and synced before a resource's change is acknowledged.
-    /// It lacks the requests to etcd's API, and has those to Kubernetes only for revoada's users.
+    /// Records reads and changes in a hash-chained audit log, which is synced before a resource change is acknowledged.
+    /// Requests to the etcd API are not audited; Kubernetes API requests are audited only for revoada's users.
     #[serde(default)]
     pub audit: bool,
     /// A node starts although the backend's system is unreachable, and keeps trying to connect. If false, it refuses to

@@ -146,7 +146,7 @@ impl<R: Runtime> Fencing<R> {
         let record = record.filter(|record| record.in_service() == Some(session));
         let record = record.ok_or("this session has ended")?;
         let (Some(work), Some(name)) = (self.work.get(), self.name_of(&node)) else {
-            return Err("the leader cannot give it work yet".to_owned());
+            return Err("the leader cannot schedule workloads on this node yet".to_owned());
         };
         // The new session is committed. A former leader that would start the old one's work elsewhere either reads that, or
         // has an older version of the node's record, which changes here.

@@ -306,13 +306,13 @@ impl<R: Runtime> Fencing<R> {
                     self.remember(guard, Some(session), false).await?;
                     grant(guard, session, (sent, hold_ms))?;
                 }
-                Err("the guard starts a new session".to_owned())
+                Err("the guard is starting a new session".to_owned())
             }
             SessionStep::Renew { session } => self.keep_lease(guard, session, &report).await,
             SessionStep::Leave { session } => {
                 if let Err(why) = self.remember(guard, Some(session), true).await {
                     // Without a renewal the guard would stop all work of the machine, and a renewal needs no disk.
-                    tracing::debug!(why, "this machine stays fenced until it can write its file");
+                    tracing::debug!(why, "this machine stays fenced until it can write its session file");
                     return self.keep_lease(guard, session, &report).await;
                 }
                 let node = self.options.me;
@@ -358,18 +358,18 @@ impl<R: Runtime> Fencing<R> {
                 let hold_ms = self.options.timing.hold_ms();
                 grant(guard, session, (BootTime::since_boot(Duration::ZERO), hold_ms))?;
             }
-            return Err("the guard starts a session".to_owned());
+            return Err("the guard is starting a session".to_owned());
         }
         if report.state != GuardState::Open {
             renewed?;
-            return Err("the guard lets work run again".to_owned());
+            return Err("the guard has not resumed workloads yet".to_owned());
         }
         // Without an answer, the last lease lasts until the guard stops the work.
         let mut own = self.own.lock();
         own.guarded = Some(session);
         match own.started == Some(session) {
             true => Ok(FencedState::Fenced),
-            false => Err("the leader has not given this machine any work yet".to_owned()),
+            false => Err("the leader has not confirmed this machine's session yet".to_owned()),
         }
     }
 
@@ -393,7 +393,7 @@ impl<R: Runtime> Fencing<R> {
             let node = self.options.me;
             match self.ask(FenceRequest::Start { node, session }).await {
                 Ok(_) => self.own.lock().started = Some(session),
-                Err(why) => tracing::debug!(why, "the leader gives this machine no work yet"),
+                Err(why) => tracing::debug!(why, "the leader has not confirmed this machine's session yet"),
             }
         }
     }
@@ -463,7 +463,7 @@ fn killing(report: &GuardReport) -> String {
         .map(|left| format!(": {left} processes or volumes are left"));
     let problem = report.problem.as_ref().map(|problem| format!(" ({problem})"));
     let (left, problem) = (left.unwrap_or_default(), problem.unwrap_or_default());
-    format!("the guard stops the work of the last session{left}{problem}")
+    format!("the guard is stopping the previous session's workloads{left}{problem}")
 }
 
 fn grant(guard: &dyn MachineGuard, session: u64, (sent, hold_ms): (BootTime, u64)) -> Result<(), String> {

@@ -71,7 +71,7 @@ fn draw(svg: &mut String, top: f64, name: &str, report: &Report) {
     let moved = |slice: &Slice| slice.promotions as f64 / promotions_max.max(1) as f64;
     let moved_name = format!("promotions (≤ {promotions_max})");
     let lanes: [TimelineLane<'_>; LANES] = [
-        ("down", "no writes", &down, true),
+        ("down", "downtime", &down, true),
         ("reduced", "too few voters", &reduced, true),
         ("moved", &moved_name, &moved, false),
     ];

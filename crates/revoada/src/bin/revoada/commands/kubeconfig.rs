@@ -165,7 +165,7 @@ fn rotation_warning(made: &KubeconfigMade, certs: &CertsStatus) -> Option<&'stat
         }
         false => {
             "this kubeconfig stops working when the running rotation of the CAs ends; create another one when `revoada certs status` \
-             says that new ones stay valid"
+             reports that new ones stay valid"
         }
     };
     (signer.signs != change.is_signed_by_next()).then_some(warning)

@@ -34,13 +34,13 @@ Examples:
   revoada simulate cluster.yaml               100 years of five nodes at home
   revoada simulate cluster.yaml --without-replacement
   revoada simulate cluster.yaml --against other.yaml --faults datacenter
-  revoada simulate cluster.yaml --nodes 7 --zones 3    three racks, or circuits
+  revoada simulate cluster.yaml --nodes 7 --zones 3    three failure domains
   revoada simulate cluster.yaml --faults rates.yaml --svg timeline.svg -o json
 
 Failure rates (--faults):
   homelab      a few machines at home, without spare parts
   datacenter   servers in racks, with an operator on call
-  harsh        far too many failures, to see what happens
+  harsh        extreme failure rates, as a stress test
   none         nothing fails
   FILE         your own rates, in YAML or JSON
 
@@ -76,8 +76,8 @@ pub struct SimulateArguments {
     /// Number of nodes [default: 5, or as many as the declaration needs]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=NODES_MAX as i64))]
     pub nodes: Option<u16>,
-    /// Spreads the nodes over N zones (racks, circuits), which fail as a whole; 1 is a single house [default: no zone
-    /// fails]
+    /// Spreads the nodes over N zones (failure domains, such as racks); with 1, a zone outage stops all nodes
+    /// [default: no zone fails]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=NODES_MAX as i64))]
     pub zones: Option<u16>,
     /// Second declaration, to compare under the same failures
@@ -285,7 +285,7 @@ fn render(
     reports: &[Report],
     colour: bool,
 ) -> String {
-    let mut headings = vec!["WHAT"];
+    let mut headings = vec!["METRIC"];
     headings.extend(subjects.iter().map(|subject| subject.heading));
     let mut table = TextTable::new(&headings);
     let mut row = |what: &str, cell: &dyn Fn(&Report) -> TableCell| {
@@ -310,7 +310,7 @@ fn render(
                 .into()
         });
     }
-    row("no writes, in a year", &|report| {
+    row("downtime per year", &|report| {
         length(report.downtime.per_year_ms).into()
     });
     let mut periods = |what: &str, of: &dyn Fn(&Report) -> &Span, style: TextStyle| {
@@ -322,13 +322,9 @@ fn render(
             row("", &|report| longest(of(report)).into());
         }
     };
-    periods("no writes", &|report| &report.downtime.span, TextStyle::Plain);
-    periods("  a leader was elected", &|report| &report.elections, TextStyle::Plain);
-    periods(
-        "  the quorum was lost",
-        &|report| &report.quorum_losses.span,
-        TextStyle::Bad,
-    );
+    periods("downtime", &|report| &report.downtime.span, TextStyle::Plain);
+    periods("  leader election", &|report| &report.elections, TextStyle::Plain);
+    periods("  quorum loss", &|report| &report.quorum_losses.span, TextStyle::Bad);
     periods(
         "fewer voters than declared",
         &|report| &report.reduced_redundancy,
@@ -353,12 +349,12 @@ fn render(
         });
     }
     if reports.iter().any(|report| report.recoveries > 0) {
-        row("operator had to recover", &|report| {
+        row("manual recovery", &|report| {
             TableCell::styled(times(report.recoveries), TextStyle::Bad)
         });
     }
     if reports.iter().any(|report| report.everything_lost > 0) {
-        row("everything was lost", &|report| {
+        row("total data loss", &|report| {
             TableCell::styled(times(report.everything_lost), TextStyle::Bad)
         });
     }
@@ -375,8 +371,7 @@ fn render(
     )
 }
 
-/// Names the declared failures that the run left out: without this, a house with one circuit would seem never to lose
-/// power.
+/// Names the declared failures that the run left out: without this, a single site would seem never to lose power.
 fn left_out(arguments: &SimulateArguments, faults: &Faults) -> String {
     match (arguments.zones, faults.zones) {
         (None, Some(Happening { per_year, duration })) => format!(

@@ -20,10 +20,10 @@ pub fn state_text(status: &RolloutStatus, node: &RolloutNodeStatus) -> &'static 
         RolloutNodeState::Reverted => "rolled back",
         RolloutNodeState::Replaced => "runs an installed program",
         RolloutNodeState::Unknown => "unknown",
-        state if is_backward && state.has_switched() && status.version.is_empty() => "waits",
+        state if is_backward && state.has_switched() && status.version.is_empty() => "waiting",
         state if is_backward && state.has_switched() => "goes back",
         _ if is_backward => "unchanged",
-        RolloutNodeState::Waiting => "waits",
+        RolloutNodeState::Waiting => "waiting",
         RolloutNodeState::Fetching => "fetches",
         RolloutNodeState::Ready { .. } if node.has_turn => "restarts",
         RolloutNodeState::Ready { .. } => "verified",
@@ -188,7 +188,7 @@ impl RolloutReporter {
         let mut lines = Vec::new();
         for node in &status.nodes {
             let text = state_text(status, node);
-            let is_news = !matches!(text, "unknown" | "waits" | "fetches" | "unchanged");
+            let is_news = !matches!(text, "unknown" | "waiting" | "fetches" | "unchanged");
             if is_news && self.nodes.insert(node.name.clone(), text) != Some(text) {
                 lines.push(format!("  {}: {text}", node.name));
             }

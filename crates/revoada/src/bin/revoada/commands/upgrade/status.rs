@@ -159,7 +159,7 @@ impl<'a> UpgradeProgress<'a> {
                 true => ("upgraded", TextStyle::Good),
                 false if self.next == Some(node.name) => ("next", TextStyle::Warn),
                 false if node.version.is_empty() => ("unknown", TextStyle::Dim),
-                false => ("waits", TextStyle::Plain),
+                false => ("waiting", TextStyle::Plain),
             };
             let down = if node.membership == MemberLiveness::Dead {
                 ", down"
@@ -230,7 +230,7 @@ mod tests {
             .for_each(|node| VERSION.clone_into(&mut node.version));
         seen.untrusted = vec![untrusted("u-1", "0.1.0"), untrusted("u-2", "99.0.0")];
         let text = UpgradeProgress::of(&seen).render(false);
-        assert!(text.contains("\nu-1     0.1.0    waits\n"), "{text}");
+        assert!(text.contains("\nu-1     0.1.0    waiting\n"), "{text}");
         assert!(
             text.ends_with(&format!("runs {VERSION};\ninstall it on 1 untrusted node, too\n")),
             "{text}"
