@@ -30,8 +30,8 @@ pub use program::Architecture;
 pub const USAGE: &str = "\
 usage: cargo xtask package [--only x86-64|arm64] [--out DIR]
 
-Builds a static binary, a .deb, an .rpm and a container image for x86-64, and
-for ARM64 if its Rust target is installed. The same commit produces the same
+Builds a static binary, a .deb, an .rpm and a container image for each
+architecture whose Rust target is installed. The same commit produces the same
 files.
 
   --only ARCH  builds for one architecture

@@ -65,7 +65,8 @@ fn share(comments: &[(&str, Vec<DocComment>)], name: &str, counts: impl Fn(&DocC
         let worst = asking.iter().take(LISTED).filter(|(_, lines)| !lines.is_empty());
         let worst = worst.map(|(path, lines)| format!("\n  {path}: {}, in lines {}", lines.len(), lines.join(" ")));
         let what = format!(
-            "at most {ASKING_PERCENT_MAX} % of {name} may begin with {}. Begin with the thing or the action, starting in:{}",
+            "at most {ASKING_PERCENT_MAX} % of {name} may begin with {}. \
+             Begin with the thing or the action; fix these first:{}",
             QUESTION_WORDS.join(", "),
             worst.collect::<String>()
         );
