@@ -203,7 +203,7 @@ fn main() -> ExitCode {
         if wanted.trace {
             eprintln!(
                 "seed {}: trace {} of {} events",
-                outcome.seed, outcome.trace.0, outcome.trace.1
+                outcome.seed, outcome.trace.hash, outcome.trace.events
             );
             for event in &outcome.events {
                 eprintln!("  {event}");

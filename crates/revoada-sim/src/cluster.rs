@@ -37,7 +37,7 @@ use tokio::sync::{Notify, watch};
 use crate::disk::{SimDisk, SimLogDriver};
 use crate::entropy::SeededRng;
 use crate::fencing::{self, SimFences};
-use crate::gossip::{FactsBoard, GossipIdentity, SimGossip};
+use crate::gossip::{FactsBoard, GossipIdentity, GossipNetwork, SimGossip};
 use crate::joining::{self, Invitation};
 use crate::pace::ClusterPace;
 use crate::plan::DeclarationRefusal;
@@ -486,7 +486,7 @@ impl SimCluster {
             .make_folder(&folder)
             .map_err(|error| ErrorChain(&error).to_string())?;
         let (name, first, genesis) = if place > self.spare() {
-            let joined = joining::join_or_read(self, place, (files.clone(), &folder), clock_ms.clone()).await?;
+            let joined = joining::join_or_read(self, place, files.clone(), &folder, clock_ms.clone()).await?;
             (joined.name, joined.seeds, Arc::new(joined.genesis))
         } else {
             let others = (0..self.size()).filter(|other| *other != place).collect();
@@ -563,7 +563,11 @@ impl SimCluster {
             first,
             self.board.clone(),
             &facts,
-            (transport.clone(), member.book().clone(), self.net.clone()),
+            GossipNetwork {
+                transport: transport.clone(),
+                book: member.book().clone(),
+                net: self.net.clone(),
+            },
             judgement(&genesis),
             SeededRng::of(self.seed, &format!("gossip {place} {starts}")),
         );
@@ -580,7 +584,7 @@ impl SimCluster {
             revoada_mesh::keyspace::RAFT_CAPABILITIES,
             keyspace.clone(),
         ));
-        let fencing = fencing::open(self, &member, (files.clone(), &folder), &clock_ms)?;
+        let fencing = fencing::open(self, &member, files.clone(), &folder, &clock_ms)?;
         let cluster = self.clone();
         let working = member.work(MemberSurroundings {
             view: gossip.view(),
@@ -617,7 +621,7 @@ impl SimCluster {
             SimNodeRuntime::detach(task);
         }
         if let (Some(fences), Some(fencing)) = (self.fences.get(), &fencing) {
-            fencing::start(fences, self, place, (fencing.clone(), keyspace.clone()));
+            fencing::start(fences, self, place, fencing.clone(), keyspace.clone());
         }
         SimNodeRuntime::detach(follow_address(self.net.clone(), place, member.clone()));
         let (cluster, evicted) = (self.clone(), member.transport().evicted());

@@ -320,7 +320,8 @@ fn revision_of(view: &KeyspaceView, key: &[u8]) -> Revision {
 pub(crate) fn open(
     cluster: &SimCluster,
     member: &ClusterMember<SimNodeRuntime>,
-    (files, folder): (Arc<dyn NodeFileSystem>, &Path),
+    files: Arc<dyn NodeFileSystem>,
+    folder: &Path,
     clock_ms: &WallClock,
 ) -> Result<Option<Arc<Fencing<SimNodeRuntime>>>, String> {
     let Some(fences) = cluster.fences.get() else {
@@ -350,7 +351,8 @@ pub(crate) fn start(
     fences: &Arc<SimFences>,
     cluster: &Arc<SimCluster>,
     place: MachineIndex,
-    (fencing, keyspace): (Arc<Fencing<SimNodeRuntime>>, Arc<RaftKeyspace<SimNodeRuntime>>),
+    fencing: Arc<Fencing<SimNodeRuntime>>,
+    keyspace: Arc<RaftKeyspace<SimNodeRuntime>>,
 ) {
     let boots = fences.machines[place].lock().boots;
     let guard = SimGuard {

@@ -64,6 +64,16 @@ pub struct GossipIdentity {
     pub generation: u64,
 }
 
+/// The parts through which a gossiping process reaches its peers.
+pub struct GossipNetwork {
+    /// The node's authenticated links.
+    pub transport: Arc<NodeTransport<SimNodeRuntime>>,
+    /// The addresses of its peers.
+    pub book: Arc<AddressBook>,
+    /// The simulated network.
+    pub net: Arc<SimNetwork>,
+}
+
 /// The newest gossip state of one process.
 #[derive(Debug, Clone, Copy)]
 struct GossipEntry {
@@ -94,7 +104,7 @@ impl SimGossip {
         first: Vec<MachineIndex>,
         board: Arc<FactsBoard>,
         facts: &NodeFacts,
-        (transport, book, net): (Arc<NodeTransport<SimNodeRuntime>>, Arc<AddressBook>, Arc<SimNetwork>),
+        GossipNetwork { transport, book, net }: GossipNetwork,
         judgement: DetectorThresholds,
         chance: SeededRng,
     ) -> Arc<Self> {

@@ -99,6 +99,15 @@ pub struct ObservedRevision {
     pub revision: Revision,
 }
 
+/// An acknowledged change of the declaration.
+#[derive(Debug, Clone, Copy)]
+pub struct AcknowledgedDeclaration {
+    /// The digest of the former declaration.
+    pub replaces: Digest,
+    /// The digest of the new one.
+    pub digest: Digest,
+}
+
 /// All records of a run.
 #[derive(Debug, Default)]
 pub struct ClientRecords {
@@ -116,8 +125,8 @@ pub struct ClientRecords {
     pub watches: Vec<WatchRecord>,
     /// Revisions seen by stale reads, in order.
     pub glances: Vec<ObservedRevision>,
-    /// Acknowledged changes of the declaration: the digests of the former one and of the new one.
-    pub declarations: Vec<(Digest, Digest)>,
+    /// Acknowledged changes of the declaration.
+    pub declarations: Vec<AcknowledgedDeclaration>,
     /// Number of operations by kind and result.
     pub counts: BTreeMap<String, u64>,
 }

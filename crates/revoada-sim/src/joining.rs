@@ -133,7 +133,8 @@ pub async fn invite(
 pub(crate) async fn join_or_read(
     cluster: &Arc<SimCluster>,
     place: MachineIndex,
-    (files, folder): (Arc<dyn NodeFileSystem>, &Path),
+    files: Arc<dyn NodeFileSystem>,
+    folder: &Path,
     clock_ms: WallClock,
 ) -> Result<JoinedMachine, String> {
     if let Some(joined) = read(&*files, folder)? {

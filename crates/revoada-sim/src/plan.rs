@@ -5,6 +5,7 @@
 //! be cut down to the faults that matter.
 
 use std::fmt;
+use std::ops::Range;
 
 use crate::entropy::SeededRng;
 use crate::pace::ClusterPace;
@@ -318,8 +319,9 @@ impl Scenario {
             .map(|(_, scenario)| *scenario)
     }
 
-    /// Returns the schedule of a seed: faults between `from_ms` and `to_ms`, for so many machines.
-    pub fn plan(self, seed: u64, places: usize, (from_ms, to_ms): (u64, u64), pace: ClusterPace) -> Vec<PlannedFault> {
+    /// Returns the schedule of a seed: faults within `window_ms`, for so many machines.
+    pub fn plan(self, seed: u64, places: usize, window_ms: Range<u64>, pace: ClusterPace) -> Vec<PlannedFault> {
+        let (from_ms, to_ms) = (window_ms.start, window_ms.end);
         let mut chance = SeededRng::of(seed, "plan");
         let scenario = match self {
             Self::Everything => *chance.pick(&[

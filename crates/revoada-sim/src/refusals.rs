@@ -44,7 +44,7 @@ impl StartRefusals {
     }
 
     /// Returns these declarations, each with the number of nodes that the leader has let try it.
-    pub fn tried(&self) -> Vec<(Digest, usize)> {
+    pub fn tried(&self) -> BTreeMap<Digest, usize> {
         let record = self.0.lock();
         record
             .tried

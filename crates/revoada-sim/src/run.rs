@@ -32,6 +32,7 @@ use crate::oracles::{
 use crate::pace::ClusterPace;
 use crate::plan::{PlannedFault, Scenario, newcomers};
 use crate::runtime::{SimNodeRuntime, SimProcess};
+use crate::trace::TraceDigest;
 use crate::wire::MachineIndex;
 use crate::workload::Clients;
 
@@ -78,7 +79,7 @@ pub struct SimulationOutcome {
     /// The last events.
     pub events: Vec<String>,
     /// A digest of all events, and their number.
-    pub trace: (String, u64),
+    pub trace: TraceDigest,
     /// Faults by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// Operations by kind.
@@ -107,7 +108,7 @@ pub fn plan(seed: u64, options: &SimulationOptions) -> Vec<PlannedFault> {
     let to = FAULTS_FROM_MS + options.faults_ms;
     options
         .scenario
-        .plan(seed, options.nodes, (FAULTS_FROM_MS, to), pace(seed, options))
+        .plan(seed, options.nodes, FAULTS_FROM_MS..to, pace(seed, options))
 }
 
 /// Runs a seed with its own schedule.
@@ -151,8 +152,15 @@ pub fn check(options: &SimulationOptions) -> Result<(), String> {
     }
 }
 
-/// Returns the cluster file and the keys of its members, by place.
-pub(crate) fn genesis(options: &SimulationOptions, pace: ClusterPace) -> (Arc<Genesis>, Vec<NodeKey>) {
+/// The cluster file of a simulation, with the keys of its members.
+pub(crate) struct SimBootstrap {
+    pub genesis: Arc<Genesis>,
+    /// The keys, by place.
+    pub keys: Vec<NodeKey>,
+}
+
+/// Returns the cluster file and the keys of its members.
+pub(crate) fn genesis(options: &SimulationOptions, pace: ClusterPace) -> SimBootstrap {
     let nodes = options.nodes;
     let keys: Vec<_> = (0..nodes)
         .map(|place| {
@@ -184,7 +192,10 @@ pub(crate) fn genesis(options: &SimulationOptions, pace: ClusterPace) -> (Arc<Ge
         Scenario::Upgrades => FeatureLevel::FIRST,
         _ => FeatureLevel::NEWEST,
     };
-    (Arc::new(genesis.at_level(level)), keys)
+    SimBootstrap {
+        genesis: Arc::new(genesis.at_level(level)),
+        keys,
+    }
 }
 
 /// Runs a seed with any schedule, such as a part of its own.
@@ -192,7 +203,7 @@ pub fn run_plan(seed: u64, options: &SimulationOptions, plan: &[PlannedFault]) -
     // Every node verifies every block; the cache verifies each signature once.
     verdicts::remember(true);
     let pace = pace(seed, options);
-    let (genesis, keys) = genesis(options, pace);
+    let SimBootstrap { genesis, keys } = genesis(options, pace);
     let cluster = SimCluster::new(seed, pace, genesis, keys, newcomers(plan));
     if options.scenario == Scenario::Fences {
         let election_timeout = cluster.genesis.declaration().strategy().consensus.election_timeout;

@@ -34,6 +34,15 @@ fn text(line: &str) -> &str {
     line.trim_start().split_once(' ').map_or("", |(_, text)| text)
 }
 
+/// A summary of all events, by which two runs are compared.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TraceDigest {
+    /// The first 16 hexadecimal digits of their hash.
+    pub hash: String,
+    /// Number of events.
+    pub events: u64,
+}
+
 /// The shared trace, see the module.
 #[derive(Default)]
 pub struct Trace(Mutex<TraceLines>);
@@ -72,8 +81,11 @@ impl Trace {
     }
 
     /// Returns a digest of all events, and their number.
-    pub fn digest(&self) -> (String, u64) {
+    pub fn digest(&self) -> TraceDigest {
         let told = self.0.lock();
-        (told.digest.finalize().to_hex()[..16].to_owned(), told.count)
+        TraceDigest {
+            hash: told.digest.finalize().to_hex()[..16].to_owned(),
+            events: told.count,
+        }
     }
 }

@@ -280,7 +280,7 @@ fn one_seed_twice_in_two_processes_gives_one_trace() {
         let outcome = run(seed.parse().unwrap(), &options);
         println!(
             "trace {} of {} events, {:?}",
-            outcome.trace.0, outcome.trace.1, outcome.operations
+            outcome.trace.hash, outcome.trace.events, outcome.operations
         );
         return;
     }

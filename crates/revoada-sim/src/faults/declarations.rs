@@ -12,6 +12,7 @@ use revoada_store::admin::declaring::DeclarationRequest;
 use crate::cluster::SimCluster;
 use crate::entropy::SeededRng;
 use crate::executor::SimRuntime;
+use crate::history::AcknowledgedDeclaration;
 use crate::plan::{DeclaredChange, PlannedFault};
 use crate::runtime::SimNodeRuntime;
 use crate::workload::Clients;
@@ -54,7 +55,10 @@ async fn one(clients: &Clients, name: &str, change: DeclaredChange) {
             };
             clients.history.count(outcome);
             if outcome == "declare" {
-                let change = (shown.replaces, next.digest());
+                let change = AcknowledgedDeclaration {
+                    replaces: shown.replaces,
+                    digest: next.digest(),
+                };
                 clients.history.add(|records| records.declarations.push(change));
             }
             return;

@@ -428,9 +428,14 @@ impl<'a> Fleet<'a> {
         self.machines[number].emptied && self.votes(number)
     }
 
+    /// Returns true if a part of the network has a quorum.
+    pub(super) fn has_quorum(&self) -> bool {
+        self.quorum().0.is_some()
+    }
+
     /// Returns the part of the network that has a quorum, in both halves of a joint membership, if there is one; and
     /// that part or else the one with the most votes.
-    pub(super) fn quorum(&self) -> (Option<NetworkPart>, NetworkPart) {
+    fn quorum(&self) -> (Option<NetworkPart>, NetworkPart) {
         let soon = self.flight.as_ref().map(|flight| &flight.voters);
         let mut best = (0, Reverse(NetworkPart::Whole));
         let mut places: BTreeMap<NetworkPart, [usize; 2]> = BTreeMap::new();
@@ -469,7 +474,7 @@ impl<'a> Fleet<'a> {
             .filter(|number| self.counts(*number))
             .count();
         let declared = voters_declared(&*self.topology, self.machines.len());
-        let quorum = self.quorum().0.is_some();
+        let quorum = self.has_quorum();
         let now = ClusterCondition {
             leaderless: quorum && self.leader.is_none(),
             lost: !quorum,

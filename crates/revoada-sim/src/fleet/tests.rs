@@ -79,11 +79,8 @@ fn live(topology: &str, days: u64, options: &Options) -> (Report, Duration) {
     let ran = fleet.run(&mut |_| {}, &mut |fleet| {
         let voters = &fleet.observed.voters;
         assert!(!voters.is_empty(), "a cluster has a voter");
-        assert!(
-            fleet.leader.is_none() || fleet.quorum().0.is_some(),
-            "who leads has a quorum"
-        );
-        if fleet.quorum().0.is_some() && fleet.leader.is_some() {
+        assert!(fleet.leader.is_none() || fleet.has_quorum(), "who leads has a quorum");
+        if fleet.has_quorum() && fleet.leader.is_some() {
             let votes = |role| matches!(role, Role::ControlPlane | Role::Bootstrap);
             assert!(fleet.observed.roles.members().any(|record| votes(record.role)));
         }

@@ -25,7 +25,7 @@ impl Fleet<'_> {
     /// voter. If no such node is left, a new, empty cluster is bootstrapped.
     pub(super) fn recover(&mut self) {
         self.operator_called = false;
-        if self.quorum().0.is_some() || !self.is_beyond_repair() {
+        if self.has_quorum() || !self.is_beyond_repair() {
             return;
         }
         let keeps = |number: &usize| !self.machines[*number].emptied;
