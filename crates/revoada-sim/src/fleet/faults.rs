@@ -199,9 +199,9 @@ const DAY: Duration = Duration::from_secs(86_400);
 impl Faults {
     /// The names of the profiles, with a description.
     pub const PROFILES: [(&str, &str); 4] = [
-        ("homelab", "a few machines at home, without a spare part in the house"),
+        ("homelab", "a few machines at home, without spare parts"),
         ("datacenter", "servers in racks, with somebody on call"),
-        ("harsh", "far too much of everything, to see what happens"),
+        ("harsh", "extreme failure rates, as a stress test"),
         ("none", "nothing fails"),
     ];
 

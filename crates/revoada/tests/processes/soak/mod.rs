@@ -212,7 +212,7 @@ async fn judge(
                 account.violations.push("porcupine finds no order".to_owned());
             }
         }
-        Err(missing) => eprintln!("not judged by porcupine: {missing}"),
+        Err(missing) => eprintln!("not checked by porcupine: {missing}"),
     }
     for node in 0..cluster.nodes.len() {
         let verified = caught(cluster.assert_chain_verifies(node)).await;
@@ -259,10 +259,10 @@ fn report(
         tell(
             plan,
             &format!(
-                "load held      {rate:.0} operations a second, {operations} in {seconds:.0} s\n\
+                "load           {rate:.0} operations a second, {operations} in {seconds:.0} s\n\
                  faults         {faults} survived\n{kinds}\
                  violations     {violations}\n\
-                 judged by      {judges}\n\
+                 checked by     {judges}\n\
                  longest gap    {gap_ms:.0} ms without an acknowledged write\n"
             ),
         );

@@ -21,11 +21,11 @@ pub fn state_text(status: &RolloutStatus, node: &RolloutNodeStatus) -> &'static 
         RolloutNodeState::Replaced => "runs an installed program",
         RolloutNodeState::Unknown => "unknown",
         state if is_backward && state.has_switched() && status.version.is_empty() => "waiting",
-        state if is_backward && state.has_switched() => "goes back",
+        state if is_backward && state.has_switched() => "rolling back",
         _ if is_backward => "unchanged",
         RolloutNodeState::Waiting => "waiting",
-        RolloutNodeState::Fetching => "fetches",
-        RolloutNodeState::Ready { .. } if node.has_turn => "restarts",
+        RolloutNodeState::Fetching => "fetching",
+        RolloutNodeState::Ready { .. } if node.has_turn => "restarting",
         RolloutNodeState::Ready { .. } => "verified",
         RolloutNodeState::Trying { .. } => "on trial",
         RolloutNodeState::Upgraded => "upgraded",
@@ -89,7 +89,7 @@ fn not_back(node: &RolloutNodeStatus) -> Option<String> {
         RolloutNodeState::Replaced => Some(format!(
             "{name} runs a program that was installed later: only installing another changes that"
         )),
-        state if state.has_switched() && !node.alive => Some(format!("{name} is down, and goes back when it returns")),
+        state if state.has_switched() && !node.alive => Some(format!("{name} is down, and rolls back when it returns")),
         _ => None,
     }
 }
@@ -188,7 +188,7 @@ impl RolloutReporter {
         let mut lines = Vec::new();
         for node in &status.nodes {
             let text = state_text(status, node);
-            let is_news = !matches!(text, "unknown" | "waiting" | "fetches" | "unchanged");
+            let is_news = !matches!(text, "unknown" | "waiting" | "fetching" | "unchanged");
             if is_news && self.nodes.insert(node.name.clone(), text) != Some(text) {
                 lines.push(format!("  {}: {text}", node.name));
             }
