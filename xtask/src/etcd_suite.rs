@@ -10,7 +10,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::{cargo, peers};
 
@@ -41,27 +41,47 @@ pub const USUAL: &[&str] = &[
     "TestWatch",
 ];
 
+/// The result of one test.
+#[derive(Debug, PartialEq, Eq)]
+enum EtcdTestResult {
+    Passed,
+    /// The test skipped itself, as those do that etcd has not finished writing.
+    Skipped,
+    Failed,
+}
+
+impl EtcdTestResult {
+    /// Reads the log of a process that exited with 0, which it also does if the test did not run.
+    fn from_log(name: &str, log: &str) -> Self {
+        let reports = |result: &str| log.contains(&format!("--- {result}: {name} ("));
+        if reports("PASS") {
+            Self::Passed
+        } else if reports("SKIP") {
+            Self::Skipped
+        } else {
+            Self::Failed
+        }
+    }
+}
+
 /// The result of the suite.
+#[derive(Default)]
 pub struct EtcdSuiteOutcome {
-    /// The number of tests that ran.
-    pub ran: usize,
-    /// The names of those that failed.
+    /// The number of tests that passed.
+    pub passed: usize,
+    /// The number of tests that skipped themselves.
+    pub skipped: usize,
+    /// The names of the tests that failed.
     pub failed: Vec<String>,
 }
 
 impl EtcdSuiteOutcome {
-    /// Returns the number of tests that passed.
-    pub fn passed(&self) -> usize {
-        self.ran - self.failed.len()
-    }
-
     /// A summary in one line.
     pub fn summary(&self) -> String {
-        let passed = self.passed();
-        if self.failed.is_empty() {
-            format!("{passed} passed")
-        } else {
-            format!("{passed} of {} passed, failed: {}", self.ran, self.failed.join(" "))
+        let counts = format!("{} passed, {} skipped by etcd", self.passed, self.skipped);
+        match self.failed.as_slice() {
+            [] => counts,
+            failed => format!("{counts}, failed: {}", failed.join(" ")),
         }
     }
 }
@@ -88,20 +108,26 @@ pub fn run(binary: &Path, names: &[&str]) -> Result<EtcdSuiteOutcome> {
     if let Some(unknown) = names.iter().find(|name| !listed.iter().any(|test| test == *name)) {
         bail!("etcd's end-to-end suite has no test {unknown}");
     }
-    let mut failed = Vec::new();
-    for test in &chosen {
+    let mut outcome = EtcdSuiteOutcome::default();
+    for test in chosen {
         let log = base.join(format!("{test}.log"));
-        let passed = place.test(test, &log)?;
-        println!("test {test} ... {}", if passed { "ok" } else { "FAILED" });
-        if passed {
-            fs::remove_file(&log).with_context(|| format!("cannot remove {}", log.display()))?;
-        } else {
-            println!("  log: {}", log.display());
-            failed.push((*test).clone());
+        match place.test(test, &log)? {
+            EtcdTestResult::Passed => {
+                println!("test {test} ... ok");
+                fs::remove_file(&log).with_context(|| format!("cannot remove {}", log.display()))?;
+                outcome.passed += 1;
+            }
+            EtcdTestResult::Skipped => {
+                println!("test {test} ... skipped");
+                outcome.skipped += 1;
+            }
+            EtcdTestResult::Failed => {
+                println!("test {test} ... FAILED\n  log: {}", log.display());
+                outcome.failed.push(test.clone());
+            }
         }
     }
-    let ran = chosen.len();
-    Ok(EtcdSuiteOutcome { ran, failed })
+    Ok(outcome)
 }
 
 fn in_own_network(program: &Path) -> Command {
@@ -165,14 +191,18 @@ impl EtcdSuiteFolders {
         let output = self.command().args(["-test.list", "."]).output();
         let output = output.context("cannot start etcd's end-to-end tests")?;
         let text = String::from_utf8_lossy(&output.stdout);
-        Ok(text
-            .lines()
-            .filter(|line| line.starts_with("Test"))
-            .map(str::to_owned)
-            .collect())
+        let tests = text.lines().filter(|line| line.starts_with("Test"));
+        let tests: Vec<String> = tests.map(str::to_owned).collect();
+        ensure!(
+            output.status.success() && !tests.is_empty(),
+            "cannot list etcd's end-to-end tests ({}): {}",
+            output.status,
+            String::from_utf8_lossy(&output.stderr).trim()
+        );
+        Ok(tests)
     }
 
-    fn test(&self, name: &str, log: &Path) -> Result<bool> {
+    fn test(&self, name: &str, log: &Path) -> Result<EtcdTestResult> {
         let file = fs::File::create(log).with_context(|| format!("cannot write {}", log.display()))?;
         let errors = file.try_clone().context("cannot duplicate a file descriptor")?;
         let status = self
@@ -183,6 +213,38 @@ impl EtcdSuiteFolders {
             .stderr(errors)
             .status()
             .context("cannot start etcd's end-to-end tests")?;
-        Ok(status.success())
+        if !status.success() {
+            return Ok(EtcdTestResult::Failed);
+        }
+        let output = fs::read(log).with_context(|| format!("cannot read {}", log.display()))?;
+        Ok(EtcdTestResult::from_log(name, &String::from_utf8_lossy(&output)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_passes_only_if_its_own_line_reports_it() {
+        let result = |log| EtcdTestResult::from_log("TestA", log);
+        let passed = "--- PASS: TestA (1.00s)\n    --- SKIP: TestA/b (0.00s)\nPASS\n";
+        assert_eq!(result(passed), EtcdTestResult::Passed);
+        assert_eq!(result("--- SKIP: TestA (0.00s)\nPASS\n"), EtcdTestResult::Skipped);
+        assert_eq!(
+            result("testing: warning: no tests to run\nPASS\n"),
+            EtcdTestResult::Failed
+        );
+    }
+
+    #[test]
+    fn a_suite_that_lists_no_test_is_an_error() {
+        let folders = EtcdSuiteFolders {
+            suite: "true".into(),
+            bin: "/".into(),
+            work: "/".into(),
+            has_own_network: false,
+        };
+        assert!(folders.list().unwrap_err().to_string().starts_with("cannot list"));
     }
 }

@@ -156,7 +156,7 @@ impl TestRunReport {
     fn totals(&self) -> String {
         let (mut passed, mut failed) = (self.outcomes.passed(), self.outcomes.failed());
         if let Some(suite) = &self.etcd_suite {
-            passed += suite.passed() as u64;
+            passed += suite.passed as u64;
             failed += suite.failed.len() as u64;
         }
         format!("{passed} passed, {failed} failed")
@@ -257,7 +257,11 @@ mod tests {
         let mut whole = report(Ok("passed".to_owned()), "");
         let (mut etcd, other) = (whole.for_lane(), whole.for_lane());
         let failed = vec!["TestWatch".to_owned()];
-        etcd.etcd_suite = Some(EtcdSuiteOutcome { ran: 3, failed });
+        etcd.etcd_suite = Some(EtcdSuiteOutcome {
+            passed: 2,
+            skipped: 4,
+            failed,
+        });
         assert_eq!(etcd.totals(), "2 passed, 1 failed");
         whole.add_lane(etcd);
         whole.add_lane(other);
@@ -269,8 +273,8 @@ mod tests {
         let mut run = report(Ok("3 passed".to_owned()), "");
         run.outcomes = TestOutcomes::default();
         run.etcd_suite = Some(EtcdSuiteOutcome {
-            ran: 3,
-            failed: Vec::new(),
+            passed: 3,
+            ..EtcdSuiteOutcome::default()
         });
         assert!(!run.passed(false));
         assert_eq!(run.failures(), [NO_CARGO_TEST]);
