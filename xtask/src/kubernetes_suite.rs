@@ -86,6 +86,10 @@ fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str],
         ),
     };
     let [kubeconfig, report, log] = ["kubeconfig", "json", "log"].map(|kind| base.join(format!("{name}.{kind}")));
+    // A suite that dies must not pass with the report of an earlier run.
+    if report.exists() {
+        fs::remove_file(&report).with_context(|| format!("cannot remove {}", report.display()))?;
+    }
     fs::write(&kubeconfig, cluster.text(&["kubeconfig"])?).context("cannot write a kubeconfig")?;
     let written = fs::File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
     // Of this group, and part of what a cluster has to pass to be called conformant.
@@ -108,7 +112,7 @@ fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str],
         .stderr(written.try_clone().context("cannot duplicate a file descriptor")?)
         .stdout(written);
     let (ended, kills) = (AtomicBool::new(false), AtomicUsize::new(0));
-    thread::scope(|scope| {
+    let status = thread::scope(|scope| {
         let killing = is_killed.then(|| scope.spawn(|| kill(cluster, &ended, &kills)));
         let status = suite.status().context("cannot start Kubernetes' tests");
         ended.store(true, Ordering::Relaxed);
@@ -125,12 +129,12 @@ fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str],
         println!("FAILED {name}");
     }
     println!(
-        "{title}: {passed} passed, {again} of them after a retry, {} failed; {} kills; log: {}",
+        "{title}: {passed} passed, {again} of them after a retry, {} failed; {} kills; {status}; log: {}",
         failed.len(),
         kills.load(Ordering::Relaxed),
         log.display()
     );
-    Ok(passed > 0 && failed.is_empty())
+    Ok(status.success() && passed > 0 && failed.is_empty())
 }
 
 /// Counts the tests that passed, and of those the ones that needed several attempts; names the others.

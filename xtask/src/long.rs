@@ -53,7 +53,7 @@ pub struct LongRunVerdict {
     pub summary: String,
 }
 
-/// Puts full write load on a cluster for `seconds`. The goal is that no node is elected or promoted meanwhile.
+/// Puts full write load on a cluster for `seconds`. The goal is no election, no promotion and no failed write.
 pub fn steady(cluster: &CommandLineCluster, seconds: &str) -> Result<LongRunVerdict> {
     let before = cluster.elections_and_promotions()?;
     let reported = cluster.json(&[
@@ -74,7 +74,7 @@ pub fn steady(cluster: &CommandLineCluster, seconds: &str) -> Result<LongRunVerd
     let (ops, errors) = (number(&reported, &["ops"])?, number(&reported, &["errors"])?);
     let summary = format!("{elections} elections, {promotions} promotions, {ops} writes, {errors} errors");
     Ok(LongRunVerdict {
-        held: elections == 0 && promotions == 0,
+        held: elections == 0 && promotions == 0 && ops > 0.0 && errors == 0.0,
         summary,
     })
 }

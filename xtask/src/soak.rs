@@ -8,7 +8,7 @@ use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::{faults, peers, test};
 
@@ -73,7 +73,14 @@ pub fn run(plan: &SoakTestPlan) -> Result<bool> {
     // the test's stdout.
     let reported = io::stdout().as_fd().try_clone_to_owned().context("stdout is closed")?;
     let printed = io::stderr().as_fd().try_clone_to_owned().context("stderr is closed")?;
-    let mut command = Command::new(faults::program()?);
+    let program = faults::program()?;
+    // The test runner exits with 0 if the name selects nothing.
+    let listed = Command::new(&program)
+        .args(["--list", "--exact", "--ignored", TEST])
+        .output();
+    let listed = listed.context("cannot start the soak test")?;
+    ensure!(listed.stdout.starts_with(TEST.as_bytes()), "there is no test {TEST}");
+    let mut command = Command::new(program);
     command
         .args(["--exact", "--ignored", "--nocapture", TEST])
         .stdin(reported)

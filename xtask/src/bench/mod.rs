@@ -16,7 +16,7 @@ use std::process::Stdio;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::cli::{CommandLineCluster, StartedCommandLineCluster, number};
@@ -222,7 +222,10 @@ fn drills(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
     let cluster = bench.up("cluster-3m-nw", 5)?.cluster;
     let drill = |name: &'static str| -> Result<(Value, String)> {
         let arguments = ["drill", name, "--times", bench.size.rounds, "--writers", "8"];
-        Ok((cluster.json(&arguments)?, format!("revoada {}", arguments.join(" "))))
+        let reported = cluster.json(&arguments)?;
+        let writes = number(&reported, &["writes_acknowledged"])?;
+        ensure!(writes > 0.0, "the cluster acknowledged no write during {name}");
+        Ok((reported, format!("revoada {}", arguments.join(" "))))
     };
     let mut rows = Vec::new();
     let (reported, command) = drill("kill-leader")?;
@@ -324,6 +327,7 @@ fn simulation(bench: &BenchmarkRun) -> Result<Vec<BenchmarkRow>> {
         .context("cannot start cargo")?;
     let reported: Value = serde_json::from_slice(&output.stdout)
         .with_context(|| format!("the simulation exited with {} and printed no JSON", output.status))?;
+    ensure!(output.status.success(), "the simulation failed: {reported}");
     Ok(vec![BenchmarkRow::new(
         "simulated minutes of five nodes per second, on one core",
         PromisedBound::AtLeast(20.0),

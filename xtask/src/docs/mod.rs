@@ -132,13 +132,21 @@ fn check_pages(binary: &Path, peers: Option<&Path>, names: &[String]) -> Result<
     Ok(report)
 }
 
+/// A block of commands that did not run.
+pub struct SkippedBlock {
+    /// Its position, as `PAGE:LINE`.
+    pub place: String,
+    /// The program that is missing.
+    pub need: String,
+}
+
 /// The result of all pages so far.
 #[derive(Default)]
 pub struct DocsReport {
     commands: usize,
     pages: usize,
-    /// Blocks that need what is not here.
-    not_run: usize,
+    /// Blocks that need a missing program.
+    pub not_run: Vec<SkippedBlock>,
     /// Places of failures, as `PAGE:LINE`.
     failures: Vec<String>,
     /// Their descriptions, with the output of the commands.
@@ -157,8 +165,8 @@ impl DocsReport {
     /// Returns one line about all pages: an error if something is wrong.
     pub fn summary(&self) -> Result<String, String> {
         let mut ran = format!("{} commands of {} pages", self.commands, self.pages);
-        if self.not_run > 0 {
-            ran = format!("{ran}, {} blocks not run", self.not_run);
+        if !self.not_run.is_empty() {
+            ran = format!("{ran}, {} blocks not run", self.not_run.len());
         }
         match self.failures.as_slice() {
             [] => Ok(ran),
@@ -180,8 +188,9 @@ fn run_page(
     report.pages += 1;
     for block in blocks {
         if let Some(needs) = missing(block, peers) {
-            println!("{}:{}: not run: needs {needs}", page.path, block.line);
-            report.not_run += 1;
+            let (place, need) = (format!("{}:{}", page.path, block.line), needs.to_owned());
+            println!("{place}: not run: needs {need}");
+            report.not_run.push(SkippedBlock { place, need });
             continue;
         }
         for command in &block.commands {

@@ -242,15 +242,22 @@ fn as_a_user(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
 
 /// Runs a step that checks pages, and keeps the output of the commands that failed.
 fn manual_step(report: &mut TestRunReport, name: &str, check: impl FnOnce() -> Result<docs::DocsReport>) -> Result<()> {
-    let mut details = Vec::new();
+    let (mut details, mut skipped) = (Vec::new(), Vec::new());
     step(report, name, || {
         let checked = check()?;
         let summary = checked.summary();
-        details = checked.details;
+        (details, skipped) = (checked.details, checked.not_run);
         details.iter().for_each(|details| print!("{details}"));
         Ok(summary)
     })?;
     report.outcomes.failures.extend(details);
+    for block in skipped {
+        let need = match block.need.as_str() {
+            released::OLD_PROGRAM => released::BESIDE_CHECKOUT,
+            program => program,
+        };
+        report.not_run.push(NotRun::new(block.place, format!("needs {need}")));
+    }
     Ok(())
 }
 
@@ -262,8 +269,7 @@ fn etcds_own_tests(report: &mut TestRunReport, suites: &CargoSuites) -> Result<(
     }
     let Some(program) = program(suites) else { return Ok(()) };
     if let Err(error) = peers::build(&["etcd", "etcd-e2e"]) {
-        let reason = format!("needs a Go toolchain and its modules: {error:#}");
-        report.not_run.push(NotRun::new(ETCDS_OWN_TESTS, reason));
+        report.not_run.push(NotRun::new(ETCDS_OWN_TESTS, format!("{error:#}")));
         return Ok(());
     }
     let names = match suites.length {
@@ -371,6 +377,23 @@ mod tests {
 
     fn builds(arguments: &[&str]) -> Result<RequiredBuilds> {
         TestRunPlan::parse(arguments).unwrap().builds(&selectable_steps()?)
+    }
+
+    #[test]
+    fn a_skipped_block_of_the_manual_fails_ci_unless_it_needs_a_released_program() {
+        for (need, passes_ci) in [("jq", false), (released::OLD_PROGRAM, true)] {
+            let mut report = TestRunReport {
+                only: vec![MANUAL.to_owned()],
+                ..TestRunReport::default()
+            };
+            let mut checked = docs::DocsReport::default();
+            checked.not_run.push(docs::SkippedBlock {
+                place: "a.md:1".to_owned(),
+                need: need.to_owned(),
+            });
+            manual_step(&mut report, MANUAL, || Ok(checked)).unwrap();
+            assert_eq!((report.passed(false), report.passed(true)), (true, passes_ci), "{need}");
+        }
     }
 
     #[test]

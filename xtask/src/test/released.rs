@@ -19,7 +19,7 @@ use crate::{cargo, peers};
 pub const BESIDE_CHECKOUT: &str = "../shared/released";
 
 /// The name under which the manual runs a released program.
-const OLD_PROGRAM: &str = "revoada-old";
+pub const OLD_PROGRAM: &str = "revoada-old";
 
 /// Runs both scripts for each released version. What is missing for one of them is reported as not run.
 pub fn check(report: &mut TestRunReport, binary: &Path) -> Result<()> {
@@ -99,7 +99,7 @@ fn unpack(archive: &Path, program: &Path) -> Result<()> {
 
 fn etcdctl() -> Result<PathBuf, String> {
     let built = peers::build(&["etcd"]).map(|bin| bin.join("etcdctl"));
-    built.map_err(|error| format!("needs a Go toolchain and its modules: {error:#}"))
+    built.map_err(|error| format!("needs etcdctl: {error:#}"))
 }
 
 /// Returns what the scripts need and do not find: their folder, or one of these programs.

@@ -222,6 +222,7 @@ fn suite(report: &mut TestRunReport, name: &str, mut command: Command) -> Result
         let succeeded = output::follow(&mut command, &mut outcomes)?;
         let failed = outcomes.failed();
         Ok(match (succeeded, failed) {
+            (true, _) if outcomes.passed() == 0 && outcomes.ignored.is_empty() => Err("no test ran".to_owned()),
             (true, _) => Ok(format!("{} passed", outcomes.passed())),
             (false, 0) => Err("the build failed, or a test process exited early".to_owned()),
             (false, failed) => Err(format!("{} passed, {failed} failed", outcomes.passed())),
@@ -237,6 +238,13 @@ fn suite(report: &mut TestRunReport, name: &str, mut command: Command) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_step_that_selects_no_test_fails() {
+        let mut report = TestRunReport::default();
+        suite(&mut report, "empty", Command::new("true")).unwrap();
+        assert_eq!(report.steps[0].outcome, Err("no test ran".to_owned()));
+    }
 
     #[test]
     fn only_unit_tests_lose_their_optimization() {
