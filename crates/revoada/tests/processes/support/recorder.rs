@@ -121,6 +121,11 @@ impl Recorder {
 impl Recorded {
     /// Asserts that both checkers find it linearizable. Where one of them is not there, this is said.
     pub fn assert_linearizable(&self, test: &str) {
+        // Both checkers accept an empty history, and one in which all reads failed.
+        assert!(
+            self.operations.iter().any(|operation| operation.value.is_some()),
+            "{test}: no read returned a written value"
+        );
         let (ours, porcupine) = (self.by_ours(), judged_by_porcupine(&self.operations));
         if ours.is_err() || porcupine == Ok(false) {
             let file = self.keep();

@@ -101,11 +101,7 @@ impl WebRig {
     /// `REVOADA_PICTURES` it checks all four combinations, and saves pictures of them in that folder.
     pub async fn inspect(&self, view: &str) {
         let (browser, pictures) = (&self.browser, std::env::var_os("REVOADA_PICTURES").map(PathBuf::from));
-        if let Some(axe) = &self.axe
-            && browser.script("return !window.axe").await == true
-        {
-            browser.devtools("Runtime.evaluate", json!({"expression": axe})).await;
-        }
+        let script = format!("const needsAxe = {}; {FAULTS}", self.axe.is_some());
         let looks = [("light", 375), ("dark", 1_440), ("dark", 375), ("light", 1_440)];
         for (scheme, width) in &looks[if pictures.is_some() { 0 } else { 2 }..] {
             let screen = json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false});
@@ -122,7 +118,12 @@ impl WebRig {
             // A live update during the check can look like a fault; a real one stays.
             let what = format!("{view} has no fault: {scheme}, {width} pixels");
             until(&what, PATIENCE, async || {
-                let faults = browser.try_script(FAULTS).await?;
+                if let Some(axe) = &self.axe
+                    && browser.try_script("return !window.axe").await? == true
+                {
+                    browser.devtools("Runtime.evaluate", json!({"expression": axe})).await;
+                }
+                let faults = browser.try_script(&script).await?;
                 (faults == json!([])).then_some(()).ok_or_else(|| faults.to_string())
             })
             .await;
@@ -132,6 +133,7 @@ impl WebRig {
 
 /// Returns the violations of accessibility, and the overflow of the screen.
 const FAULTS: &str = "
+    if (needsAxe && !window.axe) return ['axe-core is not loaded'];
     const { violations = [] } = await window.axe?.run({ resultTypes: ['violations'], preload: false }) ?? {};
     const faults = violations.flatMap(rule => rule.nodes.map(node => `${rule.id}: ${node.html}: ${node.failureSummary}`));
     return document.documentElement.scrollWidth > innerWidth ? [...faults, 'wider than the screen'] : faults;";
