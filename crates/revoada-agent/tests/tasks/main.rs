@@ -7,6 +7,8 @@
 
 mod bench;
 
+use std::fs::OpenOptions;
+use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -85,6 +87,15 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(failed > 0))
 }
 
+/// Reports a skipped test to `cargo xtask test`, which lists it, and fails with `CI` set.
+fn not_run(test: &str, reason: &str) {
+    println!("not run: {test}: {reason}");
+    if let Some(list) = std::env::var_os("REVOADA_NOT_RUN") {
+        let mut list = OpenOptions::new().create(true).append(true).open(list).unwrap();
+        writeln!(list, "{test}\t{reason}").unwrap();
+    }
+}
+
 /// Returns true if this machine lets the agent isolate tasks.
 async fn isolates(bench: &AgentBench) -> bool {
     let mut fingerprint = bench.agent.fingerprint();
@@ -92,7 +103,7 @@ async fn isolates(bench: &AgentBench) -> bool {
     let works =
         rustix::process::geteuid().is_root() && tokio::time::timeout(Duration::from_secs(20), detected).await.is_ok();
     if !works {
-        println!("not run: a test of isolated tasks: it needs root and namespaces");
+        not_run("a test of isolated tasks", "it needs root and namespaces");
     }
     works
 }
@@ -581,7 +592,7 @@ tests! {
         let id = bench.run("batch", &[task("t", "", json!({"Driver": "exec", "Config": config}))]);
         assert_eq!(bench.line(id, 0).await, ["/alloc", "CapEff:", "0000000000000001"]);
         if !limits_memory() {
-            println!("not run: a task that runs out of memory: it needs the memory controller of cgroups");
+            not_run("a task that runs out of memory", "it needs the memory controller of cgroups");
             return;
         }
         let id = bench.run("batch", &[task("t", "head -c 100000000 /dev/zero | tail", json!({"Driver": "exec"}))]);
