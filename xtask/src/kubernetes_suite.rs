@@ -29,6 +29,8 @@ const NEEDS_AGE: &str = "if the original version has been compacted away, though
 /// A test that holds one watch for a minute and does not reconnect. That spans two kills, and each ends the connections
 /// through that node's proxy and to its API server.
 const NEEDS_PEACE: &str = "watch on custom resource definition objects";
+/// The number of tests that a whole run without kills passes, as `docs/kubernetes.md` states.
+const PASSED_MIN: usize = 63;
 /// Attempts for each test while nodes are killed: some tests hold a connection, which breaks with its server.
 const ATTEMPTS: u32 = 3;
 /// The time between the recovery of the control plane and the next kill.
@@ -134,6 +136,14 @@ fn once(cluster: &CommandLineCluster, peers: &Path, base: &Path, texts: &[&str],
         kills.load(Ordering::Relaxed),
         log.display()
     );
+    let is_complete = match is_killed {
+        true => kills.load(Ordering::Relaxed) > 0,
+        false => passed >= PASSED_MIN,
+    };
+    if texts.is_empty() && !is_complete {
+        println!("FAILED: a whole run must pass {PASSED_MIN} tests without kills, and kill a node in its other half");
+        return Ok(false);
+    }
     Ok(status.success() && passed > 0 && failed.is_empty())
 }
 

@@ -42,6 +42,7 @@ async fn fifty_machines_join_within_thirty_seconds() {
         }
     }
     let took = started.elapsed();
+    assert!(!writes.is_finished(), "a write failed or stalled during the joins");
     first.kill();
     let longest = writes.await.unwrap();
     println!("50 machines joined within {took:?}; the longest write took {longest:?}");
