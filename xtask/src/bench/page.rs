@@ -131,8 +131,9 @@ The leader answers lease keep-alives from memory, if a majority has confirmed it
 const LONG_TESTS_HEAD: &str = "
 ## Jobs, content and the web page
 
-Long tests print these figures, here on two cores. They are copied into benchmarks.json without their samples, and dated by
-the commit that recorded them. `cargo xtask bench` keeps them unchanged. A range is bold if one of its runs misses the goal.
+With `RUST_TEST_NOCAPTURE=1`, long tests print these figures, here on two cores; `REVOADA_BIN` selects the packaged
+program. They are copied into benchmarks.json without samples, dated by commit. `cargo xtask bench` keeps them.
+A range is bold if one of its runs misses the goal.
 
 | figure | goal | measured | method | command |
 |---|---|---|---|---|
