@@ -26,7 +26,8 @@ Runs real processes under load and random faults, and checks the history.
   -o json      prints one JSON object
 
 Building the porcupine checker needs Go. Without porcupine, only the built-in
-checker runs. The JSON field `judges` lists the checkers that ran.
+checker runs, and the soak fails if CI is set. The JSON field `judges` lists
+the checkers that ran.
 ";
 
 /// The longest, in minutes: a year.

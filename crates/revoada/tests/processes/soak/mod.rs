@@ -24,7 +24,7 @@ use faults::{Fault, Place};
 use futures::FutureExt as _;
 use picture::Picture;
 
-use crate::support::{Chance, Recorder, TestCluster, judged_by_porcupine};
+use crate::support::{Chance, Recorder, TestCluster, judged_by_porcupine, not_run};
 
 const NODES: usize = 5;
 const CLIENTS: usize = 5;
@@ -64,6 +64,8 @@ struct Account {
     violations: Vec<String>,
     /// The checkers that have judged the history.
     judges: Vec<&'static str>,
+    /// The reason why porcupine did not run.
+    porcupine_missing: Option<String>,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -115,6 +117,9 @@ async fn soak(plan: &Plan) -> bool {
         .extend(last.err().map(|why| format!("at the end: {why}")));
     let seconds = began.elapsed().as_secs_f64();
     let recorded = recorder.stop().await;
+    if !recorded.has_read_a_write() {
+        account.violations.push("no read returned a written value".to_owned());
+    }
     judge(&place.cluster, &recorded.operations, &mut account).await;
     if !account.violations.is_empty() {
         eprintln!("the history is in {}", recorded.keep().display());
@@ -122,7 +127,12 @@ async fn soak(plan: &Plan) -> bool {
     let svg = picture.lock().expect("nobody panics with it").draw(seconds);
     let file = std::env::temp_dir().join(format!("revoada-soak-{}.svg", plan.seed));
     let held = (recorded.operations.len(), recorded.longest_gap);
-    report(plan, seconds, held, &account, svg, file)
+    let passed = report(plan, seconds, held, &account, svg, file);
+    // After the report, because `not_run` panics in CI.
+    if let Some(missing) = &account.porcupine_missing {
+        not_run("porcupine's verdict on the soak", missing);
+    }
+    passed
 }
 
 /// Faults, one after the other.
@@ -212,7 +222,7 @@ async fn judge(
                 account.violations.push("porcupine finds no order".to_owned());
             }
         }
-        Err(missing) => eprintln!("not checked by porcupine: {missing}"),
+        Err(missing) => account.porcupine_missing = Some(missing),
     }
     for node in 0..cluster.nodes.len() {
         let verified = caught(cluster.assert_chain_verifies(node)).await;
@@ -267,7 +277,7 @@ fn report(
             ),
         );
     }
-    account.violations.is_empty() && faults > 0 && operations > 0
+    account.violations.is_empty() && faults > 0
 }
 
 fn tell(plan: &Plan, text: &str) {

@@ -121,11 +121,7 @@ impl Recorder {
 impl Recorded {
     /// Asserts that both checkers find it linearizable. Where one of them is not there, this is said.
     pub fn assert_linearizable(&self, test: &str) {
-        // Both checkers accept an empty history, and one in which all reads failed.
-        assert!(
-            self.operations.iter().any(|operation| operation.value.is_some()),
-            "{test}: no read returned a written value"
-        );
+        assert!(self.has_read_a_write(), "{test}: no read returned a written value");
         let (ours, porcupine) = (self.by_ours(), judged_by_porcupine(&self.operations));
         if ours.is_err() || porcupine == Ok(false) {
             let file = self.keep();
@@ -134,6 +130,12 @@ impl Recorded {
         if let Err(missing) = porcupine {
             not_run(&format!("porcupine's verdict on {test}"), &missing);
         }
+    }
+
+    /// Returns true if a read returned a written value. Both checkers accept an empty history, and one in which all
+    /// reads failed.
+    pub fn has_read_a_write(&self) -> bool {
+        self.operations.iter().any(|operation| operation.value.is_some())
     }
 
     /// Writes all of it into a file that stays.
