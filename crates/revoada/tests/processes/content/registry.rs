@@ -103,7 +103,16 @@ async fn all_that_is_served_passes_ocis_conformance_suite() {
     let (_, summary) = report.split_once("OCI Conformance Result: ").expect(&report);
     assert!(summary.starts_with("Pass") && output.status.success(), "{report}");
     println!("{summary}");
-    let (_, features) = summary.split_once("API conformance:").unwrap();
+    let (counts, features) = summary.split_once("API conformance:").unwrap();
+    let counts = counts.lines().filter_map(|line| line.split_once(": "));
+    let counts: Vec<_> = counts
+        .map(|(result, count)| format!("{} {}", result.trim_matches([' ', '.']), count.trim()))
+        .collect();
+    assert_eq!(
+        counts.join(", "),
+        "Disabled 1, Skip 0, Pass 724, FAIL 0, Error 0, Total 725",
+        "the counts depend on the options above and on the version in peers/oci-conformance/go.mod"
+    );
     let features = features.lines().filter_map(|line| line.split_once(": "));
     let left_out = features.filter(|(_, result)| result.trim() != "Pass");
     let left_out: Vec<_> = left_out.map(|(name, _)| name.trim_matches([' ', '.'])).collect();
