@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
 use revoada_core::error::ErrorKind;
+use revoada_core::keyspace::{KeyRange, KeyspaceOperation, Txn, TxnOp};
 use revoada_core::resource::{Resource, ResourceFormat, ResourceRef};
 use revoada_store::conformance::data_set;
 use revoada_store::{
-    ApplyRequest, ApplyResult, FolderBackend, FolderConfig, KindFilter, ListRequest, OpenFolderError, ReadOptions,
-    StoreBackend, StoredResource,
+    ApplyRequest, ApplyResult, FolderBackend, FolderConfig, Keyspace as _, KindFilter, ListRequest, OpenFolderError,
+    ReadOptions, StoreBackend, StoreError, StoredResource,
 };
 
 fn try_open(path: &Path) -> Result<FolderBackend, OpenFolderError> {
@@ -39,6 +40,11 @@ async fn apply(folder: &FolderBackend, resource: Resource) -> ApplyResult {
 
 async fn all(folder: &FolderBackend) -> Vec<StoredResource> {
     folder.list(ListRequest::of(KindFilter::ANY)).await.unwrap().items
+}
+
+async fn names(folder: &FolderBackend) -> Vec<String> {
+    let stored = all(folder).await;
+    stored.into_iter().map(|one| one.resource.reference.name).collect()
 }
 
 /// Returns every path below a folder, with the content of the files.
@@ -119,6 +125,50 @@ async fn a_restore_is_there_when_it_is_opened_again_and_leaves_no_old_files() {
     assert_eq!(names, ["a"]);
     assert!(apply(&folder, config("c", "1")).await.revision > restored);
     assert!(!path.join("resources-1").exists() && path.join("resources-2").is_dir());
+}
+
+#[tokio::test]
+async fn an_apply_stops_at_the_first_failure_and_keeps_the_resources_before_it() {
+    let (_parent, path) = closed().await;
+    let folder = open(&path);
+    // This file has the name that the folder of the namespace needs.
+    let obstacle = path.join("resources-1/_config_map/blocked");
+    fs::write(&obstacle, "").unwrap();
+    let document = "kind: ConfigMap\nmetadata: {name: c, namespace: blocked}\n";
+    let blocked = Resource::parse(document.into(), ResourceFormat::Yaml).unwrap();
+    let request = ApplyRequest::many(vec![config("b", "1"), blocked, config("d", "1")]);
+    let error = folder.apply(request).await.unwrap_err();
+    let StoreError::PartlyApplied(partly) = &error else {
+        panic!("{error:?}");
+    };
+    assert_eq!((partly.applied.len(), &*partly.failed.name), (1, "c"));
+    assert_eq!(names(&folder).await, ["a", "b"]);
+    drop(folder);
+    fs::remove_file(obstacle).unwrap();
+    assert_eq!(names(&open(&path)).await, ["a", "b"]);
+}
+
+#[tokio::test]
+async fn a_transaction_over_several_keys_and_a_lease_are_refused_and_change_nothing() {
+    let (_parent, path) = closed().await;
+    let folder = open(&path);
+    apply(&folder, config("b", "1")).await;
+    let before = tree(&path);
+    let delete_all = KeyspaceOperation::Txn(Txn::always(vec![TxnOp::delete(KeyRange::default())]));
+    let grant = KeyspaceOperation::LeaseGrant {
+        id: 1,
+        ttl_ms: 60_000,
+        now_ms: 0,
+    };
+    for (operation, what) in [
+        (delete_all, "change more than one resource at once"),
+        (grant, "keep leases"),
+    ] {
+        let error = folder.keyspace().execute(operation).await.unwrap_err();
+        assert_eq!(error.to_string(), format!("the folder keyspace cannot {what}"));
+    }
+    assert_eq!(names(&folder).await, ["a", "b"]);
+    assert_eq!(tree(&path), before);
 }
 
 #[tokio::test]
