@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use revoada_attest::NodeId;
+use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 
 use crate::runtime::Instant;
@@ -16,6 +17,8 @@ use crate::runtime::Instant;
 const SAMPLES: usize = 200;
 /// Weight of the expected interval, in samples, so that the first few samples do not decide alone.
 const PRIOR_WEIGHT: f64 = 5.0;
+/// Number of gossip intervals that the first contact and two heartbeats take.
+const WARM_UP_INTERVALS: u32 = 3;
 
 /// The thresholds of a detector.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -28,6 +31,13 @@ pub struct DetectorThresholds {
     pub phi_threshold: f64,
     /// The shortest silence after which a node may be judged dead.
     pub silence_min: Duration,
+}
+
+impl DetectorThresholds {
+    /// Returns the time after a node's start in which its view may still lack or suspect nodes that are alive.
+    pub fn warm_up(&self) -> Duration {
+        (self.interval * WARM_UP_INTERVALS).max(Duration::from_millis(limits::UNHEARD_MS_MAX))
+    }
 }
 
 /// The failure detector; see the module.

@@ -1,12 +1,16 @@
 //! The checks before an operator makes this node the only voter.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
-use revoada_mesh::runtime::Runtime;
+use revoada_mesh::runtime::{Runtime, elapsed};
 use revoada_store::admin::QuorumState;
 
 use super::NodeAdmin;
+use crate::directory::NamedMember;
+use crate::member::judgement;
 
 const HAS_QUORUM: &str = "the cluster has a quorum, or had one seconds ago: use promote, demote or drain, or try again";
 const HAS_NO_DATA: &str = "it holds no data: recover from a voter or a standby, or start a majority of the initial members \
@@ -14,13 +18,40 @@ const HAS_NO_DATA: &str = "it holds no data: recover from a voter or a standby, 
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Returns the reason to refuse a recovery: it would split the cluster, or lose writes that a running node has.
+    ///
+    /// A node that has just started knows neither the leader nor the other survivors, so it keeps looking for them.
     pub(super) async fn recovery_refusal(&self) -> Option<String> {
+        let warm_up = judgement(&self.driver.genesis).warm_up();
+        loop {
+            let knows_its_peers = elapsed::<R>(self.driver.started) >= warm_up;
+            let refusal = self.refusal_by_current_view().await;
+            if refusal.is_some() || knows_its_peers {
+                return refusal;
+            }
+            R::sleep(Duration::from_millis(limits::ROLE_REQUEST_POLL_MS)).await;
+        }
+    }
+
+    /// Returns a running node that has applied more than this one. A suspect node counts if it answers.
+    async fn survivor_ahead(&self) -> Option<NamedMember> {
+        // Read first, so that a node that becomes alive in between is not missed.
+        let suspects = self.nodes_ahead(MemberLiveness::Suspect);
+        if let Some(alive) = self.nodes_ahead(MemberLiveness::Alive).pop() {
+            return Some(alive);
+        }
+        let asked = suspects
+            .into_iter()
+            .map(|node| async move { self.status_of(node.id).await.map(|_| node) });
+        futures::future::join_all(asked).await.into_iter().flatten().next_back()
+    }
+
+    async fn refusal_by_current_view(&self) -> Option<String> {
         let state = self.readings(&BTreeSet::new()).cluster.state;
         // A node that does not replicate has no contact with the leader either, but can ask it.
         if state == QuorumState::Formed || self.status_of_leader().await.is_some() {
             return Some(HAS_QUORUM.to_owned());
         }
-        let Some(ahead) = self.node_ahead() else {
+        let Some(ahead) = self.survivor_ahead().await else {
             return (state == QuorumState::Forming).then(|| HAS_NO_DATA.to_owned());
         };
         let Some(status) = self.status_of(ahead.id).await else {

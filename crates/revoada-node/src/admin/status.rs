@@ -54,20 +54,22 @@ impl<R: Runtime> NodeAdmin<R> {
         if let Some(status) = self.status_of_leader().await {
             return Some(status);
         }
-        let status = self.status_of(self.node_ahead()?.id).await?;
+        let ahead = self.nodes_ahead(MemberLiveness::Alive).pop()?;
+        let status = self.status_of(ahead.id).await?;
         self.holds_no_data(&status).then_some(status)
     }
 
-    /// Returns the node that is up and has applied most, if that is more than this node has.
-    pub(super) fn node_ahead(&self) -> Option<NamedMember> {
+    /// Returns the nodes of this liveness that have applied more than this node. The last one has applied most.
+    pub(super) fn nodes_ahead(&self, liveness: MemberLiveness) -> Vec<NamedMember> {
         let (view, applied) = (self.driver.view.borrow(), self.driver.consensus.view().applied);
-        let alive = view.iter().filter(|(_, peer)| peer.membership == MemberLiveness::Alive);
-        let ahead = alive.filter(|(_, peer)| peer.facts.applied > applied);
-        let (id, peer) = ahead.max_by_key(|(_, peer)| peer.facts.applied)?;
-        Some(NamedMember {
+        let peers = view.iter().filter(|(_, peer)| peer.membership == liveness);
+        let mut ahead: Vec<_> = peers.filter(|(_, peer)| peer.facts.applied > applied).collect();
+        ahead.sort_by_key(|(_, peer)| peer.facts.applied);
+        let named = ahead.into_iter().map(|(id, peer)| NamedMember {
             id: *id,
             name: peer.facts.name.clone(),
-        })
+        });
+        named.collect()
     }
 
     /// Asks any node for the status. Returns none if it does not answer in time, or is of an older version.

@@ -5,7 +5,7 @@ use std::fs;
 use revoada::attest::TransitionKind;
 use revoada::core::error::ErrorKind;
 use revoada::core::roles::MemberLiveness;
-use revoada::store::admin::QuorumState;
+use revoada::store::admin::{QuorumState, RoleRequest};
 
 use crate::support::{PATIENCE, Site, TestCluster, config_map, until};
 
@@ -87,6 +87,47 @@ async fn without_its_majority_a_cluster_writes_again_only_after_an_operator_has_
     cluster.nodes[left].start();
     assert_eq!(cluster.leader().await, left);
     assert_eq!(cluster.content(left, "after", false).await.unwrap(), "written again");
+}
+
+/// Restarts a node, and returns its refusal of the first request to recover that it answers.
+async fn refusal_after_a_restart(cluster: &mut TestCluster, node: usize) -> String {
+    cluster.nodes[node].kill();
+    cluster.nodes[node].start();
+    until("the node refuses to recover", PATIENCE, async || {
+        let recovered = cluster.nodes[node].client().recover("a mistake").await;
+        let error = recovered.expect_err("the node made itself the only voter");
+        let is_refusal = error.kind() == ErrorKind::Conflict;
+        is_refusal.then(|| error.to_string()).ok_or(error.to_string())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_node_with_old_data_refuses_to_recover_right_after_its_start() {
+    let mut cluster = TestCluster::prepare_as("cluster-3m-nw", 4, crate::support::slow_gossip);
+    cluster.start_all();
+    let (followers, workers) = cluster.followers_and_workers().await;
+    let (leader, drained) = (cluster.leader().await, workers[0]);
+    cluster.contents(drained).await;
+    let (client, name) = (cluster.nodes[leader].client(), cluster.nodes[drained].name());
+    client.request_role(name, RoleRequest::Drain, true).await.unwrap();
+    cluster.apply_patiently(leader, "after-the-drain", "kept").await;
+
+    let refusal = refusal_after_a_restart(&mut cluster, drained).await;
+    assert!(refusal.contains("has a quorum"), "{refusal}");
+
+    for follower in followers {
+        cluster.nodes[follower].kill();
+    }
+    until("the quorum is lost", PATIENCE, async || {
+        let state = client.status().await.map_err(|error| error.to_string())?.cluster.state;
+        (state == QuorumState::NoQuorum)
+            .then_some(())
+            .ok_or(format!("{state:?}"))
+    })
+    .await;
+    let refusal = refusal_after_a_restart(&mut cluster, drained).await;
+    assert!(refusal.contains("has applied"), "{refusal}");
 }
 
 /// Recovers a cluster from the only node that runs, as soon as it agrees that the quorum is lost.

@@ -701,6 +701,12 @@ pub fn patient(draft: &mut DraftDeclaration) {
     draft.strategy.reconciliation = Duration::from_secs(11);
 }
 
+/// As [`steady`], and gossip is slow enough for a request to arrive before a restarted node and its peers see each other.
+pub fn slow_gossip(draft: &mut DraftDeclaration) {
+    steady(draft);
+    draft.strategy.membership.gossip_cadence = Duration::from_millis(800);
+}
+
 /// As [`patient`], and a leader that stalls for half a second keeps its place: for tests whose subject is not an election, and
 /// which keep track of the leader or send a write only once.
 pub fn steady(draft: &mut DraftDeclaration) {

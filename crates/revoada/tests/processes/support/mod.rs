@@ -27,7 +27,9 @@ use tokio::time::Instant;
 pub use crate::ports::reserved_port;
 pub use addresses::{free_address, own_loopback};
 pub use caller::counted;
-pub use cluster::{NodeProcess, TestCluster, config_map, patient, program, program_with_failpoints, steady};
+pub use cluster::{
+    NodeProcess, TestCluster, config_map, patient, program, program_with_failpoints, slow_gossip, steady,
+};
 pub use disk::{OwnDisk, SLOW_WRITES_PER_SECOND};
 pub use etcd::ETCD_QUOTA_BYTES;
 pub use grpc::{Channel, EtcdEndpoint};
