@@ -9,7 +9,7 @@ use revoada_mesh::transport::FramedStream;
 
 use crate::{ContentError, ImageReference};
 
-/// The trusted nodes of the cluster. Only `connect` and `ask_leader` wait.
+/// The trusted nodes of the cluster. Only the async methods wait.
 #[async_trait]
 pub trait ContentPeers: Send + Sync {
     /// Returns this node.
@@ -20,6 +20,9 @@ pub trait ContentPeers: Send + Sync {
 
     /// Returns true if gossip reports a node alive.
     fn is_alive(&self, node: &NodeId) -> bool;
+
+    /// Waits briefly after this node's start, while gossip has yet to report which members are alive.
+    async fn wait_for_liveness(&self) {}
 
     /// Returns true if a member is about to be removed.
     fn is_leaving(&self, _node: &NodeId) -> bool {

@@ -40,6 +40,7 @@ impl ContentService {
             let CommittedBlob { blob, hold: _hold } = writer.finish(expected).await?;
             let former = self.record_blob(blob, None).await?;
             self.0.orphans.lock().remove(&blob.address);
+            self.peers().wait_for_liveness().await;
             let me = self.peers().me();
             let recorded = former.clone().unwrap_or_else(|| vec![me]);
             // The holders come first, because they need no transfer.

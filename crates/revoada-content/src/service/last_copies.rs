@@ -34,6 +34,7 @@ impl ContentService {
     pub(super) async fn last_copies(&self, nodes: &[&str]) -> Result<LastCopiesCount, ContentError> {
         // After the read, this node has applied all removals.
         let (reader, peers) = (self.reader().await?, self.peers());
+        peers.wait_for_liveness().await;
         let is_named = |node: &NodeId| nodes.contains(&&*peers.name(node)) || nodes.contains(&&*node.to_string());
         let (mut named, mut staying): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
             peers.members().into_iter().partition(is_named);

@@ -62,6 +62,7 @@ impl ContentService {
     pub(super) async fn describe_file(&self, file: FileRecord) -> FileDescription {
         let key = keys::blob(file.blob.address);
         let blob = async { self.reader().await?.get([key]).await }.await;
+        self.peers().wait_for_liveness().await;
         self.describe(file, blob.iter().flatten().next())
     }
 
@@ -75,6 +76,7 @@ impl ContentService {
         }
         let blobs: Vec<Bytes> = files.iter().map(|file| keys::blob(file.blob.address)).collect();
         let blobs = reader.slots(blobs).await?;
+        self.peers().wait_for_liveness().await;
         let items = files.into_iter().zip(&blobs);
         let last = entries.get(RECORDS_PAGE - 1);
         Ok(DescriptionPage {

@@ -289,6 +289,7 @@ pub(super) async fn require_copies(
     let blobs: Vec<Bytes> = blobs.into_iter().collect();
     let slots = reader.slots(blobs).await?;
     drop(reader);
+    service.peers().wait_for_liveness().await;
     for slot in slots {
         if let Some(RecordBody::Blob(record)) = slot.body {
             let holders = Vec::new();

@@ -15,6 +15,7 @@ use revoada_mesh::membership::GossipView;
 use revoada_mesh::transport::{FramedStream, NodeProtocol, NodeTransport};
 use revoada_node::member::ClusterMember;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The longest wait for a connection.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -26,17 +27,31 @@ pub(super) struct MemberPeers {
     view: watch::Receiver<GossipView>,
     /// The zone of this node, which its view of the others lacks.
     own_zone: String,
+    /// The time until which the view may lack or suspect members that are alive.
+    warm_at: Instant,
 }
 
 impl MemberPeers {
-    pub fn new(member: &ClusterMember, view: watch::Receiver<GossipView>, own_zone: &str) -> Self {
+    pub fn new(member: &ClusterMember, view: watch::Receiver<GossipView>, own_zone: &str, warm_up: Duration) -> Self {
         Self {
             consensus: member.consensus().clone(),
             transport: member.transport().clone(),
             book: member.book().clone(),
             view,
             own_zone: own_zone.to_owned(),
+            warm_at: Instant::now() + warm_up,
         }
+    }
+
+    /// Returns true if gossip reports every other member as alive or dead.
+    fn knows_all_members(&self) -> bool {
+        let members = self.members();
+        let view = self.view.borrow();
+        let is_known = |node: &NodeId| {
+            view.get(node)
+                .is_some_and(|seen| seen.membership != MemberLiveness::Suspect)
+        };
+        members.iter().all(|node| *node == self.me() || is_known(node))
     }
 }
 
@@ -65,6 +80,15 @@ impl ContentPeers for MemberPeers {
             || view
                 .get(node)
                 .is_some_and(|seen| seen.membership == MemberLiveness::Alive)
+    }
+
+    async fn wait_for_liveness(&self) {
+        let mut view = self.view.clone();
+        while Instant::now() < self.warm_at && !self.knows_all_members() {
+            let Ok(Ok(())) = tokio::time::timeout_at(self.warm_at, view.changed()).await else {
+                return;
+            };
+        }
     }
 
     fn is_leaving(&self, node: &NodeId) -> bool {

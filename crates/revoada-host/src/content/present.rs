@@ -48,6 +48,7 @@ impl NodeContent {
                 node.member,
                 node.view.clone(),
                 site.zone.unwrap_or_default(),
+                revoada_node::member::judgement(node.genesis).warm_up(),
             )),
             needs: Arc::new(DeclaredImages::new(&node)),
             feature_level: Arc::new(move || consensus.read(|state| state.feature_level())),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::unhurried;
-use crate::support::{OwnDisk, PATIENCE, TestCluster, not_run, program, until};
+use crate::support::{OwnDisk, PATIENCE, TestCluster, not_run, program, slow_gossip, until};
 
 /// Prepares a cluster that replaces a copy after 3 s, keeps garbage for 2 s, and has no standbys.
 fn prepare(topology: &str, count: usize) -> TestCluster {
@@ -184,6 +184,31 @@ async fn the_second_copy_is_in_another_zone_and_returns_there_after_an_outage() 
         is_spread.then_some(()).ok_or(format!("{places:?}"))
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_node_places_and_counts_copies_correctly_right_after_its_start() {
+    let mut cluster = TestCluster::prepare_as("quorum-3m", 3, slow_gossip);
+    cluster.declare_zones(&["a", "a", "b"]);
+    let mut cluster = start(cluster).await;
+    let follower = usize::from(cluster.leader().await == 0);
+    let mut restart_and_run = async |line: &str| {
+        let address = write(&cluster, "file", 100);
+        cluster.nodes[follower].kill();
+        cluster.nodes[follower].start();
+        let answer: Value = until("the node serves", PATIENCE, async || {
+            let output = command(&cluster, follower, line).output().unwrap();
+            let answer = serde_json::from_slice(&output.stdout)
+                .ok()
+                .filter(|_| output.status.success());
+            answer.ok_or(format!("{output:?}"))
+        })
+        .await;
+        assert_eq!(stored_on(&cluster, &address), [follower, 2]);
+        answer
+    };
+    assert_eq!(restart_and_run("content add file -o json").await["copies"], 2);
+    assert_eq!(restart_and_run("content list -o json").await["files"][0]["copies"], 2);
 }
 
 #[tokio::test]
