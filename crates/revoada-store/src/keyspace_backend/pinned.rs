@@ -39,7 +39,7 @@ fn the_sections_of_a_snapshot_are_pinned() {
             id: LEASE,
             ttl_ms: 5_000,
         }];
-        let encode = |leases: &Vec<spaces::SnapshotLease>| spaces::encode_leases(leases).unwrap();
+        let encode = |leases: &Vec<spaces::SnapshotLease>| spaces::encode_leases(leases.iter().copied()).unwrap();
         file.case(section::LEASES, &leases, encode, spaces::decode_leases);
 
         let (mut keys, mut numbers) = (Vec::new(), Vec::new());

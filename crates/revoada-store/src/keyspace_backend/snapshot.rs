@@ -230,7 +230,7 @@ fn write_keys<E: From<StoreError>>(
     let mut writer = SnapshotWriter::new(sink, header).map_err(unwritten)?;
     write_contents(&mut writer, contents.contents)?;
     let leases = contents.leases.iter().map(|&(id, ttl_ms)| SnapshotLease { id, ttl_ms });
-    let leases = spaces::encode_leases(&leases.collect::<Vec<_>>())?;
+    let leases = spaces::encode_leases(leases)?;
     writer.section(section::LEASES, &leases).map_err(unwritten)?;
     let spaces = spaces::encode(contents.spaces)?;
     writer.section(section::SPACES, &spaces).map_err(unwritten)?;

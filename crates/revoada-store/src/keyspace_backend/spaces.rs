@@ -42,15 +42,15 @@ pub(super) fn decode(section: &[u8]) -> Result<Vec<Bytes>, StoreError> {
 }
 
 /// A lease without its keys. A snapshot stores it as the pair `[id, ttl_ms]`.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SnapshotLease {
     pub(super) id: LeaseId,
     pub(super) ttl_ms: u64,
 }
 
 /// Encodes leases as a section.
-pub(super) fn encode_leases(leases: &[SnapshotLease]) -> Result<Vec<u8>, StoreError> {
-    let pairs: Vec<_> = leases.iter().map(|lease| (lease.id, lease.ttl_ms)).collect();
+pub(super) fn encode_leases(leases: impl Iterator<Item = SnapshotLease>) -> Result<Vec<u8>, StoreError> {
+    let pairs: Vec<_> = leases.map(|lease| (lease.id, lease.ttl_ms)).collect();
     cbor4ii::serde::to_vec(Vec::new(), &pairs)
         .map_err(|error| StoreError::unavailable_because("the snapshot cannot be written", error))
 }
