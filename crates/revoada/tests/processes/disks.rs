@@ -245,6 +245,27 @@ async fn a_disk_that_stands_still_or_is_slow_is_waited_for_and_a_full_one_is_nam
     }
 }
 
+#[tokio::test]
+async fn writes_continue_while_the_disk_of_the_leader_is_frozen() {
+    if let Some(reason) = OwnDisk::missing_slowness() {
+        return not_run("a leader's frozen disk", &reason);
+    }
+    let mut cluster = TestCluster::prepare_as("quorum-3m", 3, crate::support::steady);
+    let disks = [0, 1, 2].map(|node| OwnDisk::of_file(&mut cluster, node, 200 << 20));
+    cluster.start_all();
+    let (leader, _) = cluster.settled().await;
+
+    disks[leader].freeze();
+    let load = Load::start(&cluster.sockets(), 3, "frozen");
+    load.more(200).await;
+    let written = load.stop().await;
+    disks[leader].thaw();
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.settled().await;
+    written.assert_kept(&cluster, leader).await;
+}
+
 #[test]
 fn the_new_folder_of_a_node_is_synced_into_its_parent() {
     if let Some(reason) = Strace::missing() {
