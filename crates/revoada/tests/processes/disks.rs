@@ -247,7 +247,7 @@ async fn a_disk_that_stands_still_or_is_slow_is_waited_for_and_a_full_one_is_nam
 
 #[tokio::test]
 async fn writes_continue_while_the_disk_of_the_leader_is_frozen() {
-    if let Some(reason) = OwnDisk::missing_slowness() {
+    if let Some(reason) = OwnDisk::missing_device() {
         return not_run("a leader's frozen disk", &reason);
     }
     let mut cluster = TestCluster::prepare_as("quorum-3m", 3, crate::support::steady);

@@ -25,6 +25,13 @@ async fn pause_and_resume(cluster: &mut TestCluster, victim: usize, fact: &str) 
         assert_eq!(read.await, content);
     }
     load.more(50).await;
+    let name = cluster.nodes[victim].name();
+    cluster
+        .seen("a worker has replaced the paused voter", PATIENCE, |status| {
+            let still_votes = status.nodes.iter().any(|node| node.name == name && node.voter);
+            !still_votes && status.cluster.redundancy.voters_caught_up == 3
+        })
+        .await;
 
     cluster.nodes[victim].resume();
     until("the resumed node reads again", PATIENCE, async || {
