@@ -19,6 +19,8 @@ const SAMPLES: usize = 200;
 const PRIOR_WEIGHT: f64 = 5.0;
 /// Number of gossip intervals that the first contact and two heartbeats take.
 const WARM_UP_INTERVALS: u32 = 3;
+/// The longest warm-up. Requests wait for its end, so it is shorter than a client's timeout.
+const WARM_UP_MAX: Duration = Duration::from_secs(20);
 
 /// The thresholds of a detector.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -36,7 +38,7 @@ pub struct DetectorThresholds {
 impl DetectorThresholds {
     /// Returns the time after a node's start in which its view may still lack or suspect nodes that are alive.
     pub fn warm_up(&self) -> Duration {
-        (self.interval * WARM_UP_INTERVALS).max(Duration::from_millis(limits::UNHEARD_MS_MAX))
+        (self.interval * WARM_UP_INTERVALS).clamp(Duration::from_millis(limits::UNHEARD_MS_MAX), WARM_UP_MAX)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::future::join_all;
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::runtime::{Runtime, elapsed};
@@ -42,29 +43,55 @@ impl<R: Runtime> NodeAdmin<R> {
         let asked = suspects
             .into_iter()
             .map(|node| async move { self.status_of(node.id).await.map(|_| node) });
-        futures::future::join_all(asked).await.into_iter().flatten().next_back()
+        join_all(asked).await.into_iter().flatten().next_back()
+    }
+
+    /// Returns true if another voter has a quorum under a leader that this node cannot reach.
+    async fn another_voter_has_quorum(&self) -> bool {
+        let mut voters = self.driver.consensus.view().voters.clone();
+        voters.retain(|id| {
+            self.driver
+                .view
+                .borrow()
+                .get(id)
+                .is_some_and(|peer| peer.membership != MemberLiveness::Dead)
+        });
+        let answers = join_all(voters.into_iter().map(|id| self.status_of(id))).await;
+        let mut seen = answers.into_iter().flatten().map(|status| status.cluster);
+        // A leader knows of its lost quorum before its followers do.
+        seen.any(|cluster| cluster.state == QuorumState::Formed && cluster.leader.as_ref() != Some(&self.name))
     }
 
     async fn refusal_by_current_view(&self) -> Option<String> {
         let state = self.readings(&BTreeSet::new()).cluster.state;
         // A node that does not replicate has no contact with the leader either, but can ask it.
-        if state == QuorumState::Formed || self.status_of_leader().await.is_some() {
+        if state == QuorumState::Formed
+            || self.status_of_leader().await.is_some()
+            || self.another_voter_has_quorum().await
+        {
             return Some(HAS_QUORUM.to_owned());
         }
         let Some(ahead) = self.survivor_ahead().await else {
             return (state == QuorumState::Forming).then(|| HAS_NO_DATA.to_owned());
         };
+        let behind = format!(
+            "{} has applied more entries: recover from that node, or stop it first",
+            ahead.name
+        );
         let Some(status) = self.status_of(ahead.id).await else {
-            return Some(format!(
-                "{} has applied more entries: recover from that node, or stop it first",
-                ahead.name
-            ));
+            return Some(behind);
         };
         if status.cluster.state == QuorumState::Formed {
             return Some(HAS_QUORUM.to_owned());
         }
         if !self.holds_no_data(&status) && state != QuorumState::Forming {
-            return None;
+            // A recovery keeps the whole log, also the entries that this node has yet to apply.
+            let last_index = self.driver.consensus.view().last_index;
+            let loses_writes = status
+                .nodes
+                .iter()
+                .any(|node| node.id == ahead.id && node.applied > last_index);
+            return loses_writes.then_some(behind);
         }
         let up = status
             .nodes

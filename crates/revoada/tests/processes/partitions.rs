@@ -162,6 +162,38 @@ async fn two_voters_that_do_not_hear_each_other_and_hear_all_others_do_no_harm()
 }
 
 #[tokio::test]
+async fn a_voter_that_only_cannot_reach_the_leader_refuses_to_recover() {
+    if let Some(reason) = Hosts::missing() {
+        return not_run("a recovery in a partial partition", &reason);
+    }
+    let hosts = Hosts::new(3);
+    let mut cluster = hosts.prepare("quorum-3m");
+    cluster.start_all();
+    let (leader, _) = cluster.settled().await;
+    let cut_off = (leader + 1) % 3;
+    cluster.contents(cut_off).await;
+    hosts.cut_between(leader, cut_off);
+    until("the voter has lost its leader", PATIENCE, async || {
+        let seen = cluster
+            .status(cut_off)
+            .await
+            .map_err(|error| error.to_string())?
+            .cluster;
+        // On a busy machine, an election can end the partition's effect.
+        let has_another = seen
+            .leader
+            .as_deref()
+            .is_some_and(|name| name != cluster.nodes[leader].name());
+        (seen.state == QuorumState::NoQuorum || has_another)
+            .then_some(())
+            .ok_or(format!("{seen:?}"))
+    })
+    .await;
+    let refusal = cluster.nodes[cut_off].client().recover("a mistake").await.unwrap_err();
+    assert!(refusal.to_string().contains("has a quorum"), "{refusal}");
+}
+
+#[tokio::test]
 async fn a_leader_that_hears_all_and_is_heard_by_nobody_is_replaced() {
     under_load("a one-way cut", 12, async |hosts, cluster, recorder| {
         let mute = cluster.leader().await;

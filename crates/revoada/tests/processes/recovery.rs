@@ -89,17 +89,33 @@ async fn without_its_majority_a_cluster_writes_again_only_after_an_operator_has_
     assert_eq!(cluster.content(left, "after", false).await.unwrap(), "written again");
 }
 
-/// Restarts a node, and returns its refusal of the first request to recover that it answers.
-async fn refusal_after_a_restart(cluster: &mut TestCluster, node: usize) -> String {
-    cluster.nodes[node].kill();
+/// Starts a node, and asks it to recover from the first moment until it refuses for this reason. It must never agree.
+async fn start_and_expect_refusal(cluster: &mut TestCluster, node: usize, reason: &str) {
     cluster.nodes[node].start();
-    until("the node refuses to recover", PATIENCE, async || {
+    until(&format!("the refusal contains {reason:?}"), PATIENCE, async || {
         let recovered = cluster.nodes[node].client().recover("a mistake").await;
-        let error = recovered.expect_err("the node made itself the only voter");
-        let is_refusal = error.kind() == ErrorKind::Conflict;
-        is_refusal.then(|| error.to_string()).ok_or(error.to_string())
+        let error = recovered.expect_err("the node made itself the only voter").to_string();
+        error.contains(reason).then_some(()).ok_or(error)
     })
-    .await
+    .await;
+}
+
+#[tokio::test]
+async fn a_voter_refuses_to_recover_while_a_running_node_has_writes_that_it_lacks() {
+    let mut cluster = TestCluster::start_steady("mesh-all-peers", 5).await;
+    cluster.contents(0).await;
+    cluster.nodes[0].kill();
+    cluster.apply_patiently(1, "newer", "kept").await;
+    // The survivor is a follower, because a leader would send its log to the node that returns.
+    let survivor = if cluster.leader().await == 1 { 2 } else { 1 };
+    cluster.contents(survivor).await;
+    for node in (1..5).filter(|node| *node != survivor) {
+        cluster.nodes[node].kill();
+    }
+    let reason = format!("{} has applied more entries", cluster.nodes[survivor].name());
+    start_and_expect_refusal(&mut cluster, 0, &reason).await;
+    recover(&cluster, survivor).await;
+    assert_eq!(cluster.contents(survivor).await.1["newer"], "kept");
 }
 
 #[tokio::test]
@@ -113,8 +129,8 @@ async fn a_node_with_old_data_refuses_to_recover_right_after_its_start() {
     client.request_role(name, RoleRequest::Drain, true).await.unwrap();
     cluster.apply_patiently(leader, "after-the-drain", "kept").await;
 
-    let refusal = refusal_after_a_restart(&mut cluster, drained).await;
-    assert!(refusal.contains("has a quorum"), "{refusal}");
+    cluster.nodes[drained].kill();
+    start_and_expect_refusal(&mut cluster, drained, "has a quorum").await;
 
     for follower in followers {
         cluster.nodes[follower].kill();
@@ -126,8 +142,8 @@ async fn a_node_with_old_data_refuses_to_recover_right_after_its_start() {
             .ok_or(format!("{state:?}"))
     })
     .await;
-    let refusal = refusal_after_a_restart(&mut cluster, drained).await;
-    assert!(refusal.contains("has applied"), "{refusal}");
+    cluster.nodes[drained].kill();
+    start_and_expect_refusal(&mut cluster, drained, "has applied").await;
 }
 
 /// Recovers a cluster from the only node that runs, as soon as it agrees that the quorum is lost.

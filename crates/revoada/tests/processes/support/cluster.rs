@@ -701,7 +701,7 @@ pub fn patient(draft: &mut DraftDeclaration) {
     draft.strategy.reconciliation = Duration::from_secs(11);
 }
 
-/// As [`steady`], and gossip is slow enough for a request to arrive before a restarted node and its peers see each other.
+/// As [`steady`], with gossip so slow that a request reaches a restarted node before it sees its peers.
 pub fn slow_gossip(draft: &mut DraftDeclaration) {
     steady(draft);
     draft.strategy.membership.gossip_cadence = Duration::from_millis(800);
