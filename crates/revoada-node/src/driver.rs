@@ -86,6 +86,8 @@ pub(crate) struct Driver<R: Runtime = Tokio> {
     pub direct_contacts: Arc<Mutex<DirectContacts<R>>>,
     /// Minimum silence of a node before it counts as down.
     pub silence_min: Duration,
+    /// The time after the start in which the view may lack or suspect nodes that are alive.
+    pub warm_up: Duration,
     /// The leader compacts the history to keep it within limits.
     pub bounds_history: bool,
     /// Components that run on this node for its role.
@@ -148,6 +150,7 @@ impl<R: Runtime> Clone for Driver<R> {
             why: self.why.clone(),
             direct_contacts: self.direct_contacts.clone(),
             silence_min: self.silence_min,
+            warm_up: self.warm_up,
             bounds_history: self.bounds_history,
             programs: self.programs.clone(),
             check_declaration: self.check_declaration.clone(),

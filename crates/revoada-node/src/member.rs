@@ -332,6 +332,7 @@ impl<R: Runtime> ClusterMember<R> {
             why: Arc::new(Mutex::new(Vec::new())),
             direct_contacts: direct_contacts.clone(),
             silence_min: judgement(&self.genesis).silence_min,
+            warm_up: judgement(&self.genesis).warm_up(),
             bounds_history: surroundings.bounds_history,
             programs: surroundings.programs.clone(),
             check_declaration: surroundings.check_declaration,

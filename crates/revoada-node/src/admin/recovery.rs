@@ -11,7 +11,6 @@ use revoada_store::admin::QuorumState;
 
 use super::NodeAdmin;
 use crate::directory::NamedMember;
-use crate::member::judgement;
 
 const HAS_QUORUM: &str = "the cluster has a quorum, or had one seconds ago: use promote, demote or drain, or try again";
 const HAS_NO_DATA: &str = "it holds no data: recover from a voter or a standby, or start a majority of the initial members \
@@ -22,9 +21,8 @@ impl<R: Runtime> NodeAdmin<R> {
     ///
     /// A node that has just started knows neither the leader nor the other survivors, so it keeps looking for them.
     pub(super) async fn recovery_refusal(&self) -> Option<String> {
-        let warm_up = judgement(&self.driver.genesis).warm_up();
         loop {
-            let knows_its_peers = elapsed::<R>(self.driver.started) >= warm_up;
+            let knows_its_peers = elapsed::<R>(self.driver.started) >= self.driver.warm_up;
             let refusal = self.refusal_by_current_view().await;
             if refusal.is_some() || knows_its_peers {
                 return refusal;
