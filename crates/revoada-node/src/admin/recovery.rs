@@ -7,7 +7,7 @@ use futures::future::join_all;
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::runtime::{Runtime, elapsed};
-use revoada_store::admin::QuorumState;
+use revoada_store::admin::{ClusterStatus, QuorumState};
 
 use super::NodeAdmin;
 use crate::directory::NamedMember;
@@ -60,6 +60,21 @@ impl<R: Runtime> NodeAdmin<R> {
         seen.any(|cluster| cluster.state == QuorumState::Formed && cluster.leader.as_ref() != Some(&self.name))
     }
 
+    /// Returns true if this node's log has all entries that `node` has applied, according to that node's `status`.
+    /// A recovery keeps the whole log, whether it is applied or not.
+    async fn log_covers(&self, node: &NamedMember, status: &ClusterStatus) -> bool {
+        let consensus = &self.driver.consensus;
+        let tail = consensus
+            .log_digests(consensus.view().last_index)
+            .await
+            .unwrap_or_default();
+        let other = status.nodes.iter().find(|other| other.id == node.id);
+        // A log that ends in an earlier term may have other entries at the same indexes.
+        tail.last()
+            .zip(other)
+            .is_some_and(|(last, other)| last.term >= status.cluster.term && last.index >= other.applied)
+    }
+
     async fn refusal_by_current_view(&self) -> Option<String> {
         let state = self.readings(&BTreeSet::new()).cluster.state;
         // A node that does not replicate has no contact with the leader either, but can ask it.
@@ -83,13 +98,7 @@ impl<R: Runtime> NodeAdmin<R> {
             return Some(HAS_QUORUM.to_owned());
         }
         if !self.holds_no_data(&status) && state != QuorumState::Forming {
-            // A recovery keeps the whole log, also the entries that this node has yet to apply.
-            let last_index = self.driver.consensus.view().last_index;
-            let loses_writes = status
-                .nodes
-                .iter()
-                .any(|node| node.id == ahead.id && node.applied > last_index);
-            return loses_writes.then_some(behind);
+            return (!self.log_covers(&ahead, &status).await).then_some(behind);
         }
         let up = status
             .nodes

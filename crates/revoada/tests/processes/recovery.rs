@@ -1,6 +1,7 @@
 //! The one way back after a majority is lost for good, and what happens before an operator takes it.
 
 use std::fs;
+use std::time::Duration;
 
 use revoada::attest::TransitionKind;
 use revoada::core::error::ErrorKind;
@@ -100,22 +101,45 @@ async fn start_and_expect_refusal(cluster: &mut TestCluster, node: usize, reason
     .await;
 }
 
-#[tokio::test]
-async fn a_voter_refuses_to_recover_while_a_running_node_has_writes_that_it_lacks() {
-    let mut cluster = TestCluster::start_steady("mesh-all-peers", 5).await;
-    cluster.contents(0).await;
-    cluster.nodes[0].kill();
-    cluster.apply_patiently(1, "newer", "kept").await;
-    // The survivor is a follower, because a leader would send its log to the node that returns.
-    let survivor = if cluster.leader().await == 1 { 2 } else { 1 };
+/// Writes without the stopped node `stale` and kills all others but one. Only that one may recover the cluster.
+async fn assert_only_the_survivor_recovers(mut cluster: TestCluster, stale: usize) {
+    let leader = cluster.leader().await;
+    cluster.apply_patiently(leader, "newer", "kept").await;
+    // A leader would send its log to the node that returns.
+    let survivor = (0..5).find(|node| ![stale, leader].contains(node)).unwrap();
     cluster.contents(survivor).await;
-    for node in (1..5).filter(|node| *node != survivor) {
+    for node in (0..5).filter(|node| ![stale, survivor].contains(node)) {
         cluster.nodes[node].kill();
     }
     let reason = format!("{} has applied more entries", cluster.nodes[survivor].name());
-    start_and_expect_refusal(&mut cluster, 0, &reason).await;
+    start_and_expect_refusal(&mut cluster, stale, &reason).await;
     recover(&cluster, survivor).await;
     assert_eq!(cluster.contents(survivor).await.1["newer"], "kept");
+}
+
+#[tokio::test]
+async fn a_voter_refuses_to_recover_while_a_running_node_has_writes_that_it_lacks() {
+    let mut cluster = TestCluster::start_steady("mesh-all-peers", 5).await;
+    let stale = (cluster.leader().await + 1) % 5;
+    cluster.contents(stale).await;
+    cluster.nodes[stale].kill();
+    assert_only_the_survivor_recovers(cluster, stale).await;
+}
+
+#[tokio::test]
+async fn a_former_leader_with_a_longer_but_older_log_refuses_to_recover() {
+    let mut cluster = TestCluster::start_steady("mesh-all-peers", 5).await;
+    let leader = cluster.leader().await;
+    let followers = || (0..5).filter(|node| *node != leader);
+    followers().for_each(|node| cluster.nodes[node].kill());
+    // Each write becomes an entry that only the leader has.
+    for _ in 0..8 {
+        let written = tokio::time::timeout(Duration::from_millis(50), cluster.apply(leader, "uncommitted", "x")).await;
+        assert!(!matches!(written, Ok(Ok(_))));
+    }
+    cluster.nodes[leader].kill();
+    followers().for_each(|node| cluster.nodes[node].start());
+    assert_only_the_survivor_recovers(cluster, leader).await;
 }
 
 #[tokio::test]
