@@ -39,8 +39,7 @@ impl<R: Runtime> Consensus<R> {
             self.change(ChangeMembers::AddNodes(new)).await?;
         }
         if *voters != view.voters {
-            self.have_acknowledged(voters.difference(&view.voters).copied().collect())
-                .await?;
+            self.have_acknowledged(voters, &view.voters).await?;
             let mut entering = BTreeMap::new();
             for id in voters.difference(&view.voters) {
                 let shown = self.shown_by(id).ok_or_else(|| {
@@ -65,28 +64,36 @@ impl<R: Runtime> Consensus<R> {
         self.settle_seats().await
     }
 
-    /// Waits until the new voters have acknowledged all entries that are committed now. Their known progress may date
-    /// from before they failed or lost their disk. The new majority would then lack them, and nothing could be
-    /// committed any more, not even another membership change.
-    async fn have_acknowledged(&self, nodes: BTreeSet<NodeId>) -> Result<(), ProposeError> {
+    /// Waits until a majority of `voters`, and each that is not among the `present` ones, has acknowledged all entries
+    /// that are committed now. Their known progress may date from before they failed or lost their disk. The new
+    /// majority would then lack them, and nothing could be committed any more, not even another membership change.
+    async fn have_acknowledged(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        present: &BTreeSet<NodeId>,
+    ) -> Result<(), ProposeError> {
         if is_planted(Bug::PromotesLaggards) {
             return Ok(());
         }
         let due = self.view().committed;
-        let lacking = || {
+        let obstacle = || {
             let matched = self.view().matched;
-            let has = |node: &NodeId| matched.get(node).is_some_and(|index| *index >= due);
-            nodes.iter().find(|node| !has(node))
+            let lacks = |node: &&NodeId| **node != self.me && matched.get(node).is_none_or(|index| *index < due);
+            let has_majority = voters.iter().filter(lacks).count() * 2 < voters.len();
+            voters
+                .iter()
+                .filter(lacks)
+                .find(|node| !has_majority || !present.contains(node))
         };
         let mut metrics = self.raft.metrics();
-        let all = async { while lacking().is_some() && metrics.changed().await.is_ok() {} };
+        let all = async { while obstacle().is_some() && metrics.changed().await.is_ok() {} };
         let limit = Duration::from_millis(limits::ACKNOWLEDGES_MS_MAX);
         if R::timeout(limit, all).await.is_ok() {
             return Ok(());
         }
-        lacking().map_or(Ok(()), |node| {
+        obstacle().map_or(Ok(()), |node| {
             Err(ProposeError::Unavailable(format!(
-                "{} has not acknowledged all committed entries, and cannot become a voter yet",
+                "{} has not acknowledged all committed entries, so the voters cannot change yet",
                 self.name_of(node)
             )))
         })

@@ -122,6 +122,25 @@ async fn a_node_without_a_replica_knows_if_the_cluster_has_a_quorum() {
 }
 
 #[tokio::test]
+async fn a_removal_keeps_the_quorum_if_the_voters_that_would_stay_have_just_died() {
+    let mut cluster = TestCluster::start_steady("mesh-all-peers", 5).await;
+    let (followers, _) = cluster.followers_and_workers().await;
+    let leader = cluster.leader().await;
+    // Four nodes have three voters: the leader and the first two by name, whose death gossip reports only later.
+    for node in &followers[..2] {
+        cluster.nodes[*node].kill();
+    }
+    let (client, name) = (cluster.nodes[leader].client(), cluster.nodes[followers[3]].name());
+    client.request_role(name, RoleRequest::Remove, false).await.unwrap();
+    cluster
+        .seen("the node is removed", PATIENCE, |status| {
+            status.nodes.iter().all(|node| node.name != name)
+        })
+        .await;
+    cluster.apply_patiently(leader, "after", "kept").await;
+}
+
+#[tokio::test]
 async fn a_request_during_an_election_waits_for_the_new_leader() {
     let mut cluster = TestCluster::start_steady("quorum-3m", 3).await;
     let leader = cluster.leader().await;
