@@ -30,7 +30,8 @@ impl ContentService {
     /// or ids. It leaves out unfinished uploads, and everything if the cluster has no other node.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] if there are such blobs and no other node is alive.
+    /// [`ErrorKind::Unavailable`] if there are such blobs and no other node is alive, or if one of `nodes` is
+    /// alive, should have such a blob, and does not answer.
     pub(super) async fn last_copies(&self, nodes: &[&str]) -> Result<LastCopiesCount, ContentError> {
         // After the read, this node has applied all removals.
         let (reader, peers) = (self.reader().await?, self.peers());
@@ -52,6 +53,16 @@ impl ContentService {
             records.retain(|record| safe.copies(record) == 0);
             // A busy node may be suspect to gossip, so only its own silence counts.
             let held = self.ask_nodes(&records, &named).await;
+            let mut holders = records.iter().flat_map(|record| &record.holders);
+            if let Some(node) = holders.find(|node| held.silent.contains(node) && peers.is_alive(node)) {
+                let message = format!(
+                    "{} may have the last copies of files or images, and does not answer {}: try again on another node, \
+                     or stop it to discard them",
+                    peers.name(node),
+                    peers.name(&peers.me())
+                );
+                return Err(ContentError::new(ErrorKind::Unavailable, message));
+            }
             for record in records.iter().filter(|record| held.confirms(&record.blob.address)) {
                 count.blobs += 1;
                 count.size_bytes += record.blob.size_bytes;

@@ -198,6 +198,9 @@ async fn a_cached_copy_is_the_last_one_if_no_holder_answers() {
     node.cluster.others.lock().push((holder, "here"));
     let me = node.cluster.me().to_string();
     assert_eq!(node.service.last_copies(&[&me]).await.unwrap().blobs, 1);
+
+    let refused = node.service.last_copies(&[&holder.short()]).await.unwrap_err();
+    assert_eq!(refused.kind, ErrorKind::Unavailable, "the silent holder is alive");
 }
 
 #[tokio::test]
