@@ -22,7 +22,8 @@ impl<R: Runtime> Consensus<R> {
     /// Changes the membership to `voters` and `learners`: at most one change of the voters, with a joint configuration
     /// if needed, and learners before and after it. Works only on the leader, and returns when the change is committed.
     /// A new voter votes with the disk that it has presented to this node. A node that has presented none is refused,
-    /// and so is one that does not soon acknowledge all entries committed at the time of this call.
+    /// and so is one that does not soon acknowledge all entries committed at the time of this call. A majority
+    /// of `voters` has to acknowledge them too.
     pub async fn set_membership(
         &self,
         voters: &BTreeSet<NodeId>,

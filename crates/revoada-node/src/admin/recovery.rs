@@ -64,6 +64,7 @@ impl<R: Runtime> NodeAdmin<R> {
     /// A recovery keeps the whole log, whether it is applied or not.
     async fn log_covers(&self, node: &NamedMember, status: &ClusterStatus) -> bool {
         let consensus = &self.driver.consensus;
+        // An unreadable log proves nothing, so the recovery is refused.
         let tail = consensus
             .log_digests(consensus.view().last_index)
             .await
