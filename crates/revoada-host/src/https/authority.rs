@@ -23,6 +23,13 @@ pub(super) struct HttpsAuthority {
     pub former: Vec<FormerHttpsAuthority>,
 }
 
+impl HttpsAuthority {
+    /// Returns true if `pem` is the certificate of this CA or of a former one.
+    pub fn is_or_succeeds(&self, pem: &[u8]) -> bool {
+        pem == self.certificate.as_bytes() || self.former.iter().any(|former| pem == former.certificate.as_bytes())
+    }
+}
+
 /// A CA that was replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FormerHttpsAuthority {

@@ -245,11 +245,16 @@ impl NodeCertificates {
             let issued = next.issue(names.clone(), now_ms)?;
             *self.issued.write() = Arc::new(issued);
         }
-        self.publish(&record.public, before)?;
+        // In this order, the issuer's file names the node's `ca.crt` wherever the node stops. A `ca.crt` that it does not
+        // name counts as the operator's, and would outlive a `leave`.
         if is_new {
+            if let Some(before) = before {
+                self.withdraw(before, &record.public)?;
+            }
             next.save(&self.folder)?;
             *stored = next.clone();
         }
+        self.publish(&record.public)?;
         if next.rotation != record.rotation.id && record.rotation.nodes.contains(&me.id()) {
             if self.own().is_some() {
                 self.set_own_aside()?;
@@ -263,20 +268,24 @@ impl NodeCertificates {
         Ok(())
     }
 
+    /// Deletes a `ca.crt` that this node wrote, if the next CA does not descend from it.
+    fn withdraw(&self, before: &HttpsAuthority, next: &HttpsAuthority) -> Result<(), HttpsCertificateError> {
+        let path = self.folder.join(AUTHORITY);
+        if !read(path.clone())?.is_some_and(|found| before.is_or_succeeds(&found) && !next.is_or_succeeds(&found)) {
+            return Ok(());
+        }
+        let deleted = fs::remove_file(&path).and_then(|()| durable_file::sync_folder(&self.folder));
+        deleted.map_err(failed("replace", path))
+    }
+
     /// Writes `ca.crt`, unless the operator keeps another file under that name.
-    fn publish(
-        &self,
-        authority: &HttpsAuthority,
-        before: Option<&HttpsAuthority>,
-    ) -> Result<(), HttpsCertificateError> {
+    fn publish(&self, authority: &HttpsAuthority) -> Result<(), HttpsCertificateError> {
         let path = self.folder.join(AUTHORITY);
         if let Some(found) = read(path.clone())? {
             if found == authority.certificate.as_bytes() {
                 return Ok(());
             }
-            let former = authority.former.iter().map(|former| &former.certificate);
-            let mut written = former.chain(before.map(|before| &before.certificate));
-            if !written.any(|certificate| found == certificate.as_bytes()) {
+            if !authority.is_or_succeeds(&found) {
                 tracing::warn!(path = %path.display(), "keeping a file that is not the cluster's CA: see `revoada certs`");
                 return Ok(());
             }

@@ -126,6 +126,27 @@ fn clients_of_the_last_former_cas_verify_the_present_certificate() {
 }
 
 #[test]
+fn an_interrupted_adoption_leaves_no_ca_crt_that_passes_for_the_operators() {
+    let first = changed(None, HttpsAuthorityChange::Create, &[1]);
+    let successor = changed(Some(&first), HttpsAuthorityChange::Exposed, &[1]);
+    let unrelated = changed(None, HttpsAuthorityChange::Create, &[1]);
+    let dir = tempfile::tempdir().unwrap();
+    let (issuer, node) = (dir.path().join("https.json"), open(dir.path()).unwrap());
+    for (record, kept) in [(&first, None), (&successor, Some(&first)), (&unrelated, None)] {
+        // A folder in the place of the file ends the adoption as a stop of the node would.
+        fs::remove_file(&issuer).unwrap();
+        fs::create_dir(&issuer).unwrap();
+        node.adopt(record, &key(1), NOW_MS).unwrap_err();
+        let published = fs::read_to_string(dir.path().join("ca.crt")).ok();
+        assert_eq!(published.as_ref(), kept.map(|kept| &kept.public.certificate));
+
+        fs::remove_dir(&issuer).unwrap();
+        node.adopt(record, &key(1), NOW_MS).unwrap();
+        assert_eq!(text(dir.path(), "ca.crt"), record.public.certificate);
+    }
+}
+
+#[test]
 fn an_own_certificate_stays_until_an_operator_rotates() {
     let dir = tempfile::tempdir().unwrap();
     let files = CertificateFiles {

@@ -262,7 +262,8 @@ fn leave_init_and_join_finish_an_interrupted_leave() {
     interrupt_leave();
     let left = second.does(&["leave", "--yes"], "");
     assert!(left.starts_with("node-2 is deleted here"), "{left}");
-    assert_eq!(fs::read_dir(&second.folder).unwrap().count(), 0);
+    let remains: Vec<_> = fs::read_dir(&second.folder).unwrap().collect();
+    assert!(remains.is_empty(), "{remains:?}");
 }
 
 #[tokio::test]
