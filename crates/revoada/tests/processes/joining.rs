@@ -58,7 +58,10 @@ async fn a_cluster_grows_by_one_command_on_each_machine_and_shrinks_again() {
     assert!(reported.contains("was removed from its cluster"), "{reported}");
     let hinted = format!("`revoada join --dir {}`", first.folder.display());
     assert!(reported.contains(&hinted), "{reported}");
-    // As the hint has it, without addresses: the machine keeps its own.
+    // As the hint has it, without addresses: the machine keeps its own, also after an attempt that failed early.
+    let busy = second.http.to_string();
+    let refusal = first.refuses(&["-o", "table", "join", "--http", &busy], &second.token(&[]));
+    assert!(refusal.contains(&busy), "{refusal}");
     assert_eq!(
         first.does(&["-o", "table", "join"], &second.token(&[])),
         "joined as node-1\n"

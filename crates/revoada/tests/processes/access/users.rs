@@ -128,6 +128,14 @@ async fn users_and_tokens_are_added_explained_revoked_and_outlast_a_restore() {
     boss.run(0, "token rotate operator --to operator");
     assert_eq!(operator.json("user list")["operator"], "valid");
     boss.run(0, "user list");
+
+    // After a rotation whose answer was lost, the next attempt keeps the only copy of the valid token.
+    let valid = read("operator");
+    write("operator.next", &valid);
+    write("operator", &cluster.token);
+    let refusal = operator.run(5, "token rotate operator --to operator");
+    assert_eq!(read("operator.next"), valid);
+    assert!(refusal.contains("operator.next"), "{refusal}");
 }
 
 #[test]
