@@ -204,9 +204,12 @@ impl ReshapedCluster<'_> {
             uses: None,
             from: Vec::new(),
         };
-        self.context
-            .call(async |client| client.permit_join(&permit).await)
-            .await?;
+        // The cluster refuses a permit for a member, which an interrupted attempt may have made of this node.
+        if self.status().await?.nodes.iter().all(|seen| seen.id != node.id) {
+            self.context
+                .call(async |client| client.permit_join(&permit).await)
+                .await?;
+        }
         let key = load_or_create(&self.folder.node(&node.name).join("node.key"), random_bytes)
             .map_err(|error| CliError::because(ErrorKind::Invalid, "the key of a node cannot be used", &error))?;
         let others = self.record.nodes.iter().filter(|other| other.name != node.name);
