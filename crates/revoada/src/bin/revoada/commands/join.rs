@@ -9,6 +9,7 @@ use revoada::node::config::{NodeConfig, SeedNodes};
 use revoada::node::joining::{
     JoinClusterError, JoinProgress, JoinToken, JoinedNode, JoiningMachine, UntrustedMembership, join_cluster,
 };
+use revoada_attest::NodeKey;
 use revoada_core::NodeId;
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
@@ -64,7 +65,10 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
             .warn("--token has no effect: `revoada join < FILE` reads a join token");
     }
     let contacts = contacts(&arguments.to).await?;
-    folders.finish_deletion()?;
+    if folders.finish_deletion()?.is_some() {
+        // As after the deletion below, which this may have been.
+        machine_key(&folders)?;
+    }
     folders.must_be_unused()?;
     let mut former = folders.node()?;
     former.iter().try_for_each(|config| folders.must_hold_data(config))?;
@@ -122,6 +126,8 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
                     path.display()
                 ));
             }
+            // The key tells a later attempt to keep the addresses.
+            machine_key(&folders)?;
             former = Some(next);
         } else if remains == Some(NodeRemains::NoData) {
             note(format!("the data of {} is lost: this machine joins again", config.name));
@@ -218,6 +224,13 @@ fn warn_of_other_site(context: &CommandContext, machine: &MachineArguments, join
     }
 }
 
+/// Reads the key of this machine, or creates it.
+fn machine_key(folders: &MachineFolders) -> Result<NodeKey, CliError> {
+    folders.create()?;
+    load_or_create(&folders.key(), random_bytes)
+        .map_err(|error| CliError::because(ErrorKind::Invalid, "the key of this machine cannot be used", &error))
+}
+
 /// Asks the cluster to let this machine in. Returns the address of the member that answered, too.
 async fn ask(
     folders: &MachineFolders,
@@ -231,9 +244,7 @@ async fn ask(
         // A name that is gone is no reason not to try the others.
         contacts.extend(self::contacts(&[name.to_string()]).await.unwrap_or_default());
     }
-    folders.create()?;
-    let key = load_or_create(&folders.key(), random_bytes)
-        .map_err(|error| CliError::because(ErrorKind::Invalid, "the key of this machine cannot be used", &error))?;
+    let key = machine_key(folders)?;
     let id = key.id();
     let machine = JoiningMachine {
         key,
@@ -386,7 +397,7 @@ async fn resume(
     print_result(context, folders, cluster.declaration().name(), &config.name).map(Some)
 }
 
-/// Writes what a member needs; the configuration last. `member` is the address of a node that this machine has reached.
+/// Writes what a member needs. `member` is the address of a node that this machine has reached.
 /// Returns the name of the cluster.
 fn store(
     folders: &MachineFolders,
@@ -396,7 +407,7 @@ fn store(
 ) -> Result<String, CliError> {
     let cluster = cluster_of(joined.genesis.as_bytes())?;
     folders.write(&config.genesis, &joined.genesis, FileReaders::Everyone)?;
-    store_members(folders, joined)?;
+    let is_renamed = folders.has_node() && config.name != joined.name;
     config.name.clone_from(&joined.name);
     let joined_at = format!("{}\n", joined.address);
     folders.write(&folders.data().join(JOINED_AT), &joined_at, FileReaders::Owner)?;
@@ -404,7 +415,14 @@ fn store(
     config.seeds.extend(joined.seeds.iter().chain(&member));
     config.zone = joined.zone.clone().or(config.zone);
     config.rack = joined.rack.clone().or(config.rack);
-    folders.write_config(&config)?;
+    // The members and any configuration count as a complete node, which would not start under its former name.
+    if is_renamed {
+        folders.write_config(&config)?;
+        store_members(folders, joined)?;
+    } else {
+        store_members(folders, joined)?;
+        folders.write_config(&config)?;
+    }
     Ok(cluster.declaration().name().to_owned())
 }
 
