@@ -68,13 +68,21 @@ pub async fn rotate(context: &CommandContext, to: Option<PathBuf>, yes: bool) ->
     Ok(CommandExit::Done)
 }
 
+/// Returns the file that has a new token until the cluster has accepted it.
+pub fn pending_file(path: &Path) -> PathBuf {
+    path.with_extension("next")
+}
+
 /// Replaces the token, and writes the new one to the file of the former.
 pub async fn renew(context: &CommandContext, path: &Path) -> Result<(), CliError> {
     let cannot_write = |error| CliError::file(format!("cannot write {}", path.display()), &error);
     let token =
         random_hex().map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot create a token", &error))?;
     // If the command is interrupted, one of the two files has the token that is valid.
-    let next = path.with_extension("next");
+    let next = pending_file(path);
+    if next.exists() {
+        must_have_access(context, &next, path).await?;
+    }
     durable_file::write(&next, token.as_bytes(), FileReaders::Owner).map_err(cannot_write)?;
     let digest = token_digest(&token);
     context
@@ -82,6 +90,18 @@ pub async fn renew(context: &CommandContext, path: &Path) -> Result<(), CliError
         .await?;
     std::fs::rename(&next, path).map_err(cannot_write)?;
     durable_file::sync_folder(durable_file::folder_of(path)).map_err(cannot_write)
+}
+
+/// Refuses a caller whom the cluster does not accept: `next` may then have the only valid token.
+async fn must_have_access(context: &CommandContext, next: &Path, path: &Path) -> Result<(), CliError> {
+    match context.call(async |client| client.status().await).await {
+        Err(error) if error.kind() == ErrorKind::Denied => Err(error.hint(format!(
+            "an interrupted rotation may have left the valid token in {}: try it with --token, and rename it to {}",
+            next.display(),
+            path.display()
+        ))),
+        answer => answer.map(drop),
+    }
 }
 
 /// Refuses a caller whose token file is its own, not that of `operator`: the new token would overwrite it.

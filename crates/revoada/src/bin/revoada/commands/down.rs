@@ -106,6 +106,7 @@ fn purge(folder: &LocalClusterFolder) -> Result<(), CliError> {
     for path in [
         folder.genesis(),
         folder.token(),
+        super::api_token::pending_file(&folder.token()),
         folder.stale_token(),
         folder.lock(),
         folder.record(),

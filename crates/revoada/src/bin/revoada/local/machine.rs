@@ -43,7 +43,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The files that a node and these commands write into the folders of a machine.
-const CONFIG_FILES: [&str; 4] = ["node.yaml", "genesis.json", "token", BOOTSTRAPPED_FILE];
+const CONFIG_FILES: [&str; 5] = ["node.yaml", "genesis.json", "token", "token.next", BOOTSTRAPPED_FILE];
 
 /// The name of the configuration while the node's other files are being deleted.
 const DELETED_CONFIG: &str = ".revoada-deleted.yaml";
