@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use backend::KeptMemory;
 pub use first_start::{BOOTSTRAPPED_FILE, has_lost_first_data};
 pub use folder::is_node_entry;
-use folder::{REMOVED, close_to_others, lock, note_removal};
+use folder::{close_to_others, lock, note_removal};
 use retry::{NodeRetry, ServicesFailure};
 use services::NodeServices;
 pub use start_log::START_LOG_TARGET;
@@ -137,7 +137,8 @@ impl ClusterNode {
             let stopped = loop {
                 // Not a failure: a supervisor must not start it again and again.
                 if options.config.folder.join(REMOVED_FILE).exists() {
-                    tracing::warn!("{REMOVED}");
+                    // Again, in case a kill interrupted it.
+                    note_removal(&options.config.folder);
                     break NodeOutcome::Removed;
                 }
                 if untrusted::is_untrusted(&options) {

@@ -245,8 +245,8 @@ impl NodeCertificates {
             let issued = next.issue(names.clone(), now_ms)?;
             *self.issued.write() = Arc::new(issued);
         }
-        // In this order, the issuer's file names the node's `ca.crt` wherever the node stops. A `ca.crt` that it does not
-        // name counts as the operator's, and would outlive a `leave`.
+        // In this order, the issuer's file names the node's `ca.crt` wherever the node stops. A `ca.crt` that it
+        // does not name counts as the operator's, and would outlive a `leave`.
         if is_new {
             if let Some(before) = before {
                 self.withdraw(before, &record.public)?;

@@ -77,8 +77,8 @@ pub fn is_node_entry(name: &OsStr) -> bool {
             .any(|entry| name == *entry || is_part && Path::new(entry).file_stem() == path.file_stem())
 }
 
-pub(super) const REMOVED: &str = "this node was removed from its cluster, and is stopping: `revoada join` lets the \
-                                  machine join again, with a new key";
+const REMOVED: &str = "this node was removed from its cluster, and is stopping: `revoada join` lets the machine join \
+                       again, with a new key";
 
 /// Records that the node was removed, so that it does not start again.
 pub(super) fn note_removal(folder: &Path) {

@@ -58,7 +58,6 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
         for name in &names {
             jobs::delete_volumes(&folder.node(name)).await?;
         }
-        purge(&folder)?;
         if let Some(backend) = other_system {
             note(format!(
                 "the resources in the backend {} stay as they are",
@@ -71,6 +70,7 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
                 error.failure.message
             ));
         }
+        purge(&folder)?;
     }
     print_result(context, &running, arguments.purge)
 }

@@ -123,14 +123,15 @@ impl Installation {
         remove(&path, fs::remove_file(&path))
     }
 
-    /// Deletes all files below the prefix.
+    /// Deletes all files below the prefix. The unit and the program go last: repeating a failed removal needs them.
     pub fn delete(&self) -> Result<(), CliError> {
         let completions = COMPLETIONS.map(|(_, path)| self.at(path));
         let others = [self.unit(), self.program()];
-        for path in others.into_iter().chain(completions) {
+        self.delete_manual()?;
+        for path in completions.into_iter().chain(others) {
             remove(&path, fs::remove_file(&path))?;
         }
-        self.delete_manual()
+        Ok(())
     }
 
     fn delete_manual(&self) -> Result<(), CliError> {
