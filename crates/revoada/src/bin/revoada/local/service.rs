@@ -111,12 +111,11 @@ pub async fn prefer_installed() -> Result<(), CliError> {
     }
     keep_edits(&own)?;
     let is_enabled = systemctl(&["is-enabled", "--quiet", UNIT]).await.is_ok();
-    // Its links name the file, so they go first.
-    systemctl(&["disable", UNIT]).await?;
+    // systemd resolves the dangling link by its name, so the node stays enabled if this is interrupted.
     remove(&own, fs::remove_file(&own))?;
     reload().await?;
     match is_enabled {
-        true => systemctl(&["enable", UNIT]).await,
+        true => systemctl(&["reenable", UNIT]).await,
         false => Ok(()),
     }
 }
