@@ -31,6 +31,7 @@ use revoada_node::directory::StoredDirectory;
 use revoada_node::fencing::Fencing;
 use revoada_node::generation;
 use revoada_node::member::{ClusterMember, MemberOptions, MemberSurroundings, OpenedMember, ResourceUsage, judgement};
+use revoada_node::roster::RosterAccess;
 use revoada_store::{ClusterAdmin, KeyspaceBackend, StoreBackend};
 use tokio::sync::{Notify, watch};
 
@@ -65,6 +66,8 @@ pub struct SimNode {
     pub keyspace: Arc<RaftKeyspace<SimNodeRuntime>>,
     /// Its store of resources, for the APIs.
     pub store: Arc<dyn StoreBackend>,
+    /// Its member list, in a topology that has one.
+    pub roster: Arc<RosterAccess<SimNodeRuntime>>,
     /// Its fencing, in a cluster with work that must not run twice.
     pub fencing: Option<Arc<Fencing<SimNodeRuntime>>>,
 }
@@ -134,7 +137,8 @@ pub struct SimCluster {
     pub trace: Trace,
     /// Messages of the panics in the nodes' tasks.
     pub panics: Arc<Mutex<Vec<String>>>,
-    board: Arc<FactsBoard>,
+    /// The facts that its nodes gossip.
+    pub board: Arc<FactsBoard>,
     keys: Vec<NodeKey>,
     machines: Vec<Mutex<SimMachine>>,
     /// Something is about to break.
@@ -650,6 +654,7 @@ impl SimCluster {
             member,
             admin: working.admin,
             facts: working.facts,
+            roster: Arc::new(working.roster),
             keyspace,
             store,
             fencing,

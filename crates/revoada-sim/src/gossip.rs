@@ -36,11 +36,20 @@ type PublishedFacts = (NodeId, Arc<NodeFacts>);
 
 /// All facts that the nodes ever published about themselves, by place.
 #[derive(Debug, Default)]
-pub struct FactsBoard(Mutex<BTreeMap<MachineIndex, Vec<PublishedFacts>>>);
+pub struct FactsBoard {
+    published: Mutex<BTreeMap<MachineIndex, Vec<PublishedFacts>>>,
+    /// Pairs of a node and an observer that ignores gossip about it.
+    hidden: Mutex<BTreeSet<(MachineIndex, MachineIndex)>>,
+}
 
 impl FactsBoard {
+    /// Makes `observer` ignore all further gossip about `node`, also after a restart. Other messages still arrive.
+    pub fn hide(&self, node: MachineIndex, observer: MachineIndex) {
+        self.hidden.lock().insert((node, observer));
+    }
+
     fn put(&self, place: MachineIndex, id: NodeId, facts: &NodeFacts) -> u64 {
-        let mut board = self.0.lock();
+        let mut board = self.published.lock();
         let told = board.entry(place).or_default();
         if told.last().is_none_or(|(by, last)| *by != id || **last != *facts) {
             told.push((id, Arc::new(facts.clone())));
@@ -49,7 +58,7 @@ impl FactsBoard {
     }
 
     fn get(&self, place: MachineIndex, version: u64) -> Option<PublishedFacts> {
-        self.0.lock().get(&place)?.get(version as usize).cloned()
+        self.published.lock().get(&place)?.get(version as usize).cloned()
     }
 }
 
@@ -119,12 +128,12 @@ impl SimGossip {
             id: speaker.id,
             known: BTreeMap::from([(me, newest)]),
         }));
-        let heard = state.clone();
+        let shared = (state.clone(), board.clone());
         let handler: ConnectionHandler<SimNodeRuntime> = Arc::new(move |mut connection| {
-            let heard = heard.clone();
+            let (heard, board) = shared.clone();
             Box::pin(async move {
                 while let Some(Ok(frame)) = connection.frames.next().await {
-                    heard.lock().hear(frame);
+                    heard.lock().hear(frame, &board);
                 }
             })
         });
@@ -180,7 +189,8 @@ impl SimGossipState {
         frame.freeze()
     }
 
-    fn hear(&mut self, mut frame: BytesMut) {
+    fn hear(&mut self, mut frame: BytesMut, board: &FactsBoard) {
+        let hidden = board.hidden.lock();
         while frame.remaining() >= 26 {
             let place = MachineIndex::from(frame.get_u16_le());
             let told = GossipEntry {
@@ -192,7 +202,7 @@ impl SimGossipState {
                 .known
                 .get(&place)
                 .is_none_or(|known| (told.generation, told.heartbeat) > (known.generation, known.heartbeat));
-            if place != self.me && newer {
+            if place != self.me && newer && !hidden.contains(&(place, self.me)) {
                 self.known.insert(place, told);
             }
         }

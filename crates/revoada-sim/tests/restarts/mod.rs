@@ -1,5 +1,7 @@
 //! Rolling restarts and transfers of leadership.
 
+mod guards;
+
 use super::*;
 
 const POLL: Duration = Duration::from_millis(1);
