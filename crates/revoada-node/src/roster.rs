@@ -185,7 +185,23 @@ impl<R: Runtime> MemberHealthView<'_, R> {
     }
 
     fn is_there(&self, member: &RosterMember) -> bool {
-        self.since(member).is_some()
+        match member.node {
+            Some(node) if node != self.driver.me && !self.is_reported(&node) => self.may_answer_raft(&node),
+            _ => self.since(member).is_some(),
+        }
+    }
+
+    /// Returns true if gossip has reported the node. After a restart, this node can lead before that.
+    fn is_reported(&self, node: &NodeId) -> bool {
+        self.driver.view.borrow().contains_key(node)
+    }
+
+    /// Returns true if the node answers Raft, or is a voter and no quorum has answered this leader yet.
+    fn may_answer_raft(&self, node: &NodeId) -> bool {
+        let raft = self.driver.consensus.view();
+        let observed = self.driver.observe();
+        let is_undecided = raft.quorum_answered.is_none() && raft.voters.contains(node);
+        is_undecided || observed.replication.get(node).is_some_and(|seen| seen.reachable)
     }
 
     fn is_healthy(&self, member: &RosterMember) -> bool {
