@@ -5,9 +5,11 @@
 //! its process, and is back before it would be replaced. Nothing about it is stored: each node reports that it is
 //! outdated, and a new leader continues.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_core::declaration::{ClusterDeclaration, FaceKind};
@@ -67,19 +69,31 @@ impl<R: Runtime> Driver<R> {
         }
     }
 
-    /// Lets the nodes that have refused the declaration try it again. Returns false if there are none.
+    /// Lets the nodes that have refused the declaration try it again. Returns false if none is known.
     pub async fn retry_refused(&self) -> bool {
         let is_mine = self.declared.refusal().is_some();
         if is_mine {
             self.forgets_refusal().await;
         }
+        // They may have refused too. A node that has not refused ignores the request.
+        let mut asked = self.unreported_members(&self.observe());
         let refuses =
             |(node, peer): (&NodeId, &GossipPeer<InstantOf<R>>)| (!peer.facts.refused.is_empty()).then_some(*node);
         let others: Vec<NodeId> = self.view.borrow().iter().filter_map(refuses).collect();
-        for node in &others {
-            self.ask_to_restart(*node, AGAIN).await;
-        }
+        asked.extend(others.iter().copied());
+        join_all(asked.into_iter().map(|node| self.ask_to_restart(node, AGAIN))).await;
         is_mine || !others.is_empty()
+    }
+
+    /// Returns the members that gossip has not reported, and that answer Raft or do not count as down yet.
+    fn unreported_members(&self, observed: &PolicyObservations) -> BTreeSet<NodeId> {
+        let view = self.view.borrow();
+        let is_unreported = |node: &NodeId| {
+            let answers = observed.replication.get(node).is_some_and(|seen| seen.reachable);
+            !view.contains_key(node) && (answers || !observed.membership.contains_key(node))
+        };
+        let members = observed.roles.members().map(|record| record.id);
+        members.filter(is_unreported).collect()
     }
 
     async fn ask_to_restart(&self, node: NodeId, how: &'static [u8]) {
@@ -231,10 +245,13 @@ impl<R: Runtime> Driver<R> {
     }
 
     /// Returns true if a node has yet to store the declaration, has not come back with it, or cannot start with it. Others
-    /// would follow it.
+    /// would follow it. A member that gossip has not reported may be such a node.
     fn is_held_up(&self, observed: &PolicyObservations) -> bool {
         let newest = self.declared.stored();
-        if self.declared.refusal().is_some() || self.declared.is_trying() {
+        if self.declared.refusal().is_some()
+            || self.declared.is_trying()
+            || !self.unreported_members(observed).is_empty()
+        {
             return true;
         }
         let view = self.view.borrow();
