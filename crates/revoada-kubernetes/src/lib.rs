@@ -72,7 +72,7 @@ use revoada_core::payloads::{
     self, ComponentAction, ComponentObservations, ControlPlaneComponent, KUBE_APISERVER, ProgramSeen, ProgramState,
     RoleKnowledge,
 };
-use revoada_core::roles::MemberLiveness;
+use revoada_core::roles::{MemberLiveness, Roles};
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::membership::GossipView;
@@ -510,8 +510,13 @@ impl KubernetesHost {
         programs
     }
 
-    /// Returns true if no component waits for its node's turn to restart.
+    /// Returns true if no component waits for its node's turn to restart. A member that gossip has not reported may
+    /// have such a component.
     fn has_nothing_outdated(&self) -> bool {
+        let roles = self.consensus.read(|state| state.roles().clone());
+        if awaits_gossip(&roles, |node| *node == self.me || self.view.borrow().contains_key(node)) {
+            return false;
+        }
         let programs = self.programs_of_all();
         !programs.values().flatten().any(ProgramSeen::takes_its_turn)
     }
@@ -590,6 +595,13 @@ fn learn<R: Runtime>(consensus: Consensus<R>, sender: watch::Sender<RoleKnowledg
     })
 }
 
+/// Returns true if a member is neither reported by gossip nor recorded as down. A cluster with a member list records no
+/// failures, so it would wait for ever, and waits for nobody instead.
+fn awaits_gossip(roles: &Roles, is_reported: impl Fn(&NodeId) -> bool) -> bool {
+    let mut expected = roles.members().filter(|record| record.lost_since_ms.is_none());
+    !roles.roster.is_founded() && expected.any(|record| !is_reported(&record.id))
+}
+
 /// Returns the API servers among these components. One that is not ready keeps its connections: it may be stopping, and
 /// still answers its last requests.
 fn servers_of<'a>(programs: impl Iterator<Item = &'a ProgramSeen>) -> ApiServerAddresses {
@@ -617,7 +629,32 @@ fn in_full(error: &(dyn Error + 'static)) -> String {
 
 #[cfg(test)]
 mod tests {
+    use revoada_attest::{Role, Transition, TransitionKind};
+    use revoada_core::roles::RoleNote;
+
     use super::*;
+
+    #[test]
+    fn a_rotation_awaits_an_unreported_member_until_it_is_down_or_removed() {
+        let node = NodeId::from_bytes([1; 32]);
+        let admitted = Transition {
+            node,
+            name: "a".to_owned(),
+            kind: TransitionKind::Admit,
+            from: None,
+            to: Some(Role::Worker),
+            reason: "a test".to_owned(),
+        };
+        let mut roles = Roles::default();
+        roles.apply(&admitted, 1_000).unwrap();
+        assert!(awaits_gossip(&roles, |_| false));
+        assert!(!awaits_gossip(&roles, |_| true));
+        let mut down = roles.clone();
+        down.apply_note(&RoleNote::Lost { node, at_ms: 2_000 }).unwrap();
+        assert!(!awaits_gossip(&down, |_| false));
+        roles.nodes.get_mut(&node).unwrap().evicted_at_ms = Some(2_000);
+        assert!(!awaits_gossip(&roles, |_| false));
+    }
 
     #[test]
     fn an_error_is_told_with_its_causes_and_what_to_do() {
