@@ -31,17 +31,18 @@ impl<R: Runtime> NodeAdmin<R> {
         }
     }
 
-    /// Returns a running node that has applied more than this one. A suspect node counts if it answers.
+    /// Returns the running node that is furthest ahead of this one. A suspect node counts if it answers.
     async fn survivor_ahead(&self) -> Option<NamedMember> {
         // Read first, so that a node that becomes alive in between is not missed.
         let suspects = self.nodes_ahead(MemberLiveness::Suspect);
-        if let Some(alive) = self.nodes_ahead(MemberLiveness::Alive).pop() {
-            return Some(alive);
-        }
+        let alive = self.nodes_ahead(MemberLiveness::Alive).pop();
         let asked = suspects
             .into_iter()
             .map(|node| async move { self.status_of(node.id).await.map(|_| node) });
-        join_all(asked).await.into_iter().flatten().next_back()
+        let answering = join_all(asked).await;
+        let view = self.driver.view.borrow();
+        let running = answering.into_iter().flatten().chain(alive);
+        running.max_by_key(|node| view.get(&node.id).map(|peer| peer.facts.applied))
     }
 
     /// Returns true if another voter has a quorum under a leader that this node cannot reach.
