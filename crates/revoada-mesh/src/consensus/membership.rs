@@ -68,6 +68,7 @@ impl<R: Runtime> Consensus<R> {
     /// Waits until a majority of `voters`, and each that is not among the `present` ones, has acknowledged all entries
     /// that are committed now. Their known progress may date from before they failed or lost their disk. The new
     /// majority would then lack them, and nothing could be committed any more, not even another membership change.
+    /// Fails as soon as this node stops leading.
     async fn have_acknowledged(
         &self,
         voters: &BTreeSet<NodeId>,
@@ -76,7 +77,11 @@ impl<R: Runtime> Consensus<R> {
         if is_planted(Bug::PromotesLaggards) {
             return Ok(());
         }
-        let due = self.view().committed;
+        let (due, term) = (self.view().committed, self.term());
+        let leads = || {
+            let raft = self.summary();
+            raft.leads && raft.term == term
+        };
         let obstacle = || {
             let matched = self.view().matched;
             let lacks = |node: &&NodeId| **node != self.me && matched.get(node).is_none_or(|index| *index < due);
@@ -87,9 +92,15 @@ impl<R: Runtime> Consensus<R> {
                 .find(|node| !has_majority || !present.contains(node))
         };
         let mut metrics = self.raft.metrics();
-        let all = async { while obstacle().is_some() && metrics.changed().await.is_ok() {} };
+        let all = async { while leads() && obstacle().is_some() && metrics.changed().await.is_ok() {} };
         let limit = Duration::from_millis(limits::ACKNOWLEDGES_MS_MAX);
-        if R::timeout(limit, all).await.is_ok() {
+        let is_in_time = R::timeout(limit, all).await.is_ok();
+        if !leads() {
+            return Err(ProposeError::Unavailable(
+                "this node is no longer the leader".to_owned(),
+            ));
+        }
+        if is_in_time {
             return Ok(());
         }
         obstacle().map_or(Ok(()), |node| {
