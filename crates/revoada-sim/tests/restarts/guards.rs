@@ -35,6 +35,8 @@ async fn lead_without_gossip(cluster: &Arc<SimCluster>, heir: usize, hidden: &[u
     hidden.iter().for_each(|place| cluster.board.hide(*place, heir));
     cluster.start(heir);
     until("the voter is back", POLL, || cluster.running(heir).is_some()).await;
+    // Gossip reports the other nodes meanwhile.
+    SimNodeRuntime::sleep(Duration::from_secs(1)).await;
     leader.consensus().hand_over(cluster.ids[heir]).await.unwrap();
     until("it leads", POLL, || cluster.leader() == Some(heir)).await;
     let node = cluster.running(heir).unwrap();

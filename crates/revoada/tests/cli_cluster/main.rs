@@ -573,13 +573,12 @@ fn the_first_node_of_a_grown_cluster_does_not_start_it_again_after_it_has_lost_i
 fn up_finishes_a_join_that_was_interrupted_after_the_admission() {
     let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
     let grow = ["up", "--detach", "--yes", "--topology", "quorum-3m", "--nodes", "3"];
-    // A folder in the place of a file ends the command when the cluster has answered.
-    let obstacle = cluster.path("cluster/nodes/node-2/joined-at");
-    std::fs::create_dir_all(&obstacle).unwrap();
-    let interrupted = cluster.run(&grow);
-    assert!(interrupted.stderr.contains("cannot write to"), "{}", interrupted.stderr);
-    std::fs::remove_dir(obstacle).unwrap();
     cluster.json(&grow);
+    cluster.json(&["kill", "node-3"]);
+    let marker = cluster.path("cluster/nodes/node-3/joining");
+    std::fs::write(&marker, "").unwrap();
+    cluster.json(&grow);
+    assert!(!marker.exists());
     assert_eq!(nodes(&cluster.whole()).len(), 3);
 }
 
