@@ -133,9 +133,15 @@ async fn users_and_tokens_are_added_explained_revoked_and_outlast_a_restore() {
     let valid = read("operator");
     write("operator.next", &valid);
     write("operator", &cluster.token);
-    let refusal = operator.run(5, "token rotate operator --to operator");
-    assert_eq!(read("operator.next"), valid);
-    assert!(refusal.contains("operator.next"), "{refusal}");
+    for (file, code) in [("operator", 5), ("operator.next", 2)] {
+        let (cluster, token_file) = (&cluster, Some(file));
+        for line in ["token rotate operator --to operator", "token rotate operator"] {
+            let refusal = CommandAuthor { cluster, token_file }.run(code, line);
+            assert_eq!(read("operator.next"), valid);
+            assert!(refusal.contains("operator.next"), "{refusal}");
+        }
+    }
+    boss.run(0, "token rotate operator --to operator");
 }
 
 #[test]

@@ -51,6 +51,9 @@ pub async fn run(context: &CommandContext, arguments: &ApiTokenArguments) -> Com
 
 /// Replaces the token, and writes the new one to `to`, or else to the file of the former.
 pub async fn rotate(context: &CommandContext, to: Option<PathBuf>, yes: bool) -> CommandOutcome {
+    if let Some(path) = to.as_deref().or(context.token.as_deref()) {
+        must_not_need(context, &pending_file(path)).await?;
+    }
     let path = match to {
         Some(path) => path,
         None => {
@@ -80,9 +83,6 @@ pub async fn renew(context: &CommandContext, path: &Path) -> Result<(), CliError
         random_hex().map_err(|error| CliError::because(ErrorKind::Unavailable, "cannot create a token", &error))?;
     // If the command is interrupted, one of the two files has the token that is valid.
     let next = pending_file(path);
-    if next.exists() {
-        must_have_access(context, &next, path).await?;
-    }
     durable_file::write(&next, token.as_bytes(), FileReaders::Owner).map_err(cannot_write)?;
     let digest = token_digest(&token);
     context
@@ -92,13 +92,22 @@ pub async fn renew(context: &CommandContext, path: &Path) -> Result<(), CliError
     durable_file::sync_folder(durable_file::folder_of(path)).map_err(cannot_write)
 }
 
-/// Refuses a caller whom the cluster does not accept: `next` may then have the only valid token.
-async fn must_have_access(context: &CommandContext, next: &Path, path: &Path) -> Result<(), CliError> {
+/// Refuses to overwrite the token of an interrupted rotation, unless the caller has access without it.
+async fn must_not_need(context: &CommandContext, pending: &Path) -> Result<(), CliError> {
+    let Ok(found) = pending.canonicalize() else {
+        return Ok(());
+    };
+    if context.token_file().and_then(|own| own.canonicalize().ok()) == Some(found) {
+        let message = format!(
+            "the command would overwrite {} while it needs that token",
+            pending.display()
+        );
+        return Err(CliError::invalid(message).hint("rename the file, and run the command again"));
+    }
     match context.call(async |client| client.status().await).await {
-        Err(error) if error.kind() == ErrorKind::Denied => Err(error.hint(format!(
-            "an interrupted rotation may have left the valid token in {}: try it with --token, and rename it to {}",
-            next.display(),
-            path.display()
+        Err(error) if error.kind() == ErrorKind::Unauthenticated => Err(error.hint(format!(
+            "an interrupted rotation may have left the valid token in {}: try it with `status`, and then rename it",
+            pending.display()
         ))),
         answer => answer.map(drop),
     }
