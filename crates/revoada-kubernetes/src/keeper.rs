@@ -363,7 +363,7 @@ async fn keep_keys(host: &KubernetesHost) -> Result<(), KeepError> {
     let now_ms = (host.clock_ms)();
     let is_exposed = |stored: &StoredKubernetesKeys| stored.is_exposed(now_ms, &removed);
     let is_due =
-        |stored: &StoredKubernetesKeys| (is_exposed(stored) || stored.is_due(now_ms)) && host.has_nothing_outdated();
+        |stored: &StoredKubernetesKeys| (is_exposed(stored) || stored.is_due(now_ms)) && host.may_advance_rotation();
     let mut former = BTreeSet::new();
     let (revision, kept) = match stored_keys(&host.consensus) {
         None => (0, None),

@@ -510,13 +510,15 @@ impl KubernetesHost {
         programs
     }
 
-    /// Returns true if no component waits for its node's turn to restart. A member that gossip has not reported may
-    /// have such a component.
-    fn has_nothing_outdated(&self) -> bool {
+    /// Returns true if a rotation may take its next step. A member that gossip has not reported may be outdated.
+    fn may_advance_rotation(&self) -> bool {
         let roles = self.consensus.read(|state| state.roles().clone());
-        if awaits_gossip(&roles, |node| *node == self.me || self.view.borrow().contains_key(node)) {
-            return false;
-        }
+        let is_reported = |node: &NodeId| *node == self.me || self.view.borrow().contains_key(node);
+        !awaits_gossip(&roles, is_reported) && self.has_nothing_outdated()
+    }
+
+    /// Returns true if no component waits for its node's turn to restart.
+    fn has_nothing_outdated(&self) -> bool {
         let programs = self.programs_of_all();
         !programs.values().flatten().any(ProgramSeen::takes_its_turn)
     }
@@ -595,8 +597,8 @@ fn learn<R: Runtime>(consensus: Consensus<R>, sender: watch::Sender<RoleKnowledg
     })
 }
 
-/// Returns true if a member is neither reported by gossip nor recorded as down. A cluster with a member list records no
-/// failures, so it would wait for ever, and waits for nobody instead.
+/// Returns true if a member is neither reported by gossip nor recorded as down. Always false with a member list, which
+/// records no failures.
 fn awaits_gossip(roles: &Roles, is_reported: impl Fn(&NodeId) -> bool) -> bool {
     let mut expected = roles.members().filter(|record| record.lost_since_ms.is_none());
     !roles.roster.is_founded() && expected.any(|record| !is_reported(&record.id))
