@@ -66,7 +66,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
     }
     let contacts = contacts(&arguments.to).await?;
     if folders.finish_deletion()?.is_some() {
-        // As after the deletion below, which this may have been.
+        // The key makes this attempt keep a removed node's addresses.
         machine_key(&folders)?;
     }
     folders.must_be_unused()?;
@@ -415,7 +415,7 @@ fn store(
     config.seeds.extend(joined.seeds.iter().chain(&member));
     config.zone = joined.zone.clone().or(config.zone);
     config.rack = joined.rack.clone().or(config.rack);
-    // The members and any configuration count as a complete node, which would not start under its former name.
+    // With the member list, the former configuration would pass for a complete node, so a new name goes first.
     if is_renamed {
         folders.write_config(&config)?;
         store_members(folders, joined)?;

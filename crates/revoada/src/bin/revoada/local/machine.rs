@@ -388,7 +388,7 @@ impl MachineFolders {
             .map_err(|error| CliError::file(format!("cannot write {}", path.display()), &error))
     }
 
-    /// Writes the configuration, which makes the machine's files complete.
+    /// Writes the configuration, which makes a new machine's files complete.
     pub fn write_config(&self, config: &NodeConfig) -> Result<(), CliError> {
         let yaml = serde_saphyr::to_string(config).map_err(|error| {
             CliError::because(ErrorKind::Invalid, "cannot write the configuration of the node", &error)
