@@ -210,11 +210,9 @@ impl TransitionChain {
         self.blocks.iter().map(Arc::as_ref)
     }
 
-    /// Returns the number and the digest of each block without a witness, oldest first: a voter that did not propose a
-    /// block should witness it.
-    pub fn unwitnessed(&self) -> impl DoubleEndedIterator<Item = (u64, Digest)> {
-        let missing = self.iter().filter(|sealed| sealed.witnesses.is_empty());
-        missing.map(|sealed| (sealed.block.body.index, sealed.block.digest()))
+    /// Returns the blocks without a witness, oldest first: a voter that did not propose a block should witness it.
+    pub fn unwitnessed(&self) -> impl DoubleEndedIterator<Item = &SealedBlock> {
+        self.iter().filter(|sealed| sealed.witnesses.is_empty())
     }
 
     /// Checks that `block`, carried by a log entry of `committed_term`, may be appended.

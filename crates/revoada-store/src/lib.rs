@@ -60,13 +60,13 @@ pub use keyspace::{
     SnapshotExtras, SnapshotSection, watch_keys,
 };
 pub use keyspace_backend::{
-    KeyspaceBackend, VerifiedSnapshot, WholeSnapshot, describe_contents, read_snapshot, renew_login_secret,
-    verify_snapshot, write_etcd_snapshot, write_first_snapshot, write_snapshot,
+    KeyspaceBackend, SnapshotLease, VerifiedSnapshot, WholeSnapshot, describe_contents, read_snapshot,
+    renew_login_secret, verify_snapshot, write_etcd_snapshot, write_first_snapshot, write_snapshot,
 };
 pub use kubernetes_config::KubernetesConfig;
 pub use log_options::LogOptions;
 pub use memory::{MemoryBackend, MemoryKeyspace};
-pub use mirror::{MirrorKeyspace, ObservedResource};
+pub use mirror::{ExistingResource, MirrorKeyspace, NumberedResource, ObservedResource};
 pub use quota::{InvalidQuota, Quota};
 pub use resources::{ApplyAction, ApplyResult, KindFilter, StoredResource};
 pub use watch::{WatchEvent, WatchRequest, WatchStream};

@@ -14,8 +14,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use revoada_core::keyspace::{
-    EntryNumbers, KeyRange, KeyspaceOperation, KeyspaceOutcome, KeyspaceRestore, KeyspaceView, ObservedKey, RangeQuery,
-    Revision,
+    EntryNumbers, ExistingKey, KeyRange, KeyspaceOperation, KeyspaceOutcome, KeyspaceRestore, KeyspaceView,
+    ObservedKey, RangeQuery, Revision,
 };
 use revoada_core::resource::{RESOURCE_PREFIX, Resource, ResourceRef, key, parse_key, stored};
 
@@ -32,6 +32,24 @@ pub enum ObservedResource {
     There(Resource),
     /// The resource does not exist.
     Gone(ResourceRef),
+}
+
+/// A resource that existed in the other system before the bridge started to watch.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ExistingResource {
+    /// Its current content.
+    pub resource: Resource,
+    /// The other system's revision of its last change.
+    pub since: Revision,
+}
+
+/// A resource of a system whose revisions are those of one ordered history.
+#[derive(Debug, Clone, PartialEq)]
+pub struct NumberedResource {
+    /// Its current content.
+    pub resource: Resource,
+    /// Its revisions and its version in that system.
+    pub numbers: EntryNumbers,
 }
 
 impl ObservedResource {
@@ -95,17 +113,17 @@ impl MirrorKeyspace {
     }
 
     /// Records resources that existed before the bridge started to watch, as one revision like [`Self::saw`]. A
-    /// resource that is new here keeps the revision of its last change in the other system, which is given with it.
+    /// resource that is new here keeps the revision of its last change in the other system.
     ///
     /// # Errors
     /// As [`Self::saw`].
-    pub fn found(&self, at: Revision, resources: &[(Resource, Revision)]) -> Result<Revision, KeyspaceError> {
-        let observed = resources.iter().map(|(resource, since)| {
-            let there = ObservedKey {
-                key: key(&resource.reference),
-                value: Some(stored::encode(resource)),
-            };
-            (there, *since)
+    pub fn found(&self, at: Revision, resources: &[ExistingResource]) -> Result<Revision, KeyspaceError> {
+        let observed = resources.iter().map(|existing| ExistingKey {
+            observed: ObservedKey {
+                key: key(&existing.resource.reference),
+                value: Some(stored::encode(&existing.resource)),
+            },
+            since: existing.since,
         });
         let observed = observed.collect();
         self.local.change(|view| Ok(view.observe_since(at, observed)?))
@@ -173,16 +191,16 @@ impl MirrorKeyspace {
     ///
     /// # Errors
     /// `Refused` for a resource that is too large, appears twice or has impossible revisions; nothing changes then.
-    pub fn begin(&self, revision: Revision, resources: &[(Resource, EntryNumbers)]) -> Result<(), KeyspaceError> {
+    pub fn begin(&self, revision: Revision, resources: &[NumberedResource]) -> Result<(), KeyspaceError> {
         let restore = KeyspaceRestore {
             prefix: RESOURCE_PREFIX.into(),
             // Without entries the restore takes the next revision itself.
             revision: revision.saturating_sub(u64::from(resources.is_empty())),
             entries: resources
                 .iter()
-                .map(|(resource, _)| (key(&resource.reference), stored::encode(resource)))
+                .map(|one| (key(&one.resource.reference), stored::encode(&one.resource)))
                 .collect(),
-            numbers: resources.iter().map(|(_, numbers)| *numbers).collect(),
+            numbers: resources.iter().map(|one| one.numbers).collect(),
             ..KeyspaceRestore::default()
         };
         self.local.change(|view| {
@@ -328,6 +346,11 @@ mod tests {
         Resource::parse(document.into_bytes().into(), ResourceFormat::Yaml).unwrap()
     }
 
+    fn existing(value: &str, since: Revision) -> [ExistingResource; 1] {
+        let resource = config("a", value);
+        [ExistingResource { resource, since }]
+    }
+
     fn there(name: &str, value: &str) -> ObservedResource {
         ObservedResource::There(config(name, value))
     }
@@ -367,16 +390,16 @@ mod tests {
         let (early, late) = (mirror(), mirror());
         for (mirror, at) in [(&early, 40), (&late, 90)] {
             mirror.saw(at - 1, &[there("b", "1")]).unwrap();
-            assert_eq!(mirror.found(at, &[(config("a", "1"), 12)]).unwrap(), at);
+            assert_eq!(mirror.found(at, &existing("1", 12)).unwrap(), at);
             assert_eq!(changed_at(mirror), 12);
             assert_eq!(
                 events_after(mirror, at - 1).unwrap(),
                 [(at, "a".to_owned())],
                 "it is told when it is seen"
             );
-            assert_eq!(mirror.found(at, &[(config("a", "1"), 12)]).unwrap(), at, "and once");
+            assert_eq!(mirror.found(at, &existing("1", 12)).unwrap(), at, "and once");
         }
-        assert_eq!(early.found(50, &[(config("a", "2"), 45)]).unwrap(), 50);
+        assert_eq!(early.found(50, &existing("2", 45)).unwrap(), 50);
         assert_eq!(changed_at(&early), 50, "a change has the number at which it is told");
     }
 
@@ -410,7 +433,15 @@ mod tests {
             version: 3,
         };
         let resource = config("a", "1");
-        mirror.begin(50, &[(resource.clone(), numbers)]).unwrap();
+        mirror
+            .begin(
+                50,
+                &[NumberedResource {
+                    resource: resource.clone(),
+                    numbers,
+                }],
+            )
+            .unwrap();
         let view = mirror.view_at_hand();
         let version = view.get(&key(&resource.reference)).unwrap();
         let found = (version.create_revision, version.mod_revision, version.version);

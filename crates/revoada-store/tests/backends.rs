@@ -155,7 +155,7 @@ fn crafted(name: &str, document: &str) -> Vec<u8> {
     writer
         .entry(&reference, ResourceFormat::Yaml, document.as_bytes())
         .unwrap();
-    writer.finish().unwrap().0
+    writer.finish().unwrap().sink
 }
 
 #[tokio::test]

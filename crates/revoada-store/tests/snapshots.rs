@@ -5,8 +5,8 @@ use revoada_core::keyspace::{KeyEntry, KeyVersion, KeyspaceOperation, KeyspaceVi
 use revoada_core::limits::SNAPSHOT_PART_BYTES;
 use revoada_core::snapshot::{SnapshotItem, SnapshotReader};
 use revoada_store::{
-    Keyspace as _, MemoryBackend, MemoryKeyspace, SnapshotExtras, StoreBackend as _, StoreError, read_snapshot,
-    verify_snapshot, write_first_snapshot, write_snapshot,
+    Keyspace as _, MemoryBackend, MemoryKeyspace, SnapshotExtras, SnapshotLease, StoreBackend as _, StoreError,
+    read_snapshot, verify_snapshot, write_first_snapshot, write_snapshot,
 };
 
 const LEASE: u64 = 7;
@@ -145,8 +145,11 @@ async fn a_first_snapshot_keeps_numbers_and_what_a_restore_would_refuse_is_not_v
     let etcd = Bytes::from_static(space::ETCD);
     let first = |entries: Vec<Result<KeyEntry, StoreError>>| {
         let mut file = Vec::new();
-        let named = (90, "a test".to_owned());
-        write_first_snapshot(&mut file, named, &etcd, &[(LEASE, 1_000)], entries).unwrap();
+        let leases = [SnapshotLease {
+            id: LEASE,
+            ttl_ms: 1_000,
+        }];
+        write_first_snapshot(&mut file, 90, "a test".to_owned(), &etcd, &leases, entries).unwrap();
         file
     };
     let file = first(vec![entry("ea", 0), entry("eb", LEASE)]);
@@ -193,7 +196,7 @@ async fn a_first_snapshot_without_entries_is_refused_by_a_cluster_that_exists() 
     for (revision, starts_at) in [(0, 1), (1, 1), (90, 90)] {
         let mut file = Vec::new();
         let none = Vec::<Result<KeyEntry, StoreError>>::new();
-        write_first_snapshot(&mut file, (revision, "a test".to_owned()), &etcd, &[], none).unwrap();
+        write_first_snapshot(&mut file, revision, "a test".to_owned(), &etcd, &[], none).unwrap();
         assert_eq!(verify_snapshot(&mut file.as_slice()).unwrap().keys, 0);
         let restore = read_snapshot(&mut file.as_slice()).await.unwrap().restore;
         let mut existing = leased();

@@ -115,7 +115,8 @@ fn witnesses_are_kept_once_and_in_order() {
     let mut chain = five_nodes();
     extend(&mut chain, 1, 1, transition(4, TransitionKind::Promote), &[]);
     let digest = chain.head();
-    assert_eq!(chain.unwitnessed().collect::<Vec<_>>(), [(8, digest)]);
+    let unwitnessed: Vec<_> = chain.unwitnessed().map(|sealed| sealed.block.digest()).collect();
+    assert_eq!(unwitnessed, [digest]);
     let add = |chain: &mut TransitionChain, number| chain.add_witness(8, &digest, Witness::sign(&digest, &key(number)));
     for number in [5, 2, 4, 3] {
         assert_eq!(add(&mut chain, number), Ok(true));

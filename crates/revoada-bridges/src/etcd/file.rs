@@ -19,7 +19,7 @@ use revoada_core::snapshot::{SnapshotContent, SnapshotInspection};
 use revoada_etcd_api::bolt::{BoltDatabase, BoltError, BoltPair};
 use revoada_etcd_api::database::{DIGEST_BYTES, RevisionKey, SECTOR_BYTES, bucket, field};
 use revoada_etcd_api::{authpb, leasepb, mvccpb};
-use revoada_store::{StoreError, write_etcd_snapshot, write_first_snapshot};
+use revoada_store::{SnapshotLease, StoreError, write_etcd_snapshot, write_first_snapshot};
 use sha2::{Digest as _, Sha256};
 
 /// Size of one read.
@@ -110,7 +110,7 @@ pub struct SnapshotFile {
     file: File,
     length: u64,
     keys: BTreeMap<Bytes, ValuePosition>,
-    leases: Vec<(LeaseId, u64)>,
+    leases: Vec<SnapshotLease>,
     summary: EtcdSnapshotSummary,
     users: EtcdFileUsers,
 }
@@ -200,7 +200,7 @@ impl SnapshotFile {
             progress(written);
         });
         let etcd = Bytes::from_static(space::ETCD);
-        write_first_snapshot(sink, (revision, created_by()), &etcd, &self.leases, entries)
+        write_first_snapshot(sink, revision, created_by(), &etcd, &self.leases, entries)
     }
 
     /// Writes the keys as a snapshot that replaces those of an existing cluster, and its users too if `users` is their
@@ -232,8 +232,14 @@ impl SnapshotFile {
         });
         // The record comes first in the order of keys.
         let entries = users.into_iter().chain(self.entries(&bolt));
-        let named = (self.summary.revision, created_by());
-        write_etcd_snapshot(sink, named, contents, &self.leases, entries)
+        write_etcd_snapshot(
+            sink,
+            self.summary.revision,
+            created_by(),
+            contents,
+            &self.leases,
+            entries,
+        )
     }
 
     /// Reads the newest version of every key, in order.
@@ -386,7 +392,7 @@ fn users(bolt: &BoltDatabase) -> Result<EtcdFileUsers, FileError> {
 }
 
 /// Returns the leases with their granted TTL in milliseconds: etcd does not restore the remaining TTL either.
-fn leases(bolt: &BoltDatabase) -> Result<Vec<(LeaseId, u64)>, FileError> {
+fn leases(bolt: &BoltDatabase) -> Result<Vec<SnapshotLease>, FileError> {
     let mut leases = Vec::new();
     let Some(bucket) = bolt.bucket(bucket::LEASE)? else {
         return Ok(leases);
@@ -396,12 +402,15 @@ fn leases(bolt: &BoltDatabase) -> Result<Vec<(LeaseId, u64)>, FileError> {
         let lease = leasepb::Lease::decode(pair.value).map_err(|error| record(error.to_string()))?;
         let ttl_ms = u64::try_from(lease.ttl).ok().and_then(|ttl| ttl.checked_mul(1_000));
         match ttl_ms {
-            Some(ttl_ms) if lease.id != 0 && ttl_ms > 0 => leases.push((lease.id as u64, ttl_ms)),
+            Some(ttl_ms) if lease.id != 0 && ttl_ms > 0 => leases.push(SnapshotLease {
+                id: lease.id as LeaseId,
+                ttl_ms,
+            }),
             _ => return Err(record(format!("the lease {} of {} s", lease.id, lease.ttl))),
         }
         Ok(())
     })?;
-    leases.sort_unstable();
+    leases.sort_unstable_by_key(|lease| lease.id);
     Ok(leases)
 }
 

@@ -26,7 +26,7 @@ use revoada_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use revoada_etcd_api::mvccpb::event::EventType;
 use revoada_etcd_api::mvccpb::{Event, KeyValue};
 use revoada_net::backoff::Backoff;
-use revoada_store::{MirrorKeyspace, ObservedResource};
+use revoada_store::{MirrorKeyspace, NumberedResource, ObservedResource};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
@@ -259,7 +259,7 @@ impl EtcdFollower {
                     mod_revision: unsigned(kv.mod_revision) + above,
                     version: unsigned(kv.version),
                 };
-                (resource, numbers)
+                NumberedResource { resource, numbers }
             })
             .collect();
         // Set first: revisions from before, compared with the new offset, are then too low and never match by chance.

@@ -19,7 +19,7 @@ use revoada_core::error::ErrorChain;
 use revoada_core::keyspace::{KeyRange, RangeQuery};
 use revoada_core::resource::{Resource, key, key_prefix, parse_key};
 use revoada_net::backoff::{Backoff, jittered};
-use revoada_store::{Keyspace as _, MirrorKeyspace, ObservedResource};
+use revoada_store::{ExistingResource, Keyspace as _, MirrorKeyspace, ObservedResource};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -314,10 +314,13 @@ impl KindFollower {
             let revision = revisions.of(version).saturating_sub(pages_left);
             let objects = page.items.unwrap_or_default().into_iter().filter_map(|object| {
                 let since = version_of(&object).unwrap_or(version);
-                Some((self.keep(object)?, revisions.of(since)))
+                Some(ExistingResource {
+                    resource: self.keep(object)?,
+                    since: revisions.of(since),
+                })
             });
-            let objects: Vec<(Resource, u64)> = objects.collect();
-            known.extend(objects.iter().map(|(resource, _)| key(&resource.reference)));
+            let objects: Vec<ExistingResource> = objects.collect();
+            known.extend(objects.iter().map(|one| key(&one.resource.reference)));
             let mut sightings = match first {
                 // Objects that existed before get the same revision on every node.
                 true => {
@@ -327,7 +330,7 @@ impl KindFollower {
                 }
                 false => objects
                     .into_iter()
-                    .map(|(one, _)| ObservedResource::There(one))
+                    .map(|one| ObservedResource::There(one.resource))
                     .collect(),
             };
             if next.is_empty() {

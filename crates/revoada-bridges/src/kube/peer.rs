@@ -193,7 +193,7 @@ fn revision_with(view: &KeyspaceView, reference: &ResourceRef, version: u64) -> 
     let mut at = view.get(&key);
     let mut next = u64::MAX;
     while let Some(there) = at {
-        let (_, document) = stored::document(&there.value).ok()?;
+        let document = stored::document(&there.value).ok()?.document;
         let has = ObjectIdentity::of(&document).version();
         // An older entry with a higher version is from before the server was restored.
         if has < version || has > next {
@@ -393,8 +393,10 @@ impl BridgePeer for KubePeer {
             };
             if version.mod_revision != looked_at {
                 looked_at = version.mod_revision;
-                last = stored::document(&version.value)
-                    .map_or_else(|_| ObjectIdentity::default(), |(_, text)| ObjectIdentity::of(&text));
+                last = stored::document(&version.value).map_or_else(
+                    |_| ObjectIdentity::default(),
+                    |found| ObjectIdentity::of(&found.document),
+                );
             }
             let is_another = !uids.contains(&&*last.uid);
             is_another.then(|| gone_at(view, reference, there.revision))

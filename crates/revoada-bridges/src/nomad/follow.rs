@@ -25,7 +25,7 @@ use revoada_core::error::ErrorChain;
 use revoada_core::keyspace::{EntryNumbers, Revision};
 use revoada_core::resource::{Resource, ResourceRef, key, stored};
 use revoada_net::backoff::Backoff;
-use revoada_store::{Keyspace, MirrorKeyspace, ObservedResource};
+use revoada_store::{Keyspace, MirrorKeyspace, NumberedResource, ObservedResource};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -294,7 +294,7 @@ impl FollowedNomad {
                 mod_revision: numbers.modified + above,
                 version: numbers.version + 1,
             };
-            entries.push((resource, numbers));
+            entries.push(NumberedResource { resource, numbers });
         }
         known.begun = true;
         let mut revision = (known.newest + above).max(1);
@@ -307,7 +307,7 @@ impl FollowedNomad {
                 error = %ErrorChain(&error),
                 "the indexes of Nomad are inconsistent, and are not used as revisions"
             );
-            let resources: Vec<_> = entries.into_iter().map(|(resource, _)| resource).collect();
+            let resources: Vec<_> = entries.into_iter().map(|one| one.resource).collect();
             self.told(self.mirror.saw_all(revision, &resources, |_| true));
         }
     }

@@ -269,7 +269,7 @@ pub async fn history(etcd: &Etcd, from: u64, last: &str) -> Vec<(u64, String, Op
                 .unwrap()
                 .to_owned();
             let value = (!kv.value.is_empty()).then(|| {
-                let (_, document) = stored::document(&kv.value).unwrap();
+                let document = stored::document(&kv.value).unwrap().document;
                 let resource = Resource::parse(document, ResourceFormat::Yaml).unwrap();
                 value_of(&resource)
             });

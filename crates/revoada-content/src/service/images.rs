@@ -223,7 +223,7 @@ impl ContentService {
         let (reader, mut repositories) = (self.reader().await?, Vec::<String>::new());
         while repositories.len() < limit {
             let last = repositories.last().map_or(after, String::as_str);
-            let (_, behind) = KeyRange::Prefix(keys::manifests(last)).ends();
+            let behind = KeyRange::Prefix(keys::manifests(last)).interval().end;
             let next = reader.range(without_values(page_of(keys::of("manifest/"), behind, 1)));
             let Some(entry) = next.await?.pop() else { break };
             repositories.push(keys::repository_of(&entry.key).to_owned());

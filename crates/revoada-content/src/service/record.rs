@@ -262,10 +262,10 @@ impl ContentChange {
 
 /// Conditions see the state before the transaction, so they ask for the gaps between the deleted manifests.
 fn delete_side_records_if_last(repository: &str, deleted: &BTreeSet<Bytes>) -> TxnOp {
-    let (first, last) = KeyRange::Prefix(keys::manifests(repository)).ends();
+    let manifests = KeyRange::Prefix(keys::manifests(repository)).interval();
     let behind = |key: &Bytes| Bytes::from([key, &b"\0"[..]].concat());
-    let starts = [first].into_iter().chain(deleted.iter().map(behind));
-    let gaps = starts.zip(deleted.iter().cloned().chain(last));
+    let starts = [manifests.start].into_iter().chain(deleted.iter().map(behind));
+    let gaps = starts.zip(deleted.iter().cloned().chain(manifests.end));
     let side = KeyRange::Prefix(keys::side(&format!("repository/{repository}\0")));
     TxnOp::Txn(Box::new(Txn {
         compares: gaps

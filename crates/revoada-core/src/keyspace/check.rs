@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::operation::{Compare, CompareTarget, KeyspaceOperation, Txn, TxnOp};
 use super::refused::OperationRefused;
-use super::{KeyRange, KeyVersion, KeyspaceView, NO_LEASE};
+use super::{KeyInterval, KeyRange, KeyVersion, KeyspaceView, NO_LEASE};
 use crate::limits::{
     FIRST_LEVEL_TXN_OPS_MAX, FIRST_LEVEL_VALUE_BYTES_MAX, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_MAX, TXN_OPS_TOTAL_MAX,
     VALUE_BYTES_MAX,
@@ -136,7 +136,7 @@ impl DeletedRanges {
         before.is_some_and(|(_, end)| end.as_ref().is_none_or(|end| key < end))
     }
 
-    fn insert(&mut self, (mut start, mut end): (Bytes, Option<Bytes>)) {
+    fn insert(&mut self, KeyInterval { mut start, mut end }: KeyInterval) {
         if end.as_ref().is_some_and(|end| *end <= start) {
             return;
         }
@@ -196,7 +196,7 @@ fn overlaps(ops: &[TxnOp]) -> Result<PossibleChanges<'_>, OperationRefused> {
         if let TxnOp::Delete { range, .. } = op
             && excludes_puts(range)
         {
-            changes.deletes.insert(range.ends());
+            changes.deletes.insert(range.interval());
         }
     }
     for op in ops {
@@ -206,8 +206,8 @@ fn overlaps(ops: &[TxnOp]) -> Result<PossibleChanges<'_>, OperationRefused> {
         for key in then.puts.union(&otherwise.puts) {
             changes.put(key)?;
         }
-        for range in then.deletes.0.into_iter().chain(otherwise.deletes.0) {
-            changes.deletes.insert(range);
+        for (start, end) in then.deletes.0.into_iter().chain(otherwise.deletes.0) {
+            changes.deletes.insert(KeyInterval { start, end });
         }
     }
     for op in ops {
@@ -314,7 +314,7 @@ mod tests {
                 .collect();
             for order in [chosen.clone(), chosen.iter().rev().copied().collect()] {
                 let mut merged = DeletedRanges::default();
-                order.iter().for_each(|range| merged.insert(range.ends()));
+                order.iter().for_each(|range| merged.insert(range.interval()));
                 for key in &keys {
                     let expected = chosen.iter().any(|range| range.contains(key));
                     assert_eq!(merged.contains(key), expected, "{key:?} in {chosen:?}");

@@ -72,6 +72,15 @@ pub enum KeyRange {
     All,
 }
 
+/// A half-open interval of keys. It is empty if its end is not above its start.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyInterval {
+    /// The lowest key that the interval can contain.
+    pub start: Bytes,
+    /// The lowest key above the whole interval; none if it has no end.
+    pub end: Option<Bytes>,
+}
+
 impl KeyRange {
     /// Returns true if the key is in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
@@ -84,16 +93,16 @@ impl KeyRange {
         }
     }
 
-    /// Returns the lowest key that the range can contain, and the lowest one above the whole range; none if it has no
-    /// end. The range is empty if the second is not above the first.
-    pub fn ends(&self) -> (Bytes, Option<Bytes>) {
-        match self {
+    /// Returns the range as a half-open interval.
+    pub fn interval(&self) -> KeyInterval {
+        let (start, end) = match self {
             Self::One(one) => (one.clone(), Some([one, &[0][..]].concat().into())),
             Self::Prefix(prefix) => (prefix.clone(), after_prefix(prefix)),
             Self::Span { start, end } => (start.clone(), Some(end.clone())),
             Self::From(start) => (start.clone(), None),
             Self::All => (Bytes::new(), None),
-        }
+        };
+        KeyInterval { start, end }
     }
 
     /// Returns the range as bounds for an ordered map, cut to the keys above `after`; `None` if nothing can be in it.

@@ -33,11 +33,11 @@ mod retained;
 use std::sync::Arc;
 
 pub use checkpoint::KeyspaceCheckpointError;
-pub use entry::{KeyEntry, KeyRange, KeyVersion, LeaseId, NO_LEASE, Revision};
+pub use entry::{KeyEntry, KeyInterval, KeyRange, KeyVersion, LeaseId, NO_LEASE, Revision};
 pub use history::{EventKind, KeyspaceEvent, KeyspaceEvents};
 pub use lease::LeaseInfo;
 pub use load::LoadRefused;
-pub use observe::ObservedKey;
+pub use observe::{ExistingKey, ObservedKey};
 pub use operation::{
     Compare, CompareRelation, CompareTarget, EntryNumbers, KeyspaceOperation, KeyspaceOutcome, KeyspaceRestore,
     OpResult, OperationAnswer, RangeAnswer, RangeQuery, RestoredLease, Txn, TxnAnswer, TxnOp,

@@ -26,6 +26,15 @@ pub struct ObservedKey {
     pub value: Option<Bytes>,
 }
 
+/// A key that existed in another system before anybody watched it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExistingKey {
+    /// Its current state.
+    pub observed: ObservedKey,
+    /// The other system's revision of its last change.
+    pub since: Revision,
+}
+
 /// The way in which a change was reported.
 #[derive(Clone, Copy)]
 enum ObservationKind {
@@ -69,13 +78,9 @@ impl KeyspaceView {
     ///
     /// # Errors
     /// As [`Self::observe`].
-    pub fn observe_since(
-        &mut self,
-        at: Revision,
-        changes: Vec<(ObservedKey, Revision)>,
-    ) -> Result<Revision, OperationRefused> {
-        let since = |(change, since)| (change, ObservationKind::Since(since));
-        self.write_down(at, changes.into_iter().map(since).collect())
+    pub fn observe_since(&mut self, at: Revision, keys: Vec<ExistingKey>) -> Result<Revision, OperationRefused> {
+        let since = |key: ExistingKey| (key.observed, ObservationKind::Since(key.since));
+        self.write_down(at, keys.into_iter().map(since).collect())
     }
 
     fn write_down(

@@ -103,13 +103,22 @@ pub fn encode(resource: &Resource) -> Bytes {
     Bytes::from(stored)
 }
 
-/// Returns the format and the document, a slice of `stored`, without parsing it.
+/// A stored document that is not parsed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnparsedDocument {
+    /// The format in which it was applied.
+    pub format: ResourceFormat,
+    /// Its bytes, as they were applied.
+    pub document: Bytes,
+}
+
+/// Returns the document, a slice of `stored`, without parsing it.
 ///
 /// # Errors
 /// [`StoredError::Newer`], [`StoredError::Damaged`].
-pub fn document(stored: &Bytes) -> Result<(ResourceFormat, Bytes), StoredError> {
+pub fn document(stored: &Bytes) -> Result<UnparsedDocument, StoredError> {
     let (format, _, document) = split(stored)?;
-    Ok((format, document))
+    Ok(UnparsedDocument { format, document })
 }
 
 /// Returns the digest of the content, without parsing the document.

@@ -39,7 +39,7 @@ use crate::resource::{RESOURCE_PREFIX, ResourceFormat, ResourceRef};
 
 pub use appender::SnapshotAppender;
 pub use reader::{SnapshotItem, SnapshotReader, inspect, verify};
-pub use writer::{SnapshotWriter, WriteSnapshotError};
+pub use writer::{FinishedSnapshot, SnapshotWriter, WriteSnapshotError};
 
 /// The format that this version writes, and the newest that it reads.
 pub const FORMAT: u32 = 1;

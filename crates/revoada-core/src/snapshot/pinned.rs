@@ -47,7 +47,10 @@ fn a_snapshot_file_is_pinned() {
         });
     }
     writer.pad(512).unwrap();
-    let (written, inspection) = writer.finish().unwrap();
+    let FinishedSnapshot {
+        sink: written,
+        inspection,
+    } = writer.finish().unwrap();
     compare_pinned("snapshot.txt", |file| {
         let stored = file.written("snapshot", &written);
         let mut reader = SnapshotReader::open(stored.as_slice()).unwrap();

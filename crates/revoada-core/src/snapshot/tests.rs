@@ -35,7 +35,8 @@ fn snapshot(
     for (name, content) in sections {
         writer.section(name, content).unwrap();
     }
-    writer.finish().unwrap()
+    let finished = writer.finish().unwrap();
+    (finished.sink, finished.inspection)
 }
 
 fn small() -> (Vec<u8>, SnapshotInspection) {
@@ -203,7 +204,10 @@ fn a_writer_refuses_what_no_reader_would_take() {
         put(&mut writer, "d", 1),
         Err(WriteSnapshotError::ResourceBehindSection)
     ));
-    let (bytes, inspection) = writer.finish().unwrap();
+    let FinishedSnapshot {
+        sink: bytes,
+        inspection,
+    } = writer.finish().unwrap();
     assert_eq!(verify(bytes.as_slice()).unwrap(), inspection);
     assert_eq!(inspection.entries, 1);
 }
@@ -258,7 +262,7 @@ proptest! {
             writer.section(&name, &content).unwrap();
             expected.push(SnapshotItem::Section { name, content: content.into() });
         }
-        let (bytes, written) = writer.finish().unwrap();
+        let FinishedSnapshot { sink: bytes, inspection: written } = writer.finish().unwrap();
         let mut reader = SnapshotReader::open(Dripping(&bytes)).unwrap();
         let mut items = Vec::new();
         while let Some(item) = reader.next_item().unwrap() {

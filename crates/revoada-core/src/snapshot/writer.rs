@@ -84,6 +84,15 @@ pub struct SnapshotWriter<W: Write> {
     section_order: Vec<String>,
 }
 
+/// The result of [`SnapshotWriter::finish`].
+#[derive(Debug)]
+pub struct FinishedSnapshot<W> {
+    /// The destination, flushed but not synced.
+    pub sink: W,
+    /// The summary of the written snapshot.
+    pub inspection: SnapshotInspection,
+}
+
 impl<W: Write> SnapshotWriter<W> {
     /// Starts a snapshot.
     ///
@@ -195,11 +204,11 @@ impl<W: Write> SnapshotWriter<W> {
         self.section(section::PADDING, &vec![0; multiple - length])
     }
 
-    /// Completes the snapshot and returns the destination, flushed but not synced.
+    /// Completes the snapshot.
     ///
     /// # Errors
     /// The destination fails.
-    pub fn finish(mut self) -> Result<(W, SnapshotInspection), WriteSnapshotError> {
+    pub fn finish(mut self) -> Result<FinishedSnapshot<W>, WriteSnapshotError> {
         let resources = self.end_resources();
         self.put(&[tag::END]);
         self.flush()?;
@@ -219,7 +228,10 @@ impl<W: Write> SnapshotWriter<W> {
             created_by: self.header.created_by,
             sections: self.section_order,
         };
-        Ok((self.to, inspection))
+        Ok(FinishedSnapshot {
+            sink: self.to,
+            inspection,
+        })
     }
 
     fn end_resources(&mut self) -> Digest {

@@ -21,7 +21,7 @@ fn snapshot(revision: u64) -> Vec<u8> {
         declaration: String::new(),
         created_by: "a test".to_owned(),
     };
-    SnapshotWriter::new(Vec::new(), header).unwrap().finish().unwrap().0
+    SnapshotWriter::new(Vec::new(), header).unwrap().finish().unwrap().sink
 }
 
 fn make(folder: &BackupFolder, now_ms: u64, revision: u64) -> Backup {

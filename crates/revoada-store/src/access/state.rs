@@ -87,7 +87,8 @@ impl AccessState {
             };
             let is_same = |known: &&StoredResource| {
                 let document = stored::document(&version.value);
-                known.revision == version.mod_revision && document.is_ok_and(|(_, new)| new == known.resource.document)
+                known.revision == version.mod_revision
+                    && document.is_ok_and(|new| new.document == known.resource.document)
             };
             let resource = match former.objects.get(&reference).filter(is_same) {
                 Some(known) => Ok(known.resource.clone()),

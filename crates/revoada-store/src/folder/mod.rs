@@ -330,7 +330,7 @@ impl FolderFiles {
 
 /// Returns the file of a resource; `None` if the value is not one.
 fn file_of(reference: &ResourceRef, version: &KeyVersion) -> Option<ResourceFile> {
-    let (format, document) = stored::document(&version.value).ok()?;
+    let stored::UnparsedDocument { format, document } = stored::document(&version.value).ok()?;
     Some(ResourceFile {
         format,
         create_revision: version.create_revision,

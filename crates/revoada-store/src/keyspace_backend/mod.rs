@@ -42,6 +42,7 @@ pub use snapshot::{
     VerifiedSnapshot, WholeSnapshot, describe_contents, read_snapshot, verify_snapshot, write_etcd_snapshot,
     write_first_snapshot, write_snapshot,
 };
+pub use spaces::SnapshotLease;
 
 /// A backend that keeps resources in a keyspace.
 pub struct KeyspaceBackend<K: ?Sized> {

@@ -135,9 +135,12 @@ async fn snapshots_of_a_released_version_are_read() {
         .unwrap();
     let mut first = Vec::new();
     let entries = [entry("ea", NO_LEASE), entry("eb", LEASE)].map(Ok::<_, StoreError>);
-    let named = (90, "etcd 3.6.0".to_owned());
+    let leases = [SnapshotLease {
+        id: LEASE,
+        ttl_ms: 5_000,
+    }];
     let etcd = Bytes::from_static(space::ETCD);
-    write_first_snapshot(&mut first, named, &etcd, &[(LEASE, 5_000)], entries).unwrap();
+    write_first_snapshot(&mut first, 90, "etcd 3.6.0".to_owned(), &etcd, &leases, entries).unwrap();
     compare_pinned("snapshots.txt", |file| {
         written = file.stored("of a cluster", || written.clone());
         first = file.stored("of an etcd", || first.clone());

@@ -84,8 +84,7 @@ pub fn write_snapshot<'a>(
         if let Some(multiple) = multiple {
             writer.pad(multiple).map_err(unwritten)?;
         }
-        let (_, inspection) = writer.finish().map_err(unwritten)?;
-        Ok(inspection)
+        Ok(writer.finish().map_err(unwritten)?.inspection)
     })
 }
 
@@ -102,12 +101,13 @@ async fn write_resources<W: io::Write>(writer: &mut SnapshotWriter<W>, view: &Ke
         for entry in &read.entries {
             let damaged = || StoreError::unavailable("the key of a resource holds something else");
             let reference = parse_key(&entry.key).ok_or_else(damaged)?;
-            let (format, document) = stored::document(&entry.version.value).map_err(|damage| {
-                StoreError::unavailable_because(
-                    format_args!("the stored document of {reference} cannot be read"),
-                    damage,
-                )
-            })?;
+            let stored::UnparsedDocument { format, document } =
+                stored::document(&entry.version.value).map_err(|damage| {
+                    StoreError::unavailable_because(
+                        format_args!("the stored document of {reference} cannot be read"),
+                        damage,
+                    )
+                })?;
             writer.entry(&reference, format, &document).map_err(unwritten)?;
         }
         if !read.more {
@@ -159,16 +159,16 @@ fn spaces_of(contents: &[SnapshotContent]) -> Vec<Bytes> {
 /// Writes keys of another system as a snapshot that bootstraps a new cluster. They keep their revisions and versions,
 /// and the cluster starts at `revision`. An existing cluster refuses the file.
 ///
-/// `entries` are in the order of their keys, all of which begin with `space`; `leases` are ids with their TTL in
-/// milliseconds.
+/// `entries` are in the order of their keys, all of which begin with `space`.
 ///
 /// # Errors
 /// The errors of `entries`; `Unavailable` when the sink fails, `Invalid` when something is too large.
 pub fn write_first_snapshot<E: From<StoreError>>(
     sink: &mut (dyn io::Write + Send),
-    (revision, created_by): (Revision, String),
+    revision: Revision,
+    created_by: String,
     space: &Bytes,
-    leases: &[(LeaseId, u64)],
+    leases: &[SnapshotLease],
     entries: impl IntoIterator<Item = Result<KeyEntry, E>>,
 ) -> Result<SnapshotInspection, E> {
     let header = SnapshotHeader {
@@ -192,9 +192,10 @@ pub fn write_first_snapshot<E: From<StoreError>>(
 /// As [`write_first_snapshot`].
 pub fn write_etcd_snapshot<E: From<StoreError>>(
     sink: &mut (dyn io::Write + Send),
-    (revision, created_by): (Revision, String),
+    revision: Revision,
+    created_by: String,
     contents: &[SnapshotContent],
-    leases: &[(LeaseId, u64)],
+    leases: &[SnapshotLease],
     entries: impl IntoIterator<Item = Result<KeyEntry, E>>,
 ) -> Result<SnapshotInspection, E> {
     let header = SnapshotHeader {
@@ -215,7 +216,7 @@ pub fn write_etcd_snapshot<E: From<StoreError>>(
 struct KeyContents<'a> {
     contents: &'a [SnapshotContent],
     spaces: &'a [Bytes],
-    leases: &'a [(LeaseId, u64)],
+    leases: &'a [SnapshotLease],
     /// Keys keep their revisions, so that only a new cluster accepts the snapshot.
     keeps_revisions: bool,
 }
@@ -229,8 +230,7 @@ fn write_keys<E: From<StoreError>>(
     let unwritten = |error| E::from(unwritten(error));
     let mut writer = SnapshotWriter::new(sink, header).map_err(unwritten)?;
     write_contents(&mut writer, contents.contents)?;
-    let leases = contents.leases.iter().map(|&(id, ttl_ms)| SnapshotLease { id, ttl_ms });
-    let leases = spaces::encode_leases(leases)?;
+    let leases = spaces::encode_leases(contents.leases.iter().copied())?;
     writer.section(section::LEASES, &leases).map_err(unwritten)?;
     let spaces = spaces::encode(contents.spaces)?;
     writer.section(section::SPACES, &spaces).map_err(unwritten)?;
@@ -254,8 +254,7 @@ fn write_keys<E: From<StoreError>>(
         let name = format!("{}{number}", section::NUMBERS);
         writer.section(&name, &[]).map_err(unwritten)?;
     }
-    let (_, inspection) = writer.finish().map_err(unwritten)?;
-    Ok(inspection)
+    Ok(writer.finish().map_err(unwritten)?.inspection)
 }
 
 /// A snapshot that was read and checked completely.

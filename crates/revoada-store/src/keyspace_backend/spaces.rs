@@ -43,9 +43,11 @@ pub(super) fn decode(section: &[u8]) -> Result<Vec<Bytes>, StoreError> {
 
 /// A lease without its keys. A snapshot stores it as the pair `[id, ttl_ms]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct SnapshotLease {
-    pub(super) id: LeaseId,
-    pub(super) ttl_ms: u64,
+pub struct SnapshotLease {
+    /// The id by which keys refer to it.
+    pub id: LeaseId,
+    /// The granted TTL.
+    pub ttl_ms: u64,
 }
 
 /// Encodes leases as a section.

@@ -328,7 +328,7 @@ fn snapshot() -> Vec<u8> {
     writer
         .entry(&resource.reference, resource.format, &resource.document)
         .unwrap();
-    writer.finish().unwrap().0
+    writer.finish().unwrap().sink
 }
 
 #[test]
@@ -393,7 +393,7 @@ fn a_migration_into_a_backup_warns_of_what_the_file_loses() {
     };
     let mut backup = SnapshotWriter::new(Vec::new(), header).unwrap();
     backup.section(section::CHAIN, b"blocks").unwrap();
-    let backup = folder.write("backup.snap", backup.finish().unwrap().0);
+    let backup = folder.write("backup.snap", backup.finish().unwrap().sink);
     let (source, new) = (folder.write("whole.snap", snapshot()), folder.path("new.snap"));
     for (to, warns) in [(&*backup, true), (new.to_str().unwrap(), false)] {
         let asked = folder.run(&["migrate", "--from", &source, "--to", to]);

@@ -74,7 +74,11 @@ fn a_stored_resource_reads_back_with_its_bytes() {
         let resource = parse(parse(YAML, ResourceFormat::Yaml).render(format).unwrap(), format);
         let stored = stored::encode(&resource);
         assert_eq!(stored::decode(&stored, &resource.reference), Ok(resource.clone()));
-        assert_eq!(stored::document(&stored), Ok((format, resource.document.clone())));
+        let document = resource.document.clone();
+        assert_eq!(
+            stored::document(&stored),
+            Ok(stored::UnparsedDocument { format, document })
+        );
         assert_eq!(stored::digest(&stored), Ok(resource.content_digest()));
     }
 }
@@ -88,7 +92,7 @@ fn a_namespace_from_outside_is_kept_beside_the_document() {
     assert_eq!(resource.document, YAML);
     let stored = stored::encode(&resource);
     assert_eq!(stored::decode(&stored, &resource.reference), Ok(resource.clone()));
-    assert_eq!(stored::document(&stored).unwrap().1, YAML);
+    assert_eq!(stored::document(&stored).unwrap().document, YAML);
     // The document's own namespace takes precedence.
     let own = parse("kind: A\nmetadata: {name: a, namespace: own}", ResourceFormat::Yaml);
     assert_eq!(own.clone().with_default_namespace("prod"), Ok(own));

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::mem;
 
 use bytes::Bytes;
-use revoada_core::keyspace::KeyRange;
+use revoada_core::keyspace::{KeyInterval, KeyRange};
 
 /// Identifies a watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,7 +71,7 @@ struct WatchedRangeNode<T> {
 }
 
 fn ends(range: &KeyRange) -> (Bytes, WatchedRangeEnd) {
-    let (start, end) = range.ends();
+    let KeyInterval { start, end } = range.interval();
     (start, end.map_or(WatchedRangeEnd::Nowhere, WatchedRangeEnd::Before))
 }
 
@@ -313,7 +313,7 @@ mod tests {
                 // Ranges with the same keys are equal, however they are written; a single key is in the hash map.
                 let same = |(other, whose): &(KeyRange, WatcherId)| {
                     let one = |range: &KeyRange| matches!(range, KeyRange::One(_));
-                    *whose == who && one(other) == one(&range) && other.ends() == range.ends()
+                    *whose == who && one(other) == one(&range) && other.interval() == range.interval()
                 };
                 if adds {
                     index.insert(&range, who, ());
