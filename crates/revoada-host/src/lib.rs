@@ -49,8 +49,8 @@ pub use options::NodeOptions;
 pub use page::PageContext;
 #[cfg(feature = "kubernetes")]
 pub use revoada_kubernetes::{
-    ForwardedCallRoutes, KUBECONFIG_EXTENSION, KubeconfigMade, kubernetes_version_found, look_for_programs,
-    programs_with_logs,
+    ForwardedCallRoutes, KUBECONFIG_EXTENSION, KubeconfigMade, ProgramLookup, kubernetes_version_found,
+    look_for_programs, programs_with_logs,
 };
 pub use revoada_mesh::keyspace::EntropySource;
 pub use revoada_mesh::log::{RaftLogOptions, ScriptedFaults};

@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use axum::http::StatusCode;
 use revoada_core::fencing::{BootTime, FenceLease, FenceTiming, GuardReport};
 use revoada_core::payloads::ProgramState;
-use revoada_node::fencing::{FencedState, FencedWork, MachineGuard};
+use revoada_node::fencing::{FencedState, FencedWork, MachineGuard, MarkedNode};
 use revoada_supervise::guard::{GuardLink, GuardedNodeFiles};
 use serde_json::{Value, json};
 
@@ -165,12 +165,15 @@ impl FencedWork for FencedPods {
         Ok(())
     }
 
-    async fn marked(&self) -> Result<Vec<(String, u64)>, String> {
+    async fn marked(&self) -> Result<Vec<MarkedNode>, String> {
         let nodes = self.client()?.get("/api/v1/nodes?resourceVersion=0").await;
         let nodes = nodes.map_err(|error| in_full(&error))?;
         let marked = nodes["items"].as_array().into_iter().flatten().filter_map(|node| {
             let mut taints = node["spec"]["taints"].as_array()?.iter();
-            Some((text(&node["metadata"]["name"]), taints.find_map(session_of)?))
+            Some(MarkedNode {
+                name: text(&node["metadata"]["name"]),
+                session: taints.find_map(session_of)?,
+            })
         });
         Ok(marked.collect())
     }

@@ -95,7 +95,7 @@ pub use keeper::{begin_rotation, is_locked_out, put_keys_of};
 pub use kubeconfig::{KUBECONFIG_EXTENSION, KubeconfigMade};
 pub use listeners::EtcdSocket;
 pub use logs::programs_with_logs;
-pub use programs::{look_for_programs, version_found as kubernetes_version_found};
+pub use programs::{ProgramLookup, look_for_programs, version_found as kubernetes_version_found};
 pub use proxy::KubernetesUserProxy;
 
 use conditions::ComponentConditions;

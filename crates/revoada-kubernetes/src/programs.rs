@@ -66,11 +66,19 @@ struct VersionOutput {
     expires: Option<Instant>,
 }
 
-/// Returns the problems with the binaries that an API needs, and their folder if all of them are in the same one. Asks
-/// each for its version, which takes a moment.
-pub fn look_for_programs(face: &FaceSpec) -> (Vec<DeclarationFinding>, Option<PathBuf>) {
+/// The result of [`look_for_programs`].
+#[derive(Debug, Default)]
+pub struct ProgramLookup {
+    /// An error for each binary that is missing or has the wrong version.
+    pub findings: Vec<DeclarationFinding>,
+    /// The folder of the binaries, if all of them are in the same one.
+    pub folder: Option<PathBuf>,
+}
+
+/// Looks for the binaries that an API needs. Asks each for its version, which takes a moment.
+pub fn look_for_programs(face: &FaceSpec) -> ProgramLookup {
     let Some(programs) = KubernetesBinaries::of(face) else {
-        return (Vec::new(), None);
+        return ProgramLookup::default();
     };
     let mut findings = Vec::new();
     let mut folders = Vec::new();
@@ -86,8 +94,8 @@ pub fn look_for_programs(face: &FaceSpec) -> (Vec<DeclarationFinding>, Option<Pa
         }
     }
     folders.dedup();
-    let only = (folders.len() == 1).then(|| folders.remove(0));
-    (findings, only)
+    let folder = (folders.len() == 1).then(|| folders.remove(0));
+    ProgramLookup { findings, folder }
 }
 
 /// Returns the version of the API server on the search path, in the form of a declaration; none if there is no API

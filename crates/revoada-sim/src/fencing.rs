@@ -25,7 +25,9 @@ use revoada_mesh::files::NodeFileSystem;
 use revoada_mesh::keyspace::{RaftKeyspace, WallClock};
 use revoada_mesh::runtime::Runtime;
 use revoada_node::features::{NodeFeature, NodeFeatures};
-use revoada_node::fencing::{FencedState, FencedWork, Fencing, FencingFeature, FencingOptions, MachineGuard};
+use revoada_node::fencing::{
+    FencedState, FencedWork, Fencing, FencingFeature, FencingOptions, MachineGuard, MarkedNode,
+};
 use revoada_node::member::ClusterMember;
 use revoada_store::{Consistency, Keyspace as _};
 
@@ -508,15 +510,13 @@ impl FencedWork for SimPlacement {
         self.change(compares, then).await
     }
 
-    async fn marked(&self) -> Result<Vec<(String, u64)>, String> {
+    async fn marked(&self) -> Result<Vec<MarkedNode>, String> {
         let view = self.view().await?;
-        let marks = (0..self.cluster.size())
-            .map(name_of)
-            .map(|name| (mark_of(&view, &name), name));
-        Ok(marks
-            .filter(|(mark, _)| *mark > 0)
-            .map(|(mark, name)| (name, mark))
-            .collect())
+        let marks = (0..self.cluster.size()).map(name_of).map(|name| MarkedNode {
+            session: mark_of(&view, &name),
+            name,
+        });
+        Ok(marks.filter(|mark| mark.session > 0).collect())
     }
 
     async fn readmit(&self, node: &str, session: u64) -> Result<(), String> {

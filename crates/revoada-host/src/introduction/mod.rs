@@ -37,7 +37,7 @@ use std::sync::Arc;
 
 pub use meet::{FoundError, JoinError};
 pub use messages::MembershipStatus;
-pub use port::{IntroductionServer, PeerPort, PeerTls};
+pub use port::{IntroductionServer, PeerListenAddress, PeerPort, PeerTls};
 pub use revoada_node::member_ids::InitialCluster;
 
 /// Name of the cluster in the cluster file of a group.

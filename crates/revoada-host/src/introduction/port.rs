@@ -270,18 +270,27 @@ pub struct PeerPort {
     _open: DropGuard,
 }
 
+/// An address of a [`PeerPort`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PeerListenAddress {
+    /// The address to bind.
+    pub address: SocketAddr,
+    /// Its URL begins with `https`.
+    pub has_tls: bool,
+}
+
 impl PeerPort {
-    /// Listens on every address; each comes with true if its URL has TLS.
+    /// Listens on every address.
     ///
     /// # Errors
     /// [`BootError::Listen`].
     pub async fn open(
-        listen: &[(SocketAddr, bool)],
+        listen: &[PeerListenAddress],
         introductions: &Arc<IntroductionServer>,
     ) -> Result<Self, BootError> {
         let (sender, receiver) = mpsc::channel(limits::HANDSHAKES_MAX);
         let closed = CancellationToken::new();
-        for (address, secure) in listen.iter().copied() {
+        for PeerListenAddress { address, has_tls } in listen.iter().copied() {
             let hint = "";
             let failed = |source| BootError::Listen { address, hint, source };
             let listener = bind_etcd(address).await.map_err(failed)?;
@@ -290,7 +299,7 @@ impl PeerPort {
                     .tls
                     .server
                     .clone()
-                    .filter(|_| secure)
+                    .filter(|_| has_tls)
                     .map(TlsAcceptor::from),
                 router: router(introductions.clone()),
                 nodes: sender.clone(),

@@ -110,8 +110,7 @@ fn check_files(folder: &Path, running: &ClusterDeclaration, next: &ClusterDeclar
 
 #[cfg(feature = "kubernetes")]
 fn missing_programs(face: &FaceSpec) -> Vec<DeclarationFinding> {
-    let (findings, _folder) = revoada_kubernetes::look_for_programs(face);
-    findings
+    revoada_kubernetes::look_for_programs(face).findings
 }
 
 #[cfg(not(feature = "kubernetes"))]

@@ -16,7 +16,7 @@ use revoada_mesh::consensus::{ConsensusSummary, ProposeError};
 use revoada_mesh::runtime::{PeriodicTimer, Runtime};
 
 use super::message::{FenceAnswer, FenceRequest};
-use super::{FencedWork, Fencing};
+use super::{FencedWork, Fencing, MarkedNode};
 use crate::stored_value::{ReplaceValueError, replace_value};
 
 /// Number of leases after which the leader compares again what it has moved, and what is marked as moved. Others may have
@@ -320,7 +320,7 @@ impl<R: Runtime> Fencing<R> {
             return Ok(());
         }
         let records = self.newest_records().await?;
-        for (name, session) in marked {
+        for MarkedNode { name, session } in marked {
             let node = self
                 .options
                 .consensus

@@ -62,6 +62,15 @@ pub trait MachineGuard: Send + Sync {
     async fn stop(&self);
 }
 
+/// A node that the placing system has marked as out of service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MarkedNode {
+    /// The node's name.
+    pub name: String,
+    /// The session that is over.
+    pub session: u64,
+}
+
 /// The work that must not run twice, and the system that places it.
 #[async_trait]
 pub trait FencedWork: Send + Sync {
@@ -75,8 +84,8 @@ pub trait FencedWork: Send + Sync {
     /// record of the node has another version than `version`.
     async fn start_elsewhere(&self, node: &str, session: u64, version: &str) -> Result<(), String>;
 
-    /// Returns all marked nodes, with their sessions.
-    async fn marked(&self) -> Result<Vec<(String, u64)>, String>;
+    /// Returns all marked nodes.
+    async fn marked(&self) -> Result<Vec<MarkedNode>, String>;
 
     /// Gives a node work in this session, and removes the mark of an earlier one. The version of its record changes in any
     /// case.

@@ -53,7 +53,15 @@ impl StartingMember {
         let address = reserved.local_addr().unwrap();
         let secure = tls.server.is_some();
         let introductions = IntroductionServer::new(tls);
-        let port = PeerPort::open(&[(address, secure)], &introductions).await.unwrap();
+        let port = PeerPort::open(
+            &[PeerListenAddress {
+                address,
+                has_tls: secure,
+            }],
+            &introductions,
+        )
+        .await
+        .unwrap();
         let scheme = if secure { "https" } else { "http" };
         Self {
             folder: tempfile::tempdir().unwrap(),

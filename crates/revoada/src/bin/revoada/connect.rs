@@ -204,10 +204,10 @@ impl CommandContext {
         }
         let (folder, url) = (ContextFolder::of_user().ok()?, Endpoint::login_url(url).ok()?);
         let mut knowing = folder.readable();
-        knowing.retain(|(_, saved)| saved.urls().contains(&url));
+        knowing.retain(|_, saved| saved.urls().contains(&url));
         let current = folder.current();
         let rank = |name: &String| (Some(name) != named.as_ref(), Some(name) != current.as_ref());
-        let best = knowing.into_iter().map(|(name, _)| name).min_by_key(rank);
+        let best = knowing.into_keys().min_by_key(rank);
         best.or(named)
     }
 

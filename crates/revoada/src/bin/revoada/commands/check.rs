@@ -101,8 +101,7 @@ fn program_errors(face: &FaceSpec) -> Vec<DeclarationFinding> {
     let FaceSpec::Kubernetes { programs: Some(_), .. } = face else {
         return Vec::new();
     };
-    let (findings, _folder) = revoada::node::look_for_programs(face);
-    findings
+    revoada::node::look_for_programs(face).findings
 }
 
 /// Returns the errors for half a credential of etcd, with which no node can start. The declaration's own rules allow it,

@@ -3,6 +3,7 @@
 //! The first connection trusts nobody and carries no credential: it only fetches the node's certificates and the digest of
 //! its cluster. Every later one is verified by the CA that the flags or the user have accepted.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -267,7 +268,7 @@ async fn trusted_ca(
     arguments: &LoginArguments,
     url: &str,
     greeting: &NodeGreeting,
-    known: &[(String, SavedContext)],
+    known: &BTreeMap<String, SavedContext>,
 ) -> Result<String, CliError> {
     let Some(top) = greeting.chain.last() else {
         return Err(CliError::new(
@@ -389,7 +390,7 @@ impl LoginAttempt {
 }
 
 /// Returns a name for the context that replaces no login of another user, or to another cluster.
-fn default_name(saved: &SavedContext, known: &[(String, SavedContext)]) -> String {
+fn default_name(saved: &SavedContext, known: &BTreeMap<String, SavedContext>) -> String {
     let plain = |text: &str, otherwise: &str| {
         let kept = text.chars().filter(|c| is_name_character(*c));
         let kept: String = kept
@@ -400,8 +401,8 @@ fn default_name(saved: &SavedContext, known: &[(String, SavedContext)]) -> Strin
     };
     let (cluster, user) = (plain(&saved.cluster, "cluster"), plain(&saved.user, "user"));
     let is_free = |name: &String| {
-        let taken = known.iter().find(|(known, _)| known == name);
-        taken.is_none_or(|(_, other)| other.digest == saved.digest && other.user == saved.user)
+        let taken = known.get(name);
+        taken.is_none_or(|other| other.digest == saved.digest && other.user == saved.user)
     };
     let long = format!("{user}@{cluster}");
     let numbered = (2..known.len() + 3).map(|number| format!("{long}-{number}"));
@@ -428,7 +429,7 @@ mod tests {
 
     #[test]
     fn the_default_name_is_plain_and_replaces_only_the_same_login() {
-        let known = ["lab", "ada@lab"].map(|name| (name.to_owned(), saved("lab", 1, "ada")));
+        let known = BTreeMap::from(["lab", "ada@lab"].map(|name| (name.to_owned(), saved("lab", 1, "ada"))));
         assert_eq!(default_name(&saved("lab", 1, "ada"), &known), "lab");
         assert_eq!(default_name(&saved("lab", 1, "../b\u{1b}\nob"), &known), "bob@lab");
         assert_eq!(default_name(&saved("lab", 2, "ada"), &known), "ada@lab-2");

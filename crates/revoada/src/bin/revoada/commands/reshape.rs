@@ -19,7 +19,6 @@ use revoada_net::random::random_bytes;
 use revoada_store::admin::declaring::{DeclarationRequest, PlannedDeclaration};
 use revoada_store::admin::joining::JoinPermitRequest;
 use revoada_store::admin::{ClusterStatus, RoleRequest};
-use tokio::process::Child;
 use tokio::time::Instant;
 
 use super::up::{SHAPES, UpArguments, face_named};
@@ -30,6 +29,7 @@ use crate::failure::CliError;
 use crate::local::folder::LocalClusterFolder;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::{LocalClusterRecord, NodeEntry};
+use crate::local::start::SpawnedNode;
 use crate::local::{jobs, members, start};
 use crate::output::note;
 
@@ -45,7 +45,7 @@ pub struct ReshapedCluster<'a> {
     pub folder: &'a LocalClusterFolder,
     pub record: &'a mut LocalClusterRecord,
     /// The processes that this command has started.
-    pub children: &'a mut Vec<(String, Child)>,
+    pub children: &'a mut Vec<SpawnedNode>,
 }
 
 /// The requested changes.
@@ -128,7 +128,7 @@ impl ReshapedCluster<'_> {
         let borrowed: Vec<&str> = names.iter().map(String::as_str).collect();
         start::stop(self.folder, &borrowed).await?;
         jobs::stop_tasks(self.folder, &borrowed).await?;
-        self.children.retain(|(name, _)| !names.contains(name));
+        self.children.retain(|spawned| !names.contains(&spawned.name));
         members::retire(self.folder, self.record, names)
     }
 
@@ -229,7 +229,10 @@ impl ReshapedCluster<'_> {
         })?;
         members::store(self.folder, node, &joined)?;
         let child = start::start(self.folder, self.record, node)?;
-        self.children.push((node.name.clone(), child));
+        self.children.push(SpawnedNode {
+            name: node.name.clone(),
+            child,
+        });
         self.until(&format!("{} has joined but is not alive yet", node.name), |status| {
             let seen = status.nodes.iter().find(|seen| seen.name == node.name);
             seen.is_some_and(|seen| seen.membership == MemberLiveness::Alive)

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use revoada::node::config::JobsConfig;
+use revoada::node::{ProgramLookup, look_for_programs};
 use revoada_core::Role;
 use revoada_core::declaration::{
     BackendConfig, BackendKind, BackendSpec, ContainerRuntime, DeclarationValidation, DraftDeclaration, FabricFace,
@@ -20,7 +21,6 @@ use revoada_core::roles::NodeState;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::admin::{ClusterStatus, NodeStatus};
 use serde::Serialize;
-use tokio::process::Child;
 
 use super::interruption::Interruption;
 use super::job::environment::{self, NomadEnvironment, WithNomadEnvironment};
@@ -34,6 +34,7 @@ use crate::local::folder::LocalClusterFolder;
 use crate::local::lock::UpLock;
 use crate::local::process::LocalNodeProcess;
 use crate::local::record::{LocalClusterRecord, NodeEntry};
+use crate::local::start::SpawnedNode;
 use crate::local::{config, jobs, make, members, ports, registry, start};
 use crate::output::{OutputFormat, note};
 
@@ -134,7 +135,7 @@ pub async fn run(context: &CommandContext, arguments: UpArguments) -> CommandOut
     let outcome = foreground(context, &folder, record, &mut children, &arguments).await;
     if outcome.is_err() {
         // Nodes that ran before are none of its business.
-        let started: Vec<&str> = children.iter().map(|(name, _)| name.as_str()).collect();
+        let started: Vec<&str> = children.iter().map(|spawned| spawned.name.as_str()).collect();
         start::stop(&folder, &started).await?;
         jobs::stop_tasks(&folder, &started).await?;
         return outcome;
@@ -149,7 +150,7 @@ async fn formed(
     context: &CommandContext,
     folder: &LocalClusterFolder,
     record: &mut LocalClusterRecord,
-    children: &mut Vec<(String, Child)>,
+    children: &mut Vec<SpawnedNode>,
     arguments: &UpArguments,
 ) -> Result<ClusterStatus, CliError> {
     let status = started(context, folder, record).await?;
@@ -232,7 +233,7 @@ fn plan(
 /// Refuses an API whose components are missing or have another version. Returns the folder of the components, if they
 /// are all in one.
 fn check_programs(face: &FabricFace) -> Result<Option<PathBuf>, CliError> {
-    let (findings, folder) = revoada::node::look_for_programs(&face.spec);
+    let ProgramLookup { findings, folder } = look_for_programs(&face.spec);
     if findings.is_empty() {
         return Ok(folder);
     }
@@ -348,7 +349,7 @@ fn declared_face(folder: &LocalClusterFolder) -> Result<FaceKind, CliError> {
 }
 
 /// Starts every node that does not run. If one cannot be started, stops the others that it started.
-async fn start_all(folder: &LocalClusterFolder, record: &LocalClusterRecord) -> Result<Vec<(String, Child)>, CliError> {
+async fn start_all(folder: &LocalClusterFolder, record: &LocalClusterRecord) -> Result<Vec<SpawnedNode>, CliError> {
     let stopped: Vec<_> = record
         .nodes
         .iter()
@@ -371,9 +372,12 @@ async fn start_all(folder: &LocalClusterFolder, record: &LocalClusterRecord) -> 
     let mut children = Vec::with_capacity(stopped.len());
     for node in stopped {
         match start::start(folder, record, node) {
-            Ok(child) => children.push((node.name.clone(), child)),
+            Ok(child) => children.push(SpawnedNode {
+                name: node.name.clone(),
+                child,
+            }),
             Err(error) => {
-                let names: Vec<&str> = children.iter().map(|(name, _)| name.as_str()).collect();
+                let names: Vec<&str> = children.iter().map(|spawned| spawned.name.as_str()).collect();
                 start::stop(folder, &names).await?;
                 return Err(error);
             }
@@ -516,7 +520,7 @@ async fn foreground(
     context: &CommandContext,
     folder: &LocalClusterFolder,
     mut record: LocalClusterRecord,
-    children: &mut Vec<(String, Child)>,
+    children: &mut Vec<SpawnedNode>,
     arguments: &UpArguments,
 ) -> CommandOutcome {
     let mut interruption = Interruption::listen()?;
@@ -565,9 +569,9 @@ async fn foreground(
 }
 
 /// Reports the child processes that have exited since the last call. They are not restarted.
-fn ended(children: &mut Vec<(String, Child)>) -> Vec<String> {
+fn ended(children: &mut Vec<SpawnedNode>) -> Vec<String> {
     let mut lines = Vec::new();
-    children.retain_mut(|(name, child)| match child.try_wait() {
+    children.retain_mut(|SpawnedNode { name, child }| match child.try_wait() {
         Ok(Some(status)) => {
             lines.push(format!(
                 "{name} has exited ({status}); `revoada start {name}` starts it again"

@@ -31,6 +31,13 @@ const LOG_TAIL_LINES: usize = 5;
 /// The variable by which `kubectl`, and a bridge to a Kubernetes, find their kubeconfig.
 const KUBECONFIG: &str = "KUBECONFIG";
 
+/// The process of a node that this command has started.
+#[derive(Debug)]
+pub struct SpawnedNode {
+    pub name: String,
+    pub child: Child,
+}
+
 /// Starts the process of a node that does not run; see [`spawn_node`].
 pub fn start(folder: &LocalClusterFolder, record: &LocalClusterRecord, node: &NodeEntry) -> Result<Child, CliError> {
     for address in node.listeners() {

@@ -1,5 +1,6 @@
 //! The files of the contexts.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -138,8 +139,8 @@ impl ContextFolder {
         names
     }
 
-    /// Returns the contexts that can be read, with their names.
-    pub fn readable(&self) -> Vec<(String, SavedContext)> {
+    /// Returns the contexts that can be read, by name.
+    pub fn readable(&self) -> BTreeMap<String, SavedContext> {
         let read = |name: String| self.read(&name).ok().map(|saved| (name, saved));
         self.names().into_iter().filter_map(read).collect()
     }
@@ -252,7 +253,7 @@ mod tests {
         folder.select(Some("lab")).unwrap();
         let mode = fs::metadata(folder.file("lab").unwrap()).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        assert_eq!(folder.readable(), [("lab".to_owned(), saved())]);
+        assert_eq!(folder.readable(), BTreeMap::from([("lab".to_owned(), saved())]));
         assert_eq!(folder.current().as_deref(), Some("lab"));
         folder.delete("lab").unwrap();
         assert_eq!((folder.current(), folder.names()), (None, Vec::new()));

@@ -5,13 +5,12 @@ mod face;
 mod tls;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use revoada::EtcdOptions;
 use revoada::node::config::{AllowedOrigins, InvalidOrigin};
-use revoada::node::introduction::InitialCluster;
+use revoada::node::introduction::{InitialCluster, PeerListenAddress};
 use revoada::node::tls::{ClientTls, ServerTls};
 use revoada::node::{BootError, ElectionTiming, EtcdListen, EtcdServes};
 
@@ -236,12 +235,17 @@ impl EtcdServerSettings {
         self.advertise_clients.iter().map(EtcdClientUrl::to_string).collect()
     }
 
-    /// Returns the addresses on which it listens for members, each with true if it speaks TLS there.
+    /// Returns the addresses on which it listens for members.
     ///
     /// # Errors
     /// The host of a URL is neither an IP address nor `localhost`.
-    pub fn peer_listeners(&self) -> Result<Vec<(SocketAddr, bool)>, String> {
-        let listener = |url: &EtcdUrl| Ok((url.bind()?, url.secure));
+    pub fn peer_listeners(&self) -> Result<Vec<PeerListenAddress>, String> {
+        let listener = |url: &EtcdUrl| {
+            Ok(PeerListenAddress {
+                address: url.bind()?,
+                has_tls: url.secure,
+            })
+        };
         self.listen_peers.iter().map(listener).collect()
     }
 
