@@ -12,6 +12,7 @@ use revoada::node::config::NodeConfig;
 use revoada::store::admin::{HistoryItem, NodeStatus};
 use revoada_mesh::failpoints::Failpoint;
 use revoada_mesh::identity;
+use revoada_net::random::random_bytes;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -265,6 +266,23 @@ fn leave_init_and_join_finish_an_interrupted_leave() {
     interrupt_leave();
     let left = second.does(&["leave", "--yes"], "");
     assert!(left.starts_with("node-2 is deleted here"), "{left}");
+    let remains: Vec<_> = fs::read_dir(&second.folder).unwrap().collect();
+    assert!(remains.is_empty(), "{remains:?}");
+}
+
+#[test]
+fn leave_deletes_the_files_of_an_interrupted_first_join() {
+    let site = Site::new();
+    let (first, second) = (site.first("lab"), site.machine("b"));
+    // A folder in the place of a file ends the join before it writes the configuration.
+    let obstacle = second.folder.join("untrusted.json");
+    fs::create_dir_all(&obstacle).unwrap();
+    identity::load_or_create(&second.folder.join("node.key"), random_bytes).unwrap();
+    let error = second.refuses(&["join"], &first.token(&[]));
+    assert!(error.contains("cannot delete"), "{error}");
+    fs::remove_dir(&obstacle).unwrap();
+
+    second.does(&["leave", "--force", "--yes"], "");
     let remains: Vec<_> = fs::read_dir(&second.folder).unwrap().collect();
     assert!(remains.is_empty(), "{remains:?}");
 }

@@ -1,5 +1,6 @@
 //! Revocations reach every node, and a node without a majority stops trusting what it knows.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
@@ -9,7 +10,7 @@ use revoada::core::error::ErrorKind;
 use revoada::core::limits::ACCESS_UNCONFIRMED_MAX;
 use revoada_store::admin::ClusterStatus;
 
-use crate::support::{PATIENCE, TestCluster, config_map, patient, until};
+use crate::support::{PATIENCE, TestCluster, config_map, patient, program, until};
 
 fn endpoint(cluster: &TestCluster, node: usize, token: &str) -> Endpoint {
     let config = &cluster.nodes[node].config;
@@ -58,6 +59,27 @@ fn refusal<T>(answer: Result<T, ClientError>, kind: ErrorKind) -> Result<String,
         Err(error) => Err(error.to_string()),
         Ok(_) => Err("it is answered".to_owned()),
     }
+}
+
+/// Repeats a rotation without a majority. Its first attempt may still commit when the majority returns.
+fn assert_rotation_keeps_the_pending_token(cluster: &TestCluster, node: usize) {
+    let (config, token) = (&cluster.nodes[node].config, cluster.path().join("operator"));
+    let pending = token.with_extension("next");
+    std::fs::write(&token, &cluster.token).unwrap();
+    std::fs::write(&pending, "of the first attempt").unwrap();
+    let rotation = Command::new(program())
+        .arg(format!("--endpoint=https://{}", config.http.as_ref().unwrap().listen))
+        .arg("--ca")
+        .arg(config.folder.join("http.crt"))
+        .arg("--token")
+        .arg(&token)
+        .args(["token", "rotate", "operator", "--to"])
+        .arg(&token)
+        .output()
+        .unwrap();
+    let error = String::from_utf8_lossy(&rotation.stderr);
+    assert!(!rotation.status.success() && error.contains("quorum"), "{error}");
+    assert_eq!(std::fs::read_to_string(&pending).unwrap(), "of the first attempt");
 }
 
 #[tokio::test]
@@ -164,6 +186,7 @@ async fn a_removed_user_is_refused_everywhere_within_a_second_and_a_minority_ser
     bo.status().await.unwrap();
     bo.history().await.unwrap();
     assert_eq!(root.list(&stale).await.unwrap().items.len(), 1);
+    assert_rotation_keeps_the_pending_token(&cluster, leader);
 
     // A node that starts without a majority, and has no log, remembers who its users are.
     cluster.nodes[left_out].start();
