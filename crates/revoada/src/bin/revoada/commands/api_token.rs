@@ -58,7 +58,11 @@ pub async fn rotate(context: &CommandContext, to: Option<PathBuf>, yes: bool) ->
         Some(path) => path,
         None => {
             refuse_other_users(context).await?;
-            file(context)?
+            let path = file(context)?;
+            if context.token.is_none() {
+                must_not_need(context, &pending_file(&path)).await?;
+            }
+            path
         }
     };
     context
@@ -104,7 +108,10 @@ async fn must_not_need(context: &CommandContext, pending: &Path) -> Result<(), C
         );
         return Err(CliError::invalid(message).hint("rename the file, and run the command again"));
     }
-    match context.call(async |client| client.status().await).await {
+    // Unlike `status`, this needs a majority: without one, the interrupted rotation may still commit later.
+    match context.call(async |client| client.tokens().await).await {
+        // An older node has no such list.
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) if error.kind() == ErrorKind::Unauthenticated => Err(error.hint(format!(
             "an interrupted rotation may have left the valid token in {}: try it with `status`, and then rename it",
             pending.display()
