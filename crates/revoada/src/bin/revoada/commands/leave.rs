@@ -15,7 +15,7 @@ use crate::confirm::confirm;
 use crate::connect::CommandContext;
 use crate::failure::{CliError, CommandExit, CommandOutcome};
 use crate::local::jobs;
-use crate::local::machine::{MachineFolders, remove};
+use crate::local::machine::MachineFolders;
 use crate::node_client;
 
 /// Time limit for another node to replace this one.
@@ -31,9 +31,9 @@ Examples:
 
 If this node is a voter, another node replaces it first. Files and images that
 only this node has are copied to another node. Then the data of the node is
-deleted, and the machine can join again; folders named former-TIME, in which
-`join` has kept older data, stay. `revoada remove NODE` removes a node from
-another machine, even if the node is down.")]
+deleted, and the machine can join again. Older data and settings that `join`
+has kept, in former-TIME and removed-CLUSTER.yaml, stay. `revoada remove NODE`
+removes a node from another machine, even if the node is down.")]
 pub struct LeaveArguments {
     /// Does not ask for confirmation
     #[arg(long)]
@@ -57,7 +57,7 @@ pub async fn run(context: &CommandContext, arguments: &LeaveArguments) -> Comman
     if arguments.force && folders.has_only_key() {
         let key = folders.key();
         confirm(&format!("this deletes the key {}", key.display()), arguments.yes).await?;
-        remove(&key, std::fs::remove_file(&key))?;
+        folders.delete_key()?;
         let text = || format!("{} is deleted\n", key.display());
         context.out.value(&json!({"left": null}), text)?;
         return Ok(CommandExit::Done);

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use revoada::client::{Client, ClientError, Endpoint};
 use revoada::node::config::{NodeConfig, SeedNodes};
 use revoada::node::joining::{MemberDirectory, StoredDirectory, UntrustedMembership};
-use revoada::node::{BOOTSTRAPPED_FILE, has_lost_first_data, is_node_entry};
+use revoada::node::{BOOTSTRAPPED_FILE, JOINED_AT, has_lost_first_data, is_node_entry};
 use revoada_core::error::ErrorKind;
 use revoada_core::genesis::Genesis;
 use revoada_core::roles::MemberLiveness;
@@ -252,6 +252,20 @@ impl MachineFolders {
     pub fn has_only_key(&self) -> bool {
         let has_run = self.data.join("log").exists() || self.data.join("node.pid").exists();
         self.key().exists() && !self.has_node() && !has_run
+    }
+
+    /// Deletes the key of a machine without a node, and the files of an interrupted `join`. Without the key, those would
+    /// keep every later `join` out of the folder.
+    pub fn delete_key(&self) -> Result<(), CliError> {
+        let joined_at = self.data.join(JOINED_AT);
+        // Only a join writes this file, so the others are its own too.
+        if joined_at.exists() {
+            for path in [self.genesis(), self.directory(), self.untrusted(), joined_at] {
+                remove(&path, fs::remove_file(&path))?;
+            }
+            sync_deletions(&self.data)?;
+        }
+        remove(&self.key(), fs::remove_file(self.key()))
     }
 
     /// Returns true if the cluster has removed the node, which then stopped.
