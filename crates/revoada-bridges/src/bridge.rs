@@ -3,8 +3,7 @@
 //! A bridge has three parts. Its *peer* writes and deletes single resources in the other system; its *follower*, a task
 //! of the peer, observes that system and updates the mirror; and this module implements the store's operations on both.
 //! So conditions, dry runs, lists, pages, watches, snapshots and restores have one implementation. Rejected: an
-//! implementation of the whole port for each system; they disagreed about the result of a dry run before the second of
-//! five was written.
+//! implementation of the whole port for each system, which lets them disagree, as about the result of a dry run.
 //!
 //! A bridge shows everything in the other system. But a snapshot contains, and a restore deletes, only what was applied
 //! through revoada ([`BridgePeer::as_applied`]): the rest belongs to others.

@@ -6,6 +6,6 @@ use revoada_client::{Client, ClientError, ClientOptions, Endpoint};
 async fn main() -> Result<(), ClientError> {
     let endpoint = Endpoint::socket(".revoada/nodes/node-1/control.sock");
     let client = Client::new(endpoint, ClientOptions::default())?;
-    println!("{}", client.status().await?.cluster.state.name());
+    println!("{}", client.status().await?.cluster.state.sentence());
     Ok(())
 }

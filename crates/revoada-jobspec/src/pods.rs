@@ -312,7 +312,7 @@ impl PodReader<'_> {
             ("Deployment", "Recreate", ..) => {
                 if replicas > 1 {
                     self.found.warn(format_args!(
-                        "spec.strategy Recreate: a new Pod may start before all old ones have ended"
+                        "spec.strategy Recreate: a new Pod may start before all old ones have stopped"
                     ));
                 }
                 (0, 0)

@@ -4,9 +4,10 @@
 //! after a power loss the path has the old content or the new one, never a part of either (rename(2), fsync(2)). Rejected: to
 //! write in place. Half a certificate keeps a node from every later start.
 //!
-//! Four writers need more than a path, and have their own steps: `revoada_mesh::files`, for the Raft log and a node's
-//! other state, because the simulation replaces its disk; the audit log, which appends; the folder backend, which never
-//! follows a symlink; and the systemd bridge, which replaces several units together.
+//! Five writers need more than a path, and have their own steps: `revoada_mesh::files`, for the Raft log and a node's
+//! other state, because the simulation replaces its disk; the audit log, which appends; the store of blobs, which resumes
+//! partial files; the folder backend, which never follows a symlink; and the systemd bridge, which replaces several units
+//! together.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write};

@@ -2,7 +2,7 @@
 //!
 //! Certificates and revocation lists are read again when their files change, as in etcd, so that a renewal needs no
 //! restart. If a new file is not valid, the log says so, and the old one stays in use. Rejected: a configuration beside each
-//! caller; two of them disagreed about a file without a certificate. Nodes use no certificates between each other:
+//! caller, which lets them disagree about damaged files. Nodes use no certificates between each other:
 //! `revoada_mesh::transport` sets up TLS with raw public keys.
 
 mod certificate;

@@ -187,7 +187,7 @@ codes! {
          declared, and components of one cluster whose versions differ by more than Kubernetes allows can lose data.";
     NotServed = "not-served", Error,
         "The value differs from its default, and this version does not act on it. A new cluster is refused, because \
-         it would not be what its declaration says. A cluster that exists continues, with a warning.";
+         it would not match its declaration. A cluster that exists continues, with a warning.";
     PairWithoutWitness = "pair-without-witness", Warning,
         "A pair without a witness has one voter, because two voters could not tolerate a failure either. The cluster \
          stops when that voter fails; a witness, a small third node that votes, makes it tolerate one failure.";

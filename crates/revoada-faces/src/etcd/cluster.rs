@@ -31,7 +31,7 @@ impl Cluster for EtcdFace {
         if members.is_empty() {
             // A client that synchronizes its endpoints would be left with none. After this error it asks another node.
             return Err(Status::unavailable(
-                "etcdserver: this node holds no data, and does not know the members",
+                "etcdserver: this node holds no data, and has no member list",
             ));
         }
         Ok(Response::new(MemberListResponse {

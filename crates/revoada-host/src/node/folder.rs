@@ -196,8 +196,8 @@ pub(super) fn check_key(
                 config.name
             ),
             None => format!(
-                ", and the list of members that it got when it joined is lost: run `revoada join` on this machine, \
-                 with a token from `revoada join-token create --replace {}` if the file node.key is lost too",
+                ", and the list of members that it got when it joined is missing: run `revoada join` on this machine, \
+                 with a token from `revoada join-token create --replace {}` if the file node.key is missing too",
                 config.name
             ),
         },

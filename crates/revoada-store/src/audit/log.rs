@@ -277,7 +277,7 @@ impl AuditLog {
 
     fn failure(&self) -> AuditLogFailed {
         self.check().err().unwrap_or_else(|| AuditLogFailed {
-            source: Arc::new(io::Error::other("the thread that writes the audit log ended")),
+            source: Arc::new(io::Error::other("the thread that writes the audit log has stopped")),
         })
     }
 }

@@ -214,7 +214,7 @@ async fn exec(
         match upgrade.await {
             Ok(connection) => tokio::select! {
                 () = copy_streams(streams, ended, TokioIo::new(connection)) => {}
-                error = revoked => tracing::info!(%error, "ended a command in a Pod"),
+                error = revoked => tracing::info!(%error, "stopped a command in a Pod"),
             },
             Err(error) => tracing::debug!(%error, "a connection was not upgraded to a command's"),
         }

@@ -84,6 +84,7 @@ pub fn config(
     let mut fields = BTreeMap::from([
         ("name".to_owned(), text(&node.name)),
         ("folder".to_owned(), text(".")),
+        // Versions before 0.7.0, to which a cluster may roll back, reject the name `cluster_file`.
         ("genesis".to_owned(), text("../../genesis.json")),
         ("listen".to_owned(), text(node.mesh.to_string())),
         (

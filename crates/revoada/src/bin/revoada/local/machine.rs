@@ -184,14 +184,14 @@ impl MachineFolders {
             self.data.display()
         );
         CliError::new(ErrorKind::Denied, message).hint(
-            "run this command as root; or use the node's HTTPS API with --endpoint, --token and --ca, as `revoada --help` says",
+            "run this command as root; or use the node's HTTPS API with --endpoint, --token and --ca (see `revoada --help`)",
         )
     }
 
     /// Finds out what is left of the node of this machine.
     ///
     /// # Errors
-    /// The key is lost, and the data of the node is not.
+    /// The key is missing, and the data of the node exists.
     pub fn remains(&self, config: &NodeConfig) -> Result<NodeRemains, CliError> {
         let genesis = fs::read(&config.genesis)
             .ok()
@@ -235,7 +235,10 @@ impl MachineFolders {
             (true, _) => {}
         }
         let name = &config.name;
-        let message = format!("the key of {name} is lost, but its data is in {}", self.data.display());
+        let message = format!(
+            "the key of {name} is missing, but its data is in {}",
+            self.data.display()
+        );
         Err(CliError::new(ErrorKind::Conflict, message).hint(format!(
             "restore {}; or move the data to another folder, and join with a token from `revoada join-token create \
              --replace {name}`",

@@ -135,7 +135,7 @@ fn render(status: &Value, state: &str, failed: &Value, colour: bool) -> String {
     }
     for group in items(&status["exclusive"]) {
         head += &line(format!(
-            "group {} is exclusive: it stops when its node's lease ends",
+            "group {} is exclusive: it stops when its node's lease expires",
             text(group)
         ));
     }

@@ -60,7 +60,7 @@ impl EtcdFlagValues {
         if let Some(program @ ("gateway" | "grpc-proxy")) = arguments.first().map(String::as_str) {
             return Err(FlagError::Invalid(format!(
                 "`etcd {program}` is not supported: give clients the URLs of all members, each of which answers by itself, or \
-                 run the {program} of etcd 3.6 itself in front of them"
+                 run the {program} of etcd 3.6 itself as their proxy"
             )));
         }
         let mut given = Self::arguments(arguments)?;
