@@ -41,7 +41,7 @@ pub enum FaceSpec {
         /// The folder with the Kubernetes binaries on every node; default: the search path.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         programs: Option<String>,
-        /// Another program provides the Pod network, as Cilium and Flannel do. If false, the nodes set routes to each
+        /// Another program provides the Pod network, as Cilium and Flannel do. By default, the nodes set routes to each
         /// other's Pods, which requires that they share one network.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         own_pod_network: bool,

@@ -91,7 +91,7 @@ pub struct ContentStrategy {
     #[serde(serialize_with = "duration::serialize")]
     #[schemars(with = "DurationText")]
     pub retention: Duration,
-    /// The greatest size of a file or of an image's layer, in MiB.
+    /// The greatest size of a file or of an image's layer, in MiB; default: 32768.
     #[serde(rename = "maxBlobMiB", skip_serializing_if = "is_usual_blob_size")]
     #[schemars(range(min = 1))]
     pub blob_mib_max: u32,
