@@ -94,6 +94,11 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
             false => Ok(()),
         },
     )?;
+    // Every later step would repeat the error, or test the program of an earlier build.
+    if report.has_failed(COMPILING) {
+        report.print(began.elapsed(), cargo::in_ci());
+        return Ok(false);
+    }
     let release = match builds.release {
         true => release_build(&mut report, &target)?,
         false => None,

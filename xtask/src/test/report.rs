@@ -96,6 +96,11 @@ impl TestRunReport {
         super::plan::selects(&self.only, step)
     }
 
+    /// Returns true if the step of this name has run and failed.
+    pub fn has_failed(&self, name: &str) -> bool {
+        self.steps.iter().any(|step| step.name == name && step.outcome.is_err())
+    }
+
     /// Returns the values of `--only` for which no step ran.
     fn unmatched(&self) -> impl Iterator<Item = &String> {
         let is_matched = |part: &str| self.steps.iter().any(|step| step.name.contains(part));
