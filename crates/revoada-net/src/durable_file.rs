@@ -9,12 +9,17 @@
 //! partial files; the folder backend, which never follows a symlink; and the systemd bridge, which replaces several units
 //! together.
 
+use std::ffi::OsStr;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use tempfile::{NamedTempFile, TempPath};
+
+/// The name of a temporary file: this prefix, and this number of random letters and digits.
+const TEMPORARY_PREFIX: &str = ".revoada-";
+const RANDOM_CHARACTERS: usize = 6;
 
 /// The users who may read a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +46,8 @@ impl DurableFile {
         };
         // Opened here, because the library's own errors name the temporary file instead of the system's error.
         let file = tempfile::Builder::new()
-            .prefix(".revoada-")
+            .prefix(TEMPORARY_PREFIX)
+            .rand_bytes(RANDOM_CHARACTERS)
             .make_in(folder_of(path), |path| {
                 let mut options = OpenOptions::new();
                 options.read(true).write(true).create_new(true).mode(mode).open(path)
@@ -116,6 +122,14 @@ pub fn write(path: &Path, bytes: &[u8], readers: FileReaders) -> io::Result<()> 
     file.commit()
 }
 
+/// Returns true for the name of a temporary file of [`DurableFile::create`], which stays if its process is killed.
+pub fn is_temporary(name: &OsStr) -> bool {
+    let random = name.to_str().and_then(|name| name.strip_prefix(TEMPORARY_PREFIX));
+    random.is_some_and(|random| {
+        random.len() == RANDOM_CHARACTERS && random.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    })
+}
+
 /// Creates a folder and its missing parents, durably. A synced file is still lost with a folder whose own name is not.
 pub fn create_folder(folder: &Path, readers: FileReaders) -> io::Result<()> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
@@ -176,6 +190,16 @@ mod tests {
         newest.commit_without_sync().unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"newest");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn a_temporary_file_is_recognized_by_its_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let unfinished = DurableFile::create(&folder.path().join("f"), FileReaders::Owner).unwrap();
+        assert!(is_temporary(unfinished.temporary_path().file_name().unwrap()));
+        for other in [".revoada-deleted.yaml", ".revoada-a.yaml", ".revoada-", "a1B2c3"] {
+            assert!(!is_temporary(other.as_ref()), "{other}");
+        }
     }
 
     #[test]

@@ -18,13 +18,10 @@ use std::path::{Path, PathBuf};
 use bao_tree::io::sync::{ReadAt, WriteAt};
 use bao_tree::{BaoTree, BlockSize, ChunkNum, ChunkRanges};
 use revoada_core::error::ErrorKind;
-use revoada_net::durable_file::{folder_of, sync_folder};
+use revoada_net::durable_file::{folder_of, is_temporary, sync_folder};
 
 use super::{LocalCopy, limits};
 use crate::{ContentAddress, ContentError};
-
-/// The beginning of the names that `DurableFile` gives to its temporary files.
-const TEMPORARY_PREFIX: &str = ".revoada-";
 
 /// The settings that only tests change.
 #[derive(Debug, Clone, Copy)]
@@ -253,10 +250,9 @@ impl BlobFolder {
         for entry in entries {
             let entry = entry?;
             let name = entry.file_name();
-            let name = name.to_string_lossy();
-            if name.starts_with(TEMPORARY_PREFIX) {
+            if is_temporary(&name) {
                 fs::remove_file(entry.path())?;
-            } else if let Some((layout, _)) = self.parse(&name) {
+            } else if let Some((layout, _)) = self.parse(&name.to_string_lossy()) {
                 layouts.insert((layout.address, layout.size_bytes), layout);
             }
         }

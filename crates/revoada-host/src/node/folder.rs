@@ -67,11 +67,7 @@ pub fn is_node_entry(name: &OsStr) -> bool {
     let path = Path::new(name);
     // A file that was being replaced when the node was killed.
     let is_part = path.extension().is_some_and(|extension| extension == "part");
-    // So is this one, which `durable_file` names by six random letters and digits.
-    let random = name.to_str().and_then(|name| name.strip_prefix(".revoada-"));
-    let is_unfinished =
-        random.is_some_and(|random| random.len() == 6 && random.bytes().all(|byte| byte.is_ascii_alphanumeric()));
-    is_unfinished
+    durable_file::is_temporary(name)
         || ENTRIES
             .iter()
             .any(|entry| name == *entry || is_part && Path::new(entry).file_stem() == path.file_stem())

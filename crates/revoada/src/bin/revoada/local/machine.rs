@@ -355,9 +355,9 @@ impl MachineFolders {
         let mut taken = self.node_entries()?;
         let unfinished_key = self.key().with_extension("part");
         let is_expected = |path: &PathBuf| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let name = path.file_name().unwrap_or_default();
             // An operator may provide certificates, and a killed attempt leaves the temporary file of its key.
-            KEPT_FILES.contains(&&*name) || name.starts_with(".revoada-") || *path == unfinished_key
+            KEPT_FILES.iter().any(|kept| name == *kept) || durable_file::is_temporary(name) || *path == unfinished_key
         };
         taken.retain(|path| !is_expected(path));
         if taken.is_empty() {
@@ -502,7 +502,11 @@ impl MachineFolders {
         let deleted = self.config.join(DELETED_CONFIG);
         remove(&self.config(), fs::rename(self.config(), &deleted))?;
         sync_deletions(&self.config)?;
-        let mut paths = CONFIG_FILES.map(|name| self.config.join(name)).to_vec();
+        // A temporary file may hold a token.
+        let mut paths = paths_in(&self.config, |path| {
+            let name = path.file_name().unwrap_or_default();
+            CONFIG_FILES.iter().any(|file| name == *file) || (durable_file::is_temporary(name) && path.is_file())
+        })?;
         if self.has_unit {
             service::keep_edits(&service::own_unit())?;
             paths.push(service::own_unit());
@@ -587,19 +591,26 @@ impl MachineFolders {
 
     /// Returns the paths of what nodes have written into the data folder.
     fn node_entries(&self) -> Result<Vec<PathBuf>, CliError> {
-        let entries = match fs::read_dir(&self.data) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.map_err(|error| CliError::unreadable(&self.data, &error))?,
-        };
-        let mut found = Vec::new();
-        for entry in entries {
-            let entry = entry.map_err(|error| CliError::unreadable(&self.data, &error))?;
-            if is_node_entry(&entry.file_name()) && !self.is_operators_ca(&entry.path()) {
-                found.push(entry.path());
-            }
-        }
-        Ok(found)
+        paths_in(&self.data, |path| {
+            path.file_name().is_some_and(is_node_entry) && !self.is_operators_ca(path)
+        })
     }
+}
+
+/// Returns the wanted paths in a folder, which may not exist.
+fn paths_in(folder: &Path, is_wanted: impl Fn(&Path) -> bool) -> Result<Vec<PathBuf>, CliError> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(|error| CliError::unreadable(folder, &error))?,
+    };
+    let mut found = Vec::new();
+    for entry in entries {
+        let path = entry.map_err(|error| CliError::unreadable(folder, &error))?.path();
+        if is_wanted(&path) {
+            found.push(path);
+        }
+    }
+    Ok(found)
 }
 
 /// Reports that `path` could not be deleted. One that does not exist is no error.
@@ -648,6 +659,27 @@ mod tests {
         folders.delete().unwrap();
         folders.delete().unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn deleting_a_node_deletes_the_temporary_files_of_its_configuration() {
+        let dir = tempfile::tempdir().unwrap();
+        let folders = MachineFolders {
+            config: dir.path().join("etc"),
+            data: dir.path().join("var"),
+            has_unit: false,
+        };
+        folders.create().unwrap();
+        let operators = folders.config.join("notes.txt");
+        for path in [
+            folders.config(),
+            folders.config.join(".revoada-a1B2c3"),
+            operators.clone(),
+        ] {
+            fs::write(path, "x").unwrap();
+        }
+        folders.delete().unwrap();
+        assert_eq!(paths_in(&folders.config, |_| true).unwrap(), [operators]);
     }
 
     #[test]
