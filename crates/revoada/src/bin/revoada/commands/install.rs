@@ -206,8 +206,11 @@ async fn uninstall(context: &CommandContext) -> CommandOutcome {
         unregister(Path::new("/"))?;
         installation.delete_restart_rule()?;
     }
-    installation.delete()?;
-    service::reload().await?;
+    installation.delete_except_program()?;
+    // Without the unit the removal cannot be repeated, so neither failure skips the other step.
+    let reloaded = service::reload().await;
+    installation.delete_program()?;
+    reloaded?;
     let kept = [CONFIG_FOLDER, DATA_FOLDER]
         .map(Path::new)
         .into_iter()

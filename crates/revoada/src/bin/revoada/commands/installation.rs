@@ -123,15 +123,22 @@ impl Installation {
         remove(&path, fs::remove_file(&path))
     }
 
-    /// Deletes all files below the prefix. The unit and the program go last: repeating a failed removal needs them.
-    pub fn delete(&self) -> Result<(), CliError> {
+    /// Deletes all files below the prefix but the program. The unit goes last: repeating a failed removal needs it.
+    pub fn delete_except_program(&self) -> Result<(), CliError> {
         let completions = COMPLETIONS.map(|(_, path)| self.at(path));
-        let others = [self.unit(), self.program()];
         self.delete_manual()?;
-        for path in completions.into_iter().chain(others) {
+        for path in completions.into_iter().chain([self.unit()]) {
             remove(&path, fs::remove_file(&path))?;
         }
         Ok(())
+    }
+
+    /// Deletes the program, as the last step of a removal. Without the unit, it looks like one that an operator has
+    /// copied there, so a second `install --remove` keeps it.
+    pub fn delete_program(&self) -> Result<(), CliError> {
+        let program = self.program();
+        remove(&program, fs::remove_file(&program))
+            .map_err(|error| error.hint("the rest of revoada is removed; delete this file yourself"))
     }
 
     fn delete_manual(&self) -> Result<(), CliError> {
@@ -202,6 +209,16 @@ mod tests {
     }
 
     #[test]
+    fn a_program_that_cannot_be_deleted_is_left_to_the_operator() {
+        let root = tempfile::tempdir().unwrap();
+        let installation = Installation::of_package(root.path());
+        fs::create_dir_all(installation.program()).unwrap();
+        installation.delete_except_program().unwrap();
+        let hint = installation.delete_program().unwrap_err().hint.unwrap();
+        assert!(hint.ends_with("delete this file yourself"), "{hint}");
+    }
+
+    #[test]
     fn an_installation_is_written_twice_and_deleted_completely() {
         let root = tempfile::tempdir().unwrap();
         let installation = Installation::of_package(root.path());
@@ -217,7 +234,8 @@ mod tests {
         let unit = fs::read_to_string(root.path().join("usr/lib/systemd/system/revoada.service")).unwrap();
         assert!(unit.contains("\nExecStart=/usr/bin/revoada node "), "{unit}");
         assert!(files(root.path()).len() > 50);
-        installation.delete().unwrap();
+        installation.delete_except_program().unwrap();
+        installation.delete_program().unwrap();
         assert!(root.path().join(NEEDRESTART).exists());
         installation.delete_restart_rule().unwrap();
         assert_eq!(files(root.path()), [foreign]);
