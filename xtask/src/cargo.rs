@@ -8,6 +8,8 @@ use std::sync::LazyLock;
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
+use crate::shared_target;
+
 /// The root of the workspace.
 pub fn root() -> PathBuf {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -37,7 +39,9 @@ pub fn cache() -> Result<PathBuf> {
 /// it; else cargo's own choice.
 pub fn target() -> Result<PathBuf> {
     if std::env::var_os("CARGO_TARGET_DIR").is_none() && in_ci() {
-        return Ok(cache()?.join("target"));
+        let target = cache()?.join("target");
+        shared_target::take_over(&target, &root())?;
+        return Ok(target);
     }
     let metadata = metadata(&["--no-deps"])?;
     let target = metadata["target_directory"]

@@ -15,6 +15,7 @@ mod kubernetes_suite;
 mod long;
 mod package;
 mod peers;
+mod shared_target;
 mod sim;
 mod soak;
 mod source;
