@@ -54,10 +54,7 @@ pub fn target() -> Result<PathBuf> {
 pub fn command(target: &Path, arguments: &[&str]) -> Command {
     let mut command = bare();
     command.args(arguments).env("CARGO_TARGET_DIR", target);
-    // Decided once, so that all steps of a run share their builds.
-    static IS_EDITED: LazyLock<bool> =
-        LazyLock::new(|| !in_ci() && self::target().is_ok_and(|target| has_incremental_build(&target)));
-    if !*IS_EDITED {
+    if !is_edited() {
         // Incremental state and line tables pay only for somebody who edits and debugs. A panic still names its line.
         // Each unit of a crate compiles its own copies of inline functions, and two crates at a time keep all cores busy.
         let units = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
@@ -67,6 +64,14 @@ pub fn command(target: &Path, arguments: &[&str]) -> Command {
             .env("CARGO_PROFILE_DEV_DEBUG", "false");
     }
     command
+}
+
+/// Returns true if this run reuses the incremental build of somebody who edits the code.
+pub fn is_edited() -> bool {
+    // Decided once, so that all steps of a run share their builds.
+    static IS_EDITED: LazyLock<bool> =
+        LazyLock::new(|| !in_ci() && target().is_ok_and(|target| has_incremental_build(&target)));
+    *IS_EDITED
 }
 
 /// Returns true if somebody has built the product in `target` with cargo's own commands, as people do who work on it.

@@ -87,7 +87,15 @@ pub fn program() -> Result<PathBuf> {
         "--message-format",
         "json-render-diagnostics",
     ];
-    let output = cargo::command(&cargo::target()?, &arguments)
+    let target = cargo::target()?;
+    let mut command = cargo::command(&target, &arguments);
+    // The same build as that of `cargo xtask test`.
+    if !cargo::is_edited()
+        && let Some(linting) = test::LintingBuild::prepare(&target)?
+    {
+        linting.select(&mut command);
+    }
+    let output = command
         .stderr(Stdio::inherit())
         .output()
         .context("cannot start cargo test")?;

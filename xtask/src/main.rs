@@ -3,7 +3,7 @@
 //! It is written in Rust, so that a fresh machine needs only the toolchain. Rejected: shell scripts and make, which
 //! need more tools to parse cargo's output, and are not checked before they run.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod bench;
 mod cargo;

@@ -4,7 +4,7 @@
 //! while. The agent knows neither the leader nor the network: it receives assignments and leases, and offers states and HTTP
 //! routes. Rejected: tasks as children of the node, which every upgrade would restart.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod agent;
 mod allocation;

@@ -7,7 +7,7 @@
 //! Rejected: a general format of signed documents (COSE, JWS). Their verifiers let the document choose its algorithm
 //! and its key, and both choices are made here once: ed25519 by the strict check, BLAKE3, domains that never overlap.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod block;
 mod canonical;

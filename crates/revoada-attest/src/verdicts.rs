@@ -70,7 +70,8 @@ pub(crate) fn reached(_: &NodeId, _: &[u8], _: &Signature, check: impl FnOnce() 
     check()
 }
 
-#[cfg(all(test, feature = "verdicts"))]
+#[cfg(test)]
+#[cfg(feature = "verdicts")]
 mod tests {
     use super::*;
     use crate::NodeKey;

@@ -1,7 +1,7 @@
 //! Bridges: backends for other systems (systemd, container engines, Kubernetes, Nomad, etcd), and readers for their
 //! files. They translate, and make no decisions.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod bridge;
 #[cfg(feature = "containers")]

@@ -9,7 +9,7 @@
 //!
 //! The server (`revoada-faces`) takes the messages from here, so that both sides have one definition.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod applied;
 pub mod audit;

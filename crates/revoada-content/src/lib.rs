@@ -4,7 +4,7 @@
 //! replicated keyspace holds only names: tags, pins, and the two nodes that keep each blob. Rejected: blobs in the Raft log,
 //! which every replica would have to store, and which would hold up all other writes.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod address;
 mod error;

@@ -3,7 +3,7 @@
 //! An API is a tower service built on a store. It translates one wire format; it stores nothing and opens no sockets,
 //! so a test needs none, and the node decides where the API listens.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 pub mod etcd;
 pub mod native;

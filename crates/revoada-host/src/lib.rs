@@ -2,7 +2,7 @@
 //!
 //! Nothing here decides about roles, and nothing here is simulated.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod access;
 mod addresses;

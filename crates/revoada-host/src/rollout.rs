@@ -17,7 +17,8 @@ mod leader;
 mod limits;
 #[cfg(feature = "content")]
 mod model;
-#[cfg(all(test, feature = "content"))]
+#[cfg(test)]
+#[cfg(feature = "content")]
 mod pinned;
 #[cfg(feature = "content")]
 mod plan;

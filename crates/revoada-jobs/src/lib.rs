@@ -5,7 +5,7 @@
 //! protocol `Work`, the only one that an untrusted node may use. Rejected: agents that read the log. Most workers do not
 //! receive it, and an untrusted one must not.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod assignment;
 mod caller;

@@ -3,7 +3,7 @@
 //! Every format becomes Nomad's JSON, and [`admit_job`] alone turns that into a job. So there is one validation, and one list of
 //! the options that reach a node's host, whatever the file was. Rejected: a driver for each format, each with its own list.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod admission;
 pub mod compose;

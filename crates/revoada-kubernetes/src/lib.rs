@@ -18,7 +18,7 @@
 //! Rejected: an API server of our own. Software for Kubernetes relies on the behaviour of upstream's, documented or
 //! not.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod admission;
 mod api;

@@ -5,7 +5,7 @@
 //! means. Nothing here listens, serves an API or reads a configuration either: that belongs to the member's host, which
 //! is a process in production (`revoada-host`) and the simulation otherwise.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod admin;
 pub mod api_token;

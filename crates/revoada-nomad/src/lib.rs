@@ -4,7 +4,7 @@
 //! servers do. Requests about the files and processes of an allocation go on to the agent of its node, once the leader has
 //! checked the caller's permissions. Rejected: a copy of the state on every node. Most workers receive no log.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 #[macro_use]
 mod json;

@@ -3,7 +3,7 @@
 //! Every node answers for the whole cluster, and stores nothing of its own but uploads in progress. Rejected: running a
 //! registry server as a job, which needs an image to start and a shared disk to move.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod audience;
 mod body;

@@ -13,7 +13,7 @@
 //! | gossip (chitchat) | heartbeats that spread in the same way |
 //! | sockets, HTTP, the audit log | nothing; clients call the store directly |
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 #[cfg(feature = "clusters")]
 pub mod client_history;

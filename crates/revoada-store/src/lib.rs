@@ -9,7 +9,7 @@
 //! [`MemoryBackend`] and [`FolderBackend`] are here; [`audit`] wraps any backend; [`conformance`] is the test suite
 //! that each backend has to pass. Nothing here knows Raft, HTTP or D-Bus.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 pub mod access;
 pub mod admin;

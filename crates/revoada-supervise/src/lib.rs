@@ -6,7 +6,7 @@
 //! running, and the node's next process adopts it. Rejected: systemd as the supervisor. Not every machine has it, and
 //! it knows no roles.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod binary;
 mod detached;

@@ -5,7 +5,7 @@
 //! fetches the same URL again when something has changed, and verifies the chain. Rejected: an application in the browser
 //! that calls the API itself, which needs a build tool, and a credential for the whole API within reach of a script.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod actions;
 mod assets;

@@ -9,7 +9,7 @@
 #![doc = include_str!("../examples/embedded.rs")]
 //! ```
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod backends;
 mod cluster;

@@ -5,6 +5,7 @@
 
 mod failures;
 mod lanes;
+mod linting_build;
 mod output;
 mod packages;
 mod plan;
@@ -20,6 +21,7 @@ use anyhow::{Context, Result};
 
 use crate::{cargo, docs, etcd_suite, kubernetes_suite, long, peers, tidy};
 use lanes::side_by_side;
+pub use linting_build::LintingBuild;
 pub use plan::TestRunPlan;
 use plan::{
     BUILD_PEERS, CARGO_DENY, CLIPPY, COMPILING, DOCUMENTATION_TESTS, ETCDS_OWN_TESTS, FORMAT, GENERATED_CODE,
@@ -85,12 +87,26 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
     step(&mut report, FORMAT, || Ok(passed(tidy::formatting(&target)?)))?;
     step(&mut report, TIDY, || Ok(passed(tidy::check()?)))?;
     dependencies(&mut report, &target)?;
+    // Long tests repay optimization, and somebody who edits has a build already.
+    let linting = match length == TestRunLength::Usual && !cargo::is_edited() {
+        true => LintingBuild::prepare(&target)?,
+        false => None,
+    };
+    let mut suites = CargoSuites {
+        length,
+        began,
+        target,
+        not_run: std::env::temp_dir().join(format!("revoada-not-run-{}", std::process::id())),
+        peers: None,
+        release: None,
+        linting,
+    };
     // Peers wait for the network while cargo compiles.
-    let peers = side_by_side(
+    suites.peers = side_by_side(
         &mut report,
         |report| real_peers(report, &builds),
         |report| match builds.tests {
-            true => suites::compile(report, &target, length),
+            true => suites.compile(report),
             false => Ok(()),
         },
     )?;
@@ -99,18 +115,9 @@ pub fn run(plan: &TestRunPlan) -> Result<bool> {
         report.print(began.elapsed(), cargo::in_ci());
         return Ok(false);
     }
-    let release = match builds.release {
-        true => release_build(&mut report, &target)?,
-        false => None,
-    };
-    let suites = CargoSuites {
-        length,
-        began,
-        target,
-        not_run: std::env::temp_dir().join(format!("revoada-not-run-{}", std::process::id())),
-        peers,
-        release,
-    };
+    if builds.release {
+        suites.release = release_build(&mut report, &suites.target)?;
+    }
     match length {
         TestRunLength::Usual => {
             usual_steps(&mut report, &suites)?;
@@ -134,9 +141,9 @@ fn usual_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
         report,
         |report| waiting_steps(report, suites),
         |report| {
+            suites.clippy(report)?;
             suites.simulation(report)?;
             suites.documentation(report)?;
-            clippy(report, suites)?;
             without_test_features(report, suites)
         },
     )
@@ -159,7 +166,7 @@ fn waiting_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()>
 
 /// Runs all tests, and the long ones. Many of those measure times, so each has the machine for itself.
 fn long_steps(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
-    clippy(report, suites)?;
+    suites.clippy(report)?;
     suites.units(report)?;
     suites.documentation(report)?;
     suites.simulation(report)?;
@@ -196,14 +203,6 @@ fn outside_the_workspace(report: &mut TestRunReport, target: &Path) -> Result<()
     step(report, GENERATED_CODE, || {
         let manifest = "--manifest-path=crates/revoada-etcd-api/generate/Cargo.toml";
         run("generate", &["run", "--locked", manifest, "--", "--check"])
-    })
-}
-
-/// Runs clippy in the time that other steps leave.
-fn clippy(report: &mut TestRunReport, suites: &CargoSuites) -> Result<()> {
-    step(report, CLIPPY, || {
-        let status = lanes::in_spare_time(&tidy::clippy(&suites.target)).status();
-        Ok(passed(status.context("cannot start cargo clippy")?.success()))
     })
 }
 

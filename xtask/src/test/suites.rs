@@ -1,19 +1,21 @@
 //! The steps that run `cargo test`.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
+use super::linting_build::{self, LintingBuild};
 use super::output::{self, TestOutcomes};
 use super::plan::{
-    COMPILING, DOCUMENTATION_TESTS, IGNORED, INTEGRATION_TESTS, ONE_AT_A_TIME, PLANTED_BUGS, SIMULATION, TestRunLength,
-    UNIT_TESTS,
+    CLIPPY, COMPILING, DOCUMENTATION_TESTS, IGNORED, INTEGRATION_TESTS, ONE_AT_A_TIME, PLANTED_BUGS, SIMULATION,
+    TestRunLength, UNIT_TESTS,
 };
 use super::report::{NotRun, OUT_OF_TIME, TestRunReport};
 use super::{BINARY, PEERS, lanes, needed_step, passed, step};
-use crate::cargo;
+use crate::{cargo, tidy};
 
 /// Names a file to which a test that cannot run appends `NAME<TAB>REASON`, before it returns.
 const NOT_RUN: &str = "REVOADA_NOT_RUN";
@@ -35,8 +37,8 @@ const SIMULATION_TARGETS: [&str; 3] = ["bootstrap", "joins", "seeds"];
 /// The argument with which openraft validates its state at every access, which `Cargo.toml` disables.
 const VALIDATE_RAFT: &str = "--config=profile.dev.package.validit.debug-assertions=true";
 
-/// The script that compiles unit tests without optimization.
-const RUSTC_WRAPPER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/test/rustc-wrapper.sh");
+/// The arguments of `cargo test` that compile every test, and every example as a test.
+const BUILD_ALL: [&str; 2] = ["--all-targets", "--no-run"];
 
 /// Number of tests of real processes that run at the same time. They mostly wait, but many clusters on two cores would
 /// measure each other.
@@ -71,20 +73,8 @@ pub struct CargoSuites {
     /// The release binary. Without it, tests start the program that cargo built with them, so that each crate is compiled
     /// once.
     pub release: Option<PathBuf>,
-}
-
-/// Compiles all tests, so that no later step waits for cargo's lock while another one compiles.
-pub fn compile(report: &mut TestRunReport, target: &Path, length: TestRunLength) -> Result<()> {
-    needed_step(report, COMPILING, || {
-        let arguments = ["test", "--locked", "--workspace", "--tests", "--no-run"];
-        let mut command = cargo::command(target, &arguments);
-        // Cargo does not record the wrapper, so the later steps find this build fresh. Long tests repay the optimization,
-        // but get it only in a folder without a usual run's build.
-        if length == TestRunLength::Usual && std::env::var_os("RUSTC_WRAPPER").is_none() {
-            command.env("RUSTC_WRAPPER", RUSTC_WRAPPER);
-        }
-        Ok(passed(command.status().context("cannot start cargo test")?.success()))
-    })
+    /// The build that lints tests. Without it, tests are optimized like their crates, and `cargo clippy` lints them.
+    pub linting: Option<LintingBuild>,
 }
 
 /// Returns the names of the steps that test bridges.
@@ -99,6 +89,30 @@ fn bridge_step(target: &str) -> String {
 }
 
 impl CargoSuites {
+    /// Compiles all tests, so that no later step waits for cargo's lock while another one compiles.
+    pub fn compile(&self, report: &mut TestRunReport) -> Result<()> {
+        needed_step(report, COMPILING, || {
+            let status = self.command(&BUILD_ALL).status().context("cannot start cargo test")?;
+            Ok(passed(status.success()))
+        })
+    }
+
+    /// Checks that neither clippy nor rustc has a warning.
+    pub fn clippy(&self, report: &mut TestRunReport) -> Result<()> {
+        let mut found = BTreeSet::new();
+        step(report, CLIPPY, || {
+            if self.linting.is_none() {
+                let status = lanes::in_spare_time(&tidy::clippy(&self.target)).status();
+                return Ok(passed(status.context("cannot start cargo clippy")?.success()));
+            }
+            found = linting_build::diagnostics(&mut self.command(&BUILD_ALL))?;
+            found.iter().for_each(|diagnostic| print!("{diagnostic}"));
+            Ok(passed(found.is_empty()))
+        })?;
+        report.outcomes.failures.extend(found);
+        Ok(())
+    }
+
     /// Runs the tests in the crates' sources.
     pub fn units(&self, report: &mut TestRunReport) -> Result<()> {
         // The one example that has tests: what `cargo xtask sim` runs.
@@ -176,6 +190,9 @@ impl CargoSuites {
         command.args(arguments).env(NOT_RUN, &self.not_run);
         command.envs(self.peers.as_ref().map(|peers| (PEERS, peers)));
         command.envs(self.release.as_ref().map(|binary| (BINARY, binary)));
+        if let Some(linting) = &self.linting {
+            linting.select(&mut command);
+        }
         command
     }
 
@@ -244,21 +261,5 @@ mod tests {
         let mut report = TestRunReport::default();
         suite(&mut report, "empty", Command::new("true")).unwrap();
         assert_eq!(report.steps[0].outcome, Err("no test ran".to_owned()));
-    }
-
-    #[test]
-    fn only_unit_tests_lose_their_optimization() {
-        for (arguments, added) in [
-            ("a/src/lib.rs -C opt-level=1 --test", " -C opt-level=0"),
-            ("a/src/lib.rs -C opt-level=1", ""),
-            ("a/tests/seeds.rs -C opt-level=1 --test", ""),
-        ] {
-            let output = Command::new(RUSTC_WRAPPER)
-                .arg("echo")
-                .args(arguments.split(' '))
-                .output()
-                .unwrap();
-            assert_eq!(String::from_utf8_lossy(&output.stdout), format!("{arguments}{added}\n"));
-        }
     }
 }

@@ -221,7 +221,8 @@ fn not_compiled(spec: &BackendSpec, feature: &str) -> BackendFailure {
         .into()
 }
 
-#[cfg(all(test, not(feature = "nomad")))]
+#[cfg(test)]
+#[cfg(not(feature = "nomad"))]
 mod tests {
     use super::*;
 

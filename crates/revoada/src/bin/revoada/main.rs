@@ -6,7 +6,7 @@
 //! runtime measured 10 to 20 % above two workers). Rejected: a framework that registers commands; the compiler checks
 //! a `match`.
 
-#![cfg_attr(not(test), warn(clippy::unwrap_used))]
+#![warn(clippy::unwrap_used)]
 
 mod commands;
 mod confirm;
