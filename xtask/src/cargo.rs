@@ -1,9 +1,10 @@
 //! Cargo as this crate calls it: its folders, its metadata, its commands.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -40,7 +41,12 @@ pub fn cache() -> Result<PathBuf> {
 pub fn target() -> Result<PathBuf> {
     if std::env::var_os("CARGO_TARGET_DIR").is_none() && in_ci() {
         let target = cache()?.join("target");
-        shared_target::take_over(&target, &root())?;
+        // Reserved until this process ends.
+        static RESERVED: Mutex<Option<File>> = Mutex::new(None);
+        let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+        if reserved.is_none() {
+            *reserved = Some(shared_target::take_over(&target, &root())?);
+        }
         return Ok(target);
     }
     let metadata = metadata(&["--no-deps"])?;

@@ -5,6 +5,7 @@
 //! which cleans only one of the profiles, platforms and subfolders that xtask builds to.
 
 use std::fs::{self, File};
+use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::time::SystemTime;
@@ -16,11 +17,13 @@ use crate::source;
 /// The file with the path of the checkout that built last.
 const LAST_CHECKOUT: &str = "last-checkout";
 
-/// Makes cargo compile the crates of `checkout` again if another checkout has built to `target` last.
-pub fn take_over(target: &Path, checkout: &Path) -> Result<()> {
+/// Reserves `target` until the returned file is closed, and makes cargo compile the crates of `checkout` again if another
+/// checkout has built there last.
+pub fn take_over(target: &Path, checkout: &Path) -> Result<File> {
     let (record, name) = (target.join(LAST_CHECKOUT), checkout.as_os_str().as_bytes());
+    let reserved = lock(&record).with_context(|| format!("cannot lock {}", record.display()))?;
     if fs::read(&record).is_ok_and(|last| last == name) {
-        return Ok(());
+        return Ok(reserved);
     }
     let now = SystemTime::now();
     for source in source::files(checkout)?.iter().filter(|file| file.is_rust()) {
@@ -28,8 +31,18 @@ pub fn take_over(target: &Path, checkout: &Path) -> Result<()> {
         let touched = File::open(&path).and_then(|file| file.set_modified(now));
         touched.with_context(|| format!("cannot mark {} as changed", path.display()))?;
     }
-    let recorded = fs::create_dir_all(target).and_then(|()| fs::write(&record, name));
-    recorded.with_context(|| format!("cannot write {}", record.display()))
+    fs::write(&record, name).with_context(|| format!("cannot write {}", record.display()))?;
+    Ok(reserved)
+}
+
+fn lock(path: &Path) -> io::Result<File> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    let file = File::options().create(true).append(true).open(path)?;
+    if file.try_lock().is_err() {
+        eprintln!("waiting for the run that has locked {}", path.display());
+        file.lock()?;
+    }
+    Ok(file)
 }
 
 #[cfg(test)]
@@ -47,7 +60,8 @@ mod tests {
     }
 
     fn run(checkout: &Path, target: &Path) -> String {
-        take_over(target, checkout).unwrap();
+        let _reserved = take_over(target, checkout).unwrap();
+        assert!(File::open(target.join(LAST_CHECKOUT)).unwrap().try_lock().is_err());
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["run", "--offline", "--target-dir"]).arg(target);
         let output = cargo.current_dir(checkout).output().unwrap();
