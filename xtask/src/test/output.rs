@@ -17,6 +17,9 @@ pub const LONG: &str = "long:";
 /// Number of lines that are kept of a run that failed without a failed test.
 const LAST_LINES: usize = 30;
 
+/// Number of lines that are kept of a test program that crashed. Its message is at their end.
+const CRASH_LINES: usize = 6;
+
 /// A test program or a step, with its duration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimedTestPart {
@@ -38,6 +41,9 @@ pub struct TestOutcomes {
     passed: u64,
     failed: u64,
     running: String,
+    /// The program in `running` has not printed its result yet.
+    is_unfinished: bool,
+    last_lines: VecDeque<String>,
 }
 
 impl TestOutcomes {
@@ -129,6 +135,7 @@ impl TestOutcomes {
             .strip_prefix("Running ")
             .or_else(|| text.strip_prefix("Doc-tests "))
         {
+            self.is_unfinished = true;
             self.running = running.split(" (").next().unwrap_or(running).to_owned();
             if let Some(file) = running.rsplit('/').next().filter(|_| running.contains(" (")) {
                 let hashed = file.trim_end_matches(')');
@@ -136,12 +143,25 @@ impl TestOutcomes {
                 self.running = format!("{binary}: {}", self.running);
             }
         } else if let Some(result) = text.strip_prefix("test result: ") {
+            self.is_unfinished = false;
             self.passed += count(result, "passed");
             self.failed += count(result, "failed");
             self.results.push((self.running.clone(), text.to_owned()));
         } else if let Some((name, reason)) = ignored(text) {
             self.ignored.insert(name.to_owned(), reason.to_owned());
+        } else if self.is_unfinished && text.starts_with("error: test failed") {
+            self.fail_with_last_lines(&format!("{} exited without a result", self.running), CRASH_LINES);
         }
+        if self.last_lines.len() == LAST_LINES {
+            self.last_lines.pop_front();
+        }
+        self.last_lines.push_back(format!("    {}\n", line.trim_end()));
+    }
+
+    fn fail_with_last_lines(&mut self, title: &str, count: usize) {
+        let first = self.last_lines.len().saturating_sub(count);
+        let lines: String = self.last_lines.range(first..).map(String::as_str).collect();
+        self.failures.push(format!("{title}; its last lines:\n{lines}"));
     }
 }
 
@@ -157,7 +177,7 @@ pub fn follow(command: &mut Command, outcomes: &mut TestOutcomes) -> Result<bool
         .stdout(std::process::Stdio::null())
         .stderr(std::process::Stdio::null());
     let mut lines = BufReader::new(reader);
-    let (mut line, mut last) = (Vec::new(), VecDeque::new());
+    let mut line = Vec::new();
     while lines
         .read_until(b'\n', &mut line)
         .context("cannot read the output of cargo test")?
@@ -166,20 +186,12 @@ pub fn follow(command: &mut Command, outcomes: &mut TestOutcomes) -> Result<bool
         io::stdout()
             .write_all(&line)
             .context("cannot forward the output of cargo test")?;
-        let text = String::from_utf8_lossy(&line);
-        outcomes.read(&text);
-        if last.len() == LAST_LINES {
-            last.pop_front();
-        }
-        last.push_back(format!("    {text}"));
+        outcomes.read(&String::from_utf8_lossy(&line));
         line.clear();
     }
     let succeeded = child.wait().context("cannot wait for cargo test")?.success();
     if !succeeded && outcomes.failures.is_empty() {
-        let last: String = last.into_iter().collect();
-        outcomes
-            .failures
-            .push(format!("cargo test failed; its last lines:\n{last}"));
+        outcomes.fail_with_last_lines("cargo test failed", LAST_LINES);
     }
     Ok(succeeded)
 }
@@ -270,6 +282,22 @@ test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
                 "test b\n    Error: no\n"
             ]
         );
+    }
+
+    #[test]
+    fn the_message_of_a_crashed_program_is_kept_although_others_follow() {
+        let crashed = "Running tests/a.rs (deps/a-01)\nthread 'deep' has overflowed its stack\n\
+            error: test failed, to rerun pass `--test a`\n";
+        let finished = "Running tests/b.rs (deps/b-01)\ntest result: FAILED. 0 passed; 1 failed\n\
+            error: test failed, to rerun pass `--test b`\n";
+        let mut outcomes = TestOutcomes::default();
+        crashed
+            .lines()
+            .chain(finished.lines())
+            .for_each(|line| outcomes.read(line));
+        let expected = "a: tests/a.rs exited without a result; its last lines:\n    \
+            Running tests/a.rs (deps/a-01)\n    thread 'deep' has overflowed its stack\n";
+        assert_eq!(outcomes.failures, [expected]);
     }
 
     #[test]
