@@ -100,17 +100,17 @@ mod tests {
     use revoada_attest::NodeKey;
 
     use super::*;
+    use crate::cluster_file::{ClusterFile, InitialMember};
     use crate::declaration::{ClusterDeclaration, DeclarationChange, prescribed_for};
-    use crate::genesis::{Genesis, InitialMember};
     use crate::keyspace::{KeyspaceOperation, Txn, TxnOp};
     use crate::limits::{FIRST_LEVEL_TXN_OPS_MAX, FIRST_LEVEL_VALUE_BYTES_MAX};
     use crate::machine::{ClusterCommand, CommandPosition, ReplicatedState};
     use crate::pinned_file::compare_pinned;
 
-    fn genesis() -> Genesis {
+    fn cluster_file() -> ClusterFile {
         let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
         let initial_member = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
-        Genesis::prove(declaration, [initial_member], None).unwrap()
+        ClusterFile::prove(declaration, [initial_member], None).unwrap()
     }
 
     fn checkpoint(state: &ReplicatedState) -> Vec<u8> {
@@ -121,8 +121,8 @@ mod tests {
 
     #[test]
     fn a_cluster_of_the_first_level_rises_and_keeps_its_level_in_checkpoints() {
-        let genesis = genesis();
-        let mut state = ReplicatedState::new(&genesis);
+        let cluster_file = cluster_file();
+        let mut state = ReplicatedState::new(&cluster_file);
         assert_eq!(state.feature_level(), FeatureLevel::FIRST);
         let context = CommandPosition { index: 1, term: 1 };
         state
@@ -132,9 +132,9 @@ mod tests {
             .apply(ClusterCommand::RaiseLevel(FeatureLevel::FIRST), context)
             .unwrap();
         assert_eq!(state.feature_level(), FeatureLevel::NEWEST, "it never goes back");
-        let read = ReplicatedState::read_checkpoint(&genesis, &mut checkpoint(&state).as_slice()).unwrap();
+        let read = ReplicatedState::read_checkpoint(&cluster_file, &mut checkpoint(&state).as_slice()).unwrap();
         assert_eq!(read.feature_level(), FeatureLevel::NEWEST);
-        let new = ReplicatedState::new(&genesis.at_level(FeatureLevel::NEWEST));
+        let new = ReplicatedState::new(&cluster_file.at_level(FeatureLevel::NEWEST));
         assert_eq!(new.feature_level(), FeatureLevel::NEWEST);
     }
 
@@ -148,7 +148,7 @@ mod tests {
         );
         let context = CommandPosition { index: 1, term: 1 };
         for level in [FeatureLevel::FIRST, FeatureLevel::NEWEST] {
-            let mut state = ReplicatedState::new(&genesis().at_level(level));
+            let mut state = ReplicatedState::new(&cluster_file().at_level(level));
             for txn in [&long, &many] {
                 let command = ClusterCommand::Keyspace(KeyspaceOperation::Txn(txn.clone()));
                 let reply = state.apply(command, context);
@@ -159,20 +159,20 @@ mod tests {
 
     #[test]
     fn what_the_first_level_lacks_is_pinned() {
-        let newest = genesis().at_level(FeatureLevel(1));
+        let newest = cluster_file().at_level(FeatureLevel(1));
         compare_pinned("feature-level-1.txt", |file| {
             let raise = vec![ClusterCommand::RaiseLevel(FeatureLevel(1))];
             let encode = |commands: &Vec<ClusterCommand>| ClusterCommand::encode_batch(commands).to_vec();
             file.case("log entry", &raise, encode, ClusterCommand::decode_batch);
-            let render = |genesis: &Genesis| genesis.render().into_bytes();
-            file.case("cluster file", &newest, render, Genesis::parse);
+            let render = |cluster_file: &ClusterFile| cluster_file.render().into_bytes();
+            file.case("cluster file", &newest, render, ClusterFile::parse);
             file.written("state in a checkpoint", &checkpoint(&ReplicatedState::new(&newest)));
         });
     }
 
     #[test]
     fn the_https_authority_takes_no_revision_and_outlasts_a_checkpoint() {
-        let mut state = ReplicatedState::new(&genesis());
+        let mut state = ReplicatedState::new(&cluster_file());
         for (index, replaces, is_applied) in [(4, 0, true), (5, 0, false), (6, 4, true)] {
             let text = index.to_string();
             let command = ClusterCommand::ReplaceHttpsAuthority { replaces, text };
@@ -181,7 +181,7 @@ mod tests {
                 is_applied
             );
         }
-        let read = ReplicatedState::read_checkpoint(&genesis(), &mut checkpoint(&state).as_slice()).unwrap();
+        let read = ReplicatedState::read_checkpoint(&cluster_file(), &mut checkpoint(&state).as_slice()).unwrap();
         assert_eq!(read.https_authority().unwrap().text, "6");
         assert_eq!(read.keyspace().revision(), crate::keyspace::FIRST_REVISION);
     }
@@ -197,15 +197,15 @@ mod tests {
 
     #[test]
     fn a_declaration_replaces_only_the_one_that_its_operator_has_seen() {
-        let genesis = genesis();
-        let first = genesis.first_declaration().clone();
+        let cluster_file = cluster_file();
+        let first = cluster_file.first_declaration().clone();
         let with_standbys = |standbys| {
             let mut draft = first.draft();
             draft.strategy.standbys = standbys;
             ClusterDeclaration::prove(draft).unwrap()
         };
         let (second, third) = (with_standbys(7), with_standbys(8));
-        let mut state = ReplicatedState::new(&genesis);
+        let mut state = ReplicatedState::new(&cluster_file);
         let mut apply = |index, command| state.apply(command, CommandPosition { index, term: 1 }).is_ok();
         assert!(apply(1, change(&first, &second)));
         assert!(!apply(2, change(&first, &third)), "another operator was faster");
@@ -215,7 +215,7 @@ mod tests {
         );
         assert!(apply(4, change(&second, &third)));
         assert_eq!(state.declaration_digest(), third.digest());
-        let read = ReplicatedState::read_checkpoint(&genesis, &mut checkpoint(&state).as_slice()).unwrap();
+        let read = ReplicatedState::read_checkpoint(&cluster_file, &mut checkpoint(&state).as_slice()).unwrap();
         assert_eq!(read.declared(), state.declared());
         compare_pinned("feature-level-3.txt", |file| {
             let encode = |commands: &Vec<ClusterCommand>| ClusterCommand::encode_batch(commands).to_vec();

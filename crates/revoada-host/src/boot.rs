@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use revoada_core::genesis::GenesisParseError;
+use revoada_core::cluster_file::ClusterFileError;
 use revoada_mesh::consensus::ConsensusOpenError;
 use revoada_mesh::identity::KeyFileError;
 use revoada_mesh::log::LogOpenError;
@@ -40,7 +40,7 @@ pub enum BootError {
         path: PathBuf,
         /// The first problem in the file.
         #[source]
-        source: GenesisParseError,
+        source: ClusterFileError,
     },
     /// The folder belongs to another cluster.
     #[error("{} belongs to cluster {found}, but the cluster file is for {expected}: use the original cluster file, or \

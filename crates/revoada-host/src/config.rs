@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use revoada_core::genesis::InitialMember;
+use revoada_core::cluster_file::InitialMember;
 use revoada_core::limits;
 use revoada_core::placement::NodeSite;
 use serde::{Deserialize, Serialize};

@@ -27,7 +27,7 @@ mod untrusted;
 
 use std::sync::Arc;
 
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_mesh::membership::GossipView;
 use revoada_node::member::ClusterMember;
 use revoada_store::access::AccessControl;
@@ -55,7 +55,7 @@ pub(crate) const CONTENT_FOLDER: &str = "content";
 #[cfg_attr(not(feature = "content"), expect(dead_code, reason = "nothing uses them"))]
 pub(crate) struct ContentSurroundings<'a> {
     pub options: &'a NodeOptions,
-    pub genesis: &'a Genesis,
+    pub cluster_file: &'a ClusterFile,
     pub member: &'a ClusterMember,
     pub view: watch::Receiver<GossipView>,
     pub keyspace: Arc<dyn Keyspace>,

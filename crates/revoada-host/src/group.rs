@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use revoada_attest::NodeId;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::limits;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::roster::RosterMember;
@@ -35,7 +35,7 @@ pub(crate) use traffic::GroupCounters;
 pub(crate) struct NodeRaftGroup<R: Runtime = Tokio> {
     pub me: NodeId,
     pub address: Arc<OwnAddress>,
-    pub genesis: Arc<Genesis>,
+    pub cluster_file: Arc<ClusterFile>,
     pub consensus: Consensus<R>,
     pub view: watch::Receiver<GossipView<R>>,
     pub facts: watch::Receiver<NodeFacts>,
@@ -197,7 +197,7 @@ impl<R: Runtime> RaftGroup for NodeRaftGroup<R> {
     fn standing(&self) -> GroupMemberState {
         let raft = self.consensus.view();
         GroupMemberState {
-            cluster: number(self.genesis.digest().as_bytes()),
+            cluster: number(self.cluster_file.digest().as_bytes()),
             member: self
                 .by_name
                 .as_ref()

@@ -13,8 +13,8 @@ mod roster;
 
 use std::sync::Arc;
 
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::UpstreamRegistry;
-use revoada_core::genesis::Genesis;
 use revoada_mesh::membership::GossipView;
 use revoada_node::directory::StoredDirectory;
 use revoada_node::member::ClusterMember;
@@ -38,7 +38,7 @@ pub(crate) type MirroredRegistries = Arc<dyn Fn() -> Vec<UpstreamRegistry> + Sen
 #[cfg_attr(not(feature = "jobs"), expect(dead_code, reason = "nothing uses them"))]
 pub(crate) struct JobsSurroundings<'a> {
     pub options: &'a NodeOptions,
-    pub genesis: &'a Genesis,
+    pub cluster_file: &'a ClusterFile,
     pub member: &'a ClusterMember,
     pub directory: Arc<StoredDirectory>,
     pub view: watch::Receiver<GossipView>,

@@ -12,8 +12,8 @@ use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use futures::future::BoxFuture;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::fencing::FenceTiming;
-use revoada_core::genesis::Genesis;
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::log::RaftLogOptions;
 use revoada_mesh::membership::GossipView;
@@ -61,7 +61,7 @@ pub(crate) fn fencing(
     member: &ClusterMember,
     config: &NodeConfig,
     log: &RaftLogOptions,
-    genesis: &Genesis,
+    cluster_file: &ClusterFile,
     clock_ms: WallClock,
 ) -> Result<Arc<Fencing>, BootError> {
     let path = config.folder.join(FENCE_FILE);
@@ -70,7 +70,7 @@ pub(crate) fn fencing(
         consensus: member.consensus().clone(),
         files: log.files.clone(),
         note: path.clone(),
-        timing: FenceTiming::of(genesis.declaration().strategy().consensus.election_timeout),
+        timing: FenceTiming::of(cluster_file.declaration().strategy().consensus.election_timeout),
         clock_ms,
     };
     Fencing::open(options).map_err(|source| BootError::Folder {
@@ -84,7 +84,7 @@ pub(crate) fn fencing(
 #[cfg_attr(not(feature = "kubernetes"), expect(dead_code, reason = "nothing uses them"))]
 pub(crate) struct KubernetesSurroundings<'a> {
     pub member: &'a ClusterMember,
-    pub genesis: Arc<Genesis>,
+    pub cluster_file: Arc<ClusterFile>,
     pub view: watch::Receiver<GossipView>,
     /// Components that run here, as reported to the other nodes.
     pub programs: SupervisedComponents,

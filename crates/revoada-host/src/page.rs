@@ -13,7 +13,7 @@ use axum::http::Request;
 use axum::response::Response;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::roles::Roles;
 use revoada_mesh::keyspace::{EntropySource, WallClock};
 use tower::ServiceExt as _;
@@ -25,7 +25,7 @@ pub struct PageContext {
     /// The address of its HTTPS listener, if it has one.
     pub address: Option<SocketAddr>,
     /// The cluster file, with the declaration that the node runs.
-    pub genesis: Arc<Genesis>,
+    pub genesis: Arc<ClusterFile>,
     /// Returns the committed roles.
     pub roles: Arc<dyn Fn() -> Arc<Roles> + Send + Sync>,
     /// Returns a number that changes with the roles, the leader and the liveness of any node.

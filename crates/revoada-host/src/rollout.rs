@@ -91,7 +91,7 @@ pub(crate) struct StartedRollout {
 #[cfg(not(all(feature = "content", feature = "jobs")))]
 pub(crate) fn follow_untrusted(
     _: &NodeOptions,
-    _: &revoada_core::genesis::Genesis,
+    _: &revoada_core::cluster_file::ClusterFile,
     _: &NodeJobs,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async {})

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use revoada_core::FeatureLevel;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::BackendKind;
-use revoada_core::genesis::Genesis;
 use revoada_core::keyspace::{Revision, Txn, TxnAnswer};
 use revoada_core::versions::{Authorship, ReportedChange, VersionTrails};
 use revoada_mesh::keyspace::{RaftKeyspace, WallClock};
@@ -27,12 +27,12 @@ struct NodeVersionLog {
 /// Returns `store`, the declared backend, with its versions.
 pub(crate) fn of(
     options: &NodeOptions,
-    genesis: &Genesis,
+    cluster_file: &ClusterFile,
     access: &AccessControl,
     keyspace: Arc<RaftKeyspace>,
     store: Arc<dyn StoreBackend>,
 ) -> Arc<dyn ResourceVersions> {
-    let home = match genesis.declaration().backend().kind() {
+    let home = match cluster_file.declaration().backend().kind() {
         _ if options.store.is_some() => ResourceHome::Shared,
         BackendKind::Openraft => ResourceHome::Keyspace,
         kind if kind.is_of_a_machine() => ResourceHome::Machine(options.config.name.as_str().into()),

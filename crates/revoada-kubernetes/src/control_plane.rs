@@ -223,7 +223,7 @@ impl KubernetesHost {
 
     fn launch(&self, name: &'static str, tls: Arc<ClientConfig>) -> ComponentLaunch {
         let place = &self.place;
-        let patience = self.genesis.declaration().strategy().consensus.election_timeout;
+        let patience = self.cluster_file.declaration().strategy().consensus.election_timeout;
         let (arguments, address, path, address_from) = match name {
             KUBE_APISERVER => (
                 flags::api_server(place, self.webhook.is_some() && self.users_unserved().is_none()),
@@ -244,7 +244,7 @@ impl KubernetesHost {
                 "kubernetes.scheduler",
             ),
         };
-        let declared = flags::declared(&self.genesis.declaration().face().spec, name);
+        let declared = flags::declared(&self.cluster_file.declaration().face().spec, name);
         let own = ["ca.crt", "accounts.pub", "accounts.key"].map(|file| self.folder.join(flags::KEYS).join(file));
         let programs = self.programs.clone();
         ComponentLaunch {

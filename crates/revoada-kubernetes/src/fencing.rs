@@ -64,7 +64,7 @@ pub(super) fn report(host: &KubernetesHost) {
             host.conditions.set_state(FENCE, ProgramState::NotReady, &why);
         }
         FencedState::Fenced => {
-            let stop = FenceTiming::of(host.genesis.declaration().strategy().consensus.election_timeout).stop;
+            let stop = FenceTiming::of(host.cluster_file.declaration().strategy().consensus.election_timeout).stop;
             let means = match &host.watchdog {
                 Some(device) => format!("{} resets the machine if that fails", device.display()),
                 None => "no `watchdog` is configured to reset the machine if that fails".to_owned(),

@@ -63,9 +63,9 @@ use std::time::{Duration, SystemTime};
 use axum::Router;
 use futures::future::BoxFuture;
 use revoada_attest::{NodeId, NodeKey};
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::{FaceKind, FaceSpec};
 use revoada_core::error::{ErrorChain, causes};
-use revoada_core::genesis::Genesis;
 use revoada_core::keyspace::Revision;
 use revoada_core::limits;
 use revoada_core::payloads::{
@@ -145,9 +145,9 @@ pub struct KubernetesSettings {
 
 impl KubernetesSettings {
     /// Reads the settings; none for a cluster that declares another API.
-    pub fn of(here: &KubernetesPlace, genesis: &Genesis) -> Result<Option<Self>, KubernetesSettingsError> {
+    pub fn of(here: &KubernetesPlace, cluster_file: &ClusterFile) -> Result<Option<Self>, KubernetesSettingsError> {
         let unsupported = |what: String| KubernetesSettingsError::Unsupported { what };
-        let kind = genesis.declaration().face().kind();
+        let kind = cluster_file.declaration().face().kind();
         let runs_work = matches!(kind, FaceKind::Kubernetes | FaceKind::Nomad);
         if here.watchdog.is_some() && (!runs_work || here.address.is_loopback()) {
             let why = "the configuration has a `watchdog`, which needs the API kubernetes or nomad and a node \
@@ -165,8 +165,8 @@ impl KubernetesSettings {
                 )));
             }
         }
-        let initial_members = genesis.initial_members().len();
-        let face = &genesis.declaration().face().spec;
+        let initial_members = cluster_file.initial_members().len();
+        let face = &cluster_file.declaration().face().spec;
         let place = KubernetesAddresses::of(here).and_then(|place| place.with(face, initial_members));
         let place = place.map_err(unsupported)?;
         let folder = here.folder.join("kubernetes");
@@ -206,7 +206,7 @@ pub struct KubernetesContext {
     /// Its key.
     pub key: NodeKey,
     /// The cluster file.
-    pub genesis: Arc<Genesis>,
+    pub cluster_file: Arc<ClusterFile>,
     /// Its consensus.
     pub consensus: Consensus,
     /// The membership, as gossip reports it.
@@ -246,7 +246,7 @@ impl Kubernetes {
         let (servers_sender, servers) = watch::channel(ApiServerAddresses::default());
         let (knowledge_sender, knowledge) = watch::channel(RoleKnowledge::Old);
         let (received_sender, received) = watch::channel(KubernetesNodeState::default());
-        let face = parts.genesis.declaration().face();
+        let face = parts.cluster_file.declaration().face();
         let programs = KubernetesBinaries::of(&face.spec).map(Arc::new);
         let credentials = Arc::new(LabelledCredentials::new(parts.access));
         let user_proxy = users::connections::user_proxy(credentials.clone(), servers.clone());
@@ -282,7 +282,7 @@ impl Kubernetes {
             reported: parts.reported,
             conditions,
             clock_ms: parts.clock_ms,
-            genesis: parts.genesis,
+            cluster_file: parts.cluster_file,
             stopping: stop.clone(),
         });
         // Nobody else sets it.
@@ -353,7 +353,7 @@ struct KubernetesHost {
     folder: PathBuf,
     watchdog: Option<PathBuf>,
     aside: EndpointHandover,
-    genesis: Arc<Genesis>,
+    cluster_file: Arc<ClusterFile>,
     payloads: &'static [ControlPlaneComponent],
     programs: Option<Arc<KubernetesBinaries>>,
     consensus: Consensus,
@@ -556,7 +556,7 @@ impl KubernetesHost {
     }
 
     fn has_own_pod_network(&self) -> bool {
-        let face = &self.genesis.declaration().face().spec;
+        let face = &self.cluster_file.declaration().face().spec;
         matches!(
             face,
             FaceSpec::Kubernetes {

@@ -72,7 +72,7 @@ async fn log(
         roles.by_name(&node).or_else(by_key).map(|record| record.id)
     });
     // Most nodes of a large cluster do not have the log.
-    let initial = host.genesis.initial_members().iter();
+    let initial = host.cluster_file.initial_members().iter();
     let mut initial = initial.filter(|(id, member)| member.name == node || id.to_string() == node);
     let Some(node) = named.or_else(|| initial.next().map(|(id, _)| *id)) else {
         return refused(ErrorKind::NotFound, &format!("no node is named {node}"));

@@ -104,7 +104,7 @@ impl KubernetesHost {
     /// the leader, because most nodes of a large cluster do not have the log.
     fn number_of(&self, node: &NodeId) -> Option<u32> {
         let joined = self.received.borrow().numbers.get(node).copied();
-        let position = || self.genesis.initial_members().keys().position(|id| id == node);
+        let position = || self.cluster_file.initial_members().keys().position(|id| id == node);
         joined.or_else(|| position()?.try_into().ok())
     }
 }

@@ -113,7 +113,7 @@ fn made(host: &KubernetesHost, wanted: &KubeconfigWanted, valid: Duration) -> Re
     tracing::info!(made.user, made.group, made.valid_until, "created a kubeconfig");
     let outside = host.place.outside.clone().filter(|_| wanted.outside);
     let address = outside.unwrap_or_else(|| host.place.api.to_string());
-    let cluster = host.genesis.declaration().name();
+    let cluster = host.cluster_file.declaration().name();
     Ok(kubeconfig::render_with(
         cluster,
         &wanted.user,

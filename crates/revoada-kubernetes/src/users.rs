@@ -21,7 +21,7 @@ impl KubernetesHost {
     /// Returns the reason why the API servers cannot ask about users; none if they can.
     pub(super) fn users_unserved(&self) -> Option<String> {
         let version = self.programs.as_ref()?.reached();
-        unserved(&self.genesis.declaration().face().spec, version)
+        unserved(&self.cluster_file.declaration().face().spec, version)
     }
 }
 

@@ -198,7 +198,7 @@ impl<R: Runtime> NodeAdmin<R> {
                 chain,
             )
         });
-        let initial_members = self.driver.genesis.initial_members();
+        let initial_members = self.driver.cluster_file.initial_members();
         let by_directory = self.directory.find(node, chain);
         by_directory
             .or(by_roles)
@@ -217,7 +217,7 @@ impl<R: Runtime> NodeAdmin<R> {
     fn name_of(&self, state: &ReplicatedState, id: &NodeId) -> String {
         let initial = || {
             self.driver
-                .genesis
+                .cluster_file
                 .initial_members()
                 .get(id)
                 .map(|initial| initial.name.clone())
@@ -265,7 +265,7 @@ impl<R: Runtime> NodeAdmin<R> {
             }
             _ => QuorumState::Formed,
         };
-        let ids = driver.genesis.initial_members().keys().chain(roles.nodes.keys());
+        let ids = driver.cluster_file.initial_members().keys().chain(roles.nodes.keys());
         let ids: BTreeSet<_> = ids.copied().collect();
         let lacks_quorum = state == QuorumState::NoQuorum;
         let reaches_nobody = lacks_quorum && !view.values().any(|peer| peer.membership == MemberLiveness::Alive);
@@ -307,7 +307,7 @@ impl<R: Runtime> NodeAdmin<R> {
                 Some(matched) if raft.leads => raft.last_index.saturating_sub(*matched),
                 _ => newest.saturating_sub(applied),
             };
-            let initial = driver.genesis.initial_members().get(&id);
+            let initial = driver.cluster_file.initial_members().get(&id);
             let name = record
                 .map(|record| record.name.clone())
                 .or_else(|| initial.map(|initial| initial.name.clone()))
@@ -379,7 +379,7 @@ impl<R: Runtime> NodeAdmin<R> {
         // Initial members that have not joined yet count as well, so that the desired number of voters stays the same
         // while the cluster is bootstrapped.
         let awaited = driver
-            .genesis
+            .cluster_file
             .initial_members()
             .keys()
             .filter(|id| roles.get(id).is_none());
@@ -391,7 +391,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let summary = ClusterSummary {
             id: declaration.id(),
             name: declaration.name().to_owned(),
-            digest: driver.genesis.digest(),
+            digest: driver.cluster_file.digest(),
             state,
             revision,
             term: raft.term,

@@ -60,9 +60,9 @@ pub(crate) fn in_force<R: Runtime>(driver: Driver<R>, directory: Arc<StoredDirec
                 Some(Err(_)) => Err(REVOKED.to_owned()),
                 Some(Ok(token)) if was_removed(&token.holder) => Err(WITHDRAWN.to_owned()),
                 Some(Ok(token)) => Ok(token.digest),
-                None if driver.genesis.initial_members().keys().any(was_removed) => Err(WITHDRAWN.to_owned()),
+                None if driver.cluster_file.initial_members().keys().any(was_removed) => Err(WITHDRAWN.to_owned()),
                 None => {
-                    let first = driver.genesis.token_digest();
+                    let first = driver.cluster_file.token_digest();
                     first.ok_or_else(|| {
                         "this cluster has no token: `revoada token rotate operator` creates one".to_owned()
                     })

@@ -25,8 +25,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::{ErrorChain, causes};
-use revoada_core::genesis::Genesis;
 use revoada_core::limits;
 use revoada_mesh::consensus::peers::PeerLinks;
 use revoada_mesh::consensus::{BootstrapResult, Consensus};
@@ -41,16 +41,16 @@ use crate::driver::DirectContacts;
 /// Runs until this node is part of a bootstrapped cluster, or has no part in bootstrapping it.
 pub(crate) async fn run<R: Runtime>(
     me: NodeId,
-    genesis: Arc<Genesis>,
+    cluster_file: Arc<ClusterFile>,
     directory: Arc<StoredDirectory>,
     seeds: Arc<dyn SeedSource>,
     peers: PeerLinks<R>,
     consensus: Consensus<R>,
     direct_contacts: Arc<Mutex<DirectContacts<R>>>,
 ) {
-    let first_voters = genesis.first_voters();
-    let majority = genesis.initial_members().len() / 2 + 1;
-    let confirmations_min = confirmations_min(genesis.initial_members().len());
+    let first_voters = cluster_file.first_voters();
+    let majority = cluster_file.initial_members().len() / 2 + 1;
+    let confirmations_min = confirmations_min(cluster_file.initial_members().len());
     let mut confirmations = BTreeSet::new();
     let patience = Duration::from_millis(limits::FORMATION_PATIENCE_MS);
     let mut few_since = None;
@@ -69,7 +69,7 @@ pub(crate) async fn run<R: Runtime>(
         let mine = consensus.shown();
         let members = answers
             .iter()
-            .filter(|(id, _)| genesis.initial_members().contains_key(id) && **id != me);
+            .filter(|(id, _)| cluster_file.initial_members().contains_key(id) && **id != me);
         // A confirmation is durable on the node that sent it, and is never withdrawn.
         let confirming = members.filter(|(_, hello)| hello.your_first_disk == Some(mine.disk));
         confirmations.extend(confirming.map(|(id, _)| *id));
@@ -102,7 +102,7 @@ pub(crate) async fn run<R: Runtime>(
         };
         let blank = answers
             .iter()
-            .filter(|(id, _)| genesis.initial_members().contains_key(id) && **id != me)
+            .filter(|(id, _)| cluster_file.initial_members().contains_key(id) && **id != me)
             .count()
             + 1;
         let ready = |id: &&NodeId| match **id == me {
@@ -110,10 +110,10 @@ pub(crate) async fn run<R: Runtime>(
             false => answers.get(*id).is_some_and(|hello| hello.shown.confirmed),
         };
         let ready_voters = first_voters.iter().filter(ready).count();
-        let has_joined = |id: &NodeId| !genesis.initial_members().contains_key(id);
+        let has_joined = |id: &NodeId| !cluster_file.initial_members().contains_key(id);
         has_grown |= directory.has_member(has_joined)
             || peers.book().all().iter().any(|(id, _)| has_joined(id))
-            || genesis.initial_members().len() == 1 && refused.iter().any(is_with_other_member);
+            || cluster_file.initial_members().len() == 1 && refused.iter().any(is_with_other_member);
         if formed {
             tracing::debug!("the cluster is already bootstrapped: waiting for the leader");
         } else if has_grown {

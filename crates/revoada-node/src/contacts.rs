@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use revoada_attest::NodeId;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::limits;
 use revoada_core::roles::MemberLiveness;
 use revoada_mesh::addresses::{AddressBook, KnownAddress};
@@ -45,7 +45,7 @@ impl SeedSource for BTreeSet<SocketAddr> {
 /// Calls the seeds while members are not alive. Runs for ever.
 pub(crate) async fn keep<R: Runtime>(
     me: NodeId,
-    genesis: Arc<Genesis>,
+    cluster_file: Arc<ClusterFile>,
     seeds: Arc<dyn SeedSource>,
     peers: PeerLinks<R>,
     consensus: Consensus<R>,
@@ -57,7 +57,7 @@ pub(crate) async fn keep<R: Runtime>(
     let mut missed = BTreeSet::new();
     loop {
         let members: BTreeSet<NodeId> = consensus.read(|state| {
-            let initial_members = genesis.initial_members().keys();
+            let initial_members = cluster_file.initial_members().keys();
             let nodes = initial_members.chain(state.roles().nodes.keys()).copied();
             nodes.filter(|id| *id != me && state.is_member(id)).collect()
         });

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use revoada_attest::Digest;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::{ClusterDeclaration, CommittedDeclaration, RaftPosition, differences, needs_restart};
 use revoada_core::error::ErrorChain;
-use revoada_core::genesis::Genesis;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::runtime::Runtime;
 
@@ -16,7 +16,7 @@ use crate::directory::StoredDirectory;
 /// Reads each declaration once. Its users ask for it each time, so a leader never plans with one that was replaced.
 pub(crate) struct DeclarationInForce {
     /// The cluster with the declaration that this node has started with.
-    genesis: Arc<Genesis>,
+    cluster_file: Arc<ClusterFile>,
     directory: Arc<StoredDirectory>,
     newest: Mutex<Option<ReadDeclaration>>,
 }
@@ -31,9 +31,9 @@ struct ReadDeclaration {
 }
 
 impl DeclarationInForce {
-    pub fn new(genesis: Arc<Genesis>, directory: Arc<StoredDirectory>) -> Self {
+    pub fn new(cluster_file: Arc<ClusterFile>, directory: Arc<StoredDirectory>) -> Self {
         Self {
-            genesis,
+            cluster_file,
             directory,
             newest: Mutex::default(),
         }
@@ -43,7 +43,7 @@ impl DeclarationInForce {
     /// log hears of it from others.
     pub fn get<R: Runtime>(&self, consensus: &Consensus<R>) -> ClusterDeclaration {
         let newest = self.newest(consensus);
-        newest.map_or_else(|| self.genesis.declaration().clone(), |newest| newest.declaration)
+        newest.map_or_else(|| self.cluster_file.declaration().clone(), |newest| newest.declaration)
     }
 
     /// Returns true if this node has to restart to act on it, and has stored it, so that it starts with it.
@@ -102,8 +102,8 @@ impl DeclarationInForce {
             false => applied.as_deref().map(read),
         };
         // A recovery may have lost the change with which this node has started.
-        let first = self.genesis.first_declaration();
-        let is_lost = || stored_epoch > 0 && self.genesis.declaration().digest() != first.digest();
+        let first = self.cluster_file.first_declaration();
+        let is_lost = || stored_epoch > 0 && self.cluster_file.declaration().digest() != first.digest();
         newest.or_else(|| is_lost().then(|| self.read(first.digest(), &first.canonical_json())))
     }
 
@@ -112,9 +112,9 @@ impl DeclarationInForce {
         if let Some(known) = newest.as_ref().filter(|known| known.digest == digest) {
             return known.clone();
         }
-        let started_with = self.genesis.declaration();
+        let started_with = self.cluster_file.declaration();
         // Without a readable one the node goes on with the last: a leader that stopped would help nobody.
-        let declaration = self.genesis.read_declaration(text).unwrap_or_else(|error| {
+        let declaration = self.cluster_file.read_declaration(text).unwrap_or_else(|error| {
             tracing::error!(error = %ErrorChain(&error), "cannot read the declaration; continuing with the previous one");
             let last = newest.as_ref().map(|last| &last.declaration);
             last.unwrap_or(started_with).clone()
@@ -133,8 +133,8 @@ mod tests {
     use std::time::Duration;
 
     use revoada_attest::NodeKey;
+    use revoada_core::cluster_file::InitialMember;
     use revoada_core::declaration::prescribed_for;
-    use revoada_core::genesis::InitialMember;
     use revoada_mesh::files::SystemFiles;
 
     use super::*;
@@ -144,10 +144,10 @@ mod tests {
         let mut draft = prescribed_for("solo", 1).unwrap();
         let first = ClusterDeclaration::prove(draft.clone()).unwrap();
         let initial_member = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
-        let genesis = Arc::new(Genesis::prove(first.clone(), [initial_member], None).unwrap());
+        let cluster_file = Arc::new(ClusterFile::prove(first.clone(), [initial_member], None).unwrap());
         let folder = tempfile::tempdir().unwrap();
         let directory = StoredDirectory::open(Arc::new(SystemFiles::default()), folder.path().join("directory.json"));
-        let in_force = DeclarationInForce::new(genesis, Arc::new(directory.unwrap()));
+        let in_force = DeclarationInForce::new(cluster_file, Arc::new(directory.unwrap()));
         let digest = |n| Digest::from_bytes([n; 32]);
         assert_eq!(in_force.read(digest(1), "{").declaration, first);
         draft.strategy.standbys = 0;

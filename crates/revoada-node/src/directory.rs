@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use revoada_attest::{NodeId, TransitionKind};
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::{CommittedDeclaration, RaftPosition, differences, needs_restart};
 use revoada_core::error::ErrorChain;
-use revoada_core::genesis::Genesis;
 use revoada_core::machine::ReplicatedState;
 use revoada_mesh::consensus::{ChainVersion, Consensus};
 use revoada_mesh::files::{NodeFileSystem, read_whole, replace_durably};
@@ -88,7 +88,7 @@ impl StoredContent {
     }
 
     /// Notes that the declaration has changed, on a node that runs with `running`.
-    fn redeclare(&mut self, running: &Genesis) {
+    fn redeclare(&mut self, running: &ClusterFile) {
         let newest = match &self.directory.declared {
             Some(declared) => running.read_declaration(&declared.change.text).ok(),
             // A recovery has lost all changes.
@@ -215,7 +215,7 @@ pub struct StoredDirectory {
     path: PathBuf,
     known: RwLock<StoredContent>,
     /// The cluster with the declaration with which this process runs.
-    running: RwLock<Option<Genesis>>,
+    running: RwLock<Option<ClusterFile>>,
     writing: Mutex<()>,
 }
 
@@ -310,22 +310,22 @@ impl StoredDirectory {
 
     /// Returns the cluster with the declaration with which the node has to start: the newest one, unless it waits for its
     /// turn or has refused that.
-    pub fn continue_cluster(&self, genesis: Genesis) -> Genesis {
+    pub fn continue_cluster(&self, cluster_file: ClusterFile) -> ClusterFile {
         let known = self.known.read().clone();
         let newest = known.directory.declared.as_ref().map(|declared| &declared.change.text);
         let working = known.working.as_ref().filter(|_| !known.is_trying());
         let text = working.map(|working| &working.text).or(newest);
-        let read = text.map(|text| genesis.read_declaration(text));
-        let genesis = match read {
-            None => genesis,
-            Some(Ok(declaration)) => genesis.continued_with(declaration),
+        let read = text.map(|text| cluster_file.read_declaration(text));
+        let cluster_file = match read {
+            None => cluster_file,
+            Some(Ok(declaration)) => cluster_file.continued_with(declaration),
             Some(Err(error)) => {
                 tracing::error!(error = %ErrorChain(&error), "cannot read the declaration; starting with the first one");
-                genesis
+                cluster_file
             }
         };
-        *self.running.write() = Some(genesis.clone());
-        genesis
+        *self.running.write() = Some(cluster_file.clone());
+        cluster_file
     }
 
     /// Returns the reason why this node cannot start with the newest declaration.
@@ -443,8 +443,8 @@ mod tests {
     use std::time::Duration;
 
     use revoada_attest::Digest;
+    use revoada_core::cluster_file::InitialMember;
     use revoada_core::declaration::{ClusterDeclaration, DeclarationChange, prescribed_for};
-    use revoada_core::genesis::InitialMember;
     use revoada_mesh::files::SystemFiles;
 
     use super::*;
@@ -460,7 +460,7 @@ mod tests {
     /// A node with its folder, which starts again and again.
     struct TestNode {
         folder: tempfile::TempDir,
-        genesis: Genesis,
+        cluster_file: ClusterFile,
         directory: StoredDirectory,
         changes: u64,
     }
@@ -470,7 +470,7 @@ mod tests {
             let member = (NodeId::from_bytes([1; 32]), InitialMember::named("node-1"));
             let folder = tempfile::tempdir().unwrap();
             let mut node = Self {
-                genesis: Genesis::prove(declared(0, 0), [member], None).unwrap(),
+                cluster_file: ClusterFile::prove(declared(0, 0), [member], None).unwrap(),
                 directory: Self::open(&folder),
                 folder,
                 changes: 0,
@@ -487,7 +487,7 @@ mod tests {
         /// Returns the timing with which it starts.
         fn start(&mut self) -> u32 {
             self.directory = Self::open(&self.folder);
-            let continued = self.directory.continue_cluster(self.genesis.clone());
+            let continued = self.directory.continue_cluster(self.cluster_file.clone());
             let reconciliation = |declaration: &ClusterDeclaration| declaration.strategy().reconciliation;
             let more = reconciliation(continued.declaration()) - reconciliation(&declared(0, 0));
             u32::try_from(more.as_millis()).unwrap()

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_attest::{Block, BlockBody, Digest, NodeId, NodeKey, Transition, TransitionKind};
 use revoada_core::FeatureLevel;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::ClusterDeclaration;
-use revoada_core::genesis::Genesis;
 use revoada_core::keyspace::KeyspaceOperation;
 use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandResult};
@@ -67,7 +67,7 @@ pub(crate) struct Driver<R: Runtime = Tokio> {
     /// Its present address.
     pub address: Arc<OwnAddress>,
     pub key: NodeKey,
-    pub genesis: Arc<Genesis>,
+    pub cluster_file: Arc<ClusterFile>,
     pub declared: Arc<DeclarationInForce>,
     pub consensus: Consensus<R>,
     pub view: watch::Receiver<GossipView<R>>,
@@ -136,7 +136,7 @@ impl<R: Runtime> Clone for Driver<R> {
             seen: self.seen.clone(),
             address: self.address.clone(),
             key: self.key.clone(),
-            genesis: self.genesis.clone(),
+            cluster_file: self.cluster_file.clone(),
             declared: self.declared.clone(),
             consensus: self.consensus.clone(),
             view: self.view.clone(),
@@ -201,7 +201,7 @@ pub(crate) enum StepError {
 impl<R: Runtime> Driver<R> {
     /// Runs until its consensus stops.
     pub async fn run(mut self) {
-        let cadence = self.genesis.declaration().strategy().reconciliation;
+        let cadence = self.cluster_file.declaration().strategy().reconciliation;
         let mut ticks = PeriodicTimer::<R>::every(cadence);
         let mut has_led = false;
         loop {
@@ -281,7 +281,7 @@ impl<R: Runtime> Driver<R> {
         let now_ms = (self.clock_ms)();
         let now = InstantOf::<R>::now();
         let at = |since: InstantOf<R>| now_ms.saturating_sub(milliseconds(now.saturating_duration_since(since)));
-        let failsafe = self.genesis.declaration().strategy().membership.failsafe_timeout;
+        let failsafe = self.cluster_file.declaration().strategy().membership.failsafe_timeout;
         let failsafe = self.consensus.allow_for_heartbeats(failsafe);
         let view = self.view.borrow();
         let mut membership: BTreeMap<NodeId, NodeObservation> = view
@@ -349,7 +349,7 @@ impl<R: Runtime> Driver<R> {
                 )
             })
             .collect();
-        let initial_members = self.genesis.initial_members().iter().map(|(id, initial_member)| {
+        let initial_members = self.cluster_file.initial_members().iter().map(|(id, initial_member)| {
             let location = NodeLocation {
                 address: String::new(),
                 zone: initial_member.zone.clone(),
@@ -418,7 +418,7 @@ impl<R: Runtime> Driver<R> {
     /// Returns true if a voter runs the components that the declared API needs. Until then, the former voters keep
     /// theirs running, and need the cluster's data for them.
     fn is_served(&self) -> bool {
-        let payloads = payloads::payloads(self.genesis.declaration().face().kind());
+        let payloads = payloads::payloads(self.cluster_file.declaration().face().kind());
         let roles = self.consensus.read(|state| state.roles().clone());
         let (view, here) = (self.view.borrow(), self.programs.lock());
         let mut voters = roles.members().filter(|record| record.is_voter());

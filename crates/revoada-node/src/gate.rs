@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::RwLock;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_attest::{Digest, NodeId};
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::RaftPosition;
-use revoada_core::genesis::Genesis;
 use revoada_core::machine::ReplicatedState;
 use revoada_core::untrusted::TrustState;
 use revoada_mesh::addresses::{AddressBook, OwnAddress};
@@ -26,7 +26,7 @@ use crate::untrusted_peers::UntrustedPeers;
 
 pub(crate) struct NodeGate<R: Runtime = Tokio> {
     pub me: NodeId,
-    pub genesis: Arc<Genesis>,
+    pub cluster_file: Arc<ClusterFile>,
     pub name: String,
     pub address: Arc<OwnAddress>,
     pub book: Arc<AddressBook>,
@@ -69,7 +69,7 @@ pub(crate) fn hello_for_work(cluster: Digest, name: &str, address: &OwnAddress) 
 impl<R: Runtime> ConnectionGate for NodeGate<R> {
     fn hello(&self, to: &NodeId) -> Hello {
         if self.is_untrusted(to) {
-            return hello_for_work(self.genesis.digest(), &self.name, &self.address);
+            return hello_for_work(self.cluster_file.digest(), &self.name, &self.address);
         }
         let consensus = self.consensus.read().clone();
         let RaftPosition {
@@ -78,7 +78,7 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
         } = consensus.as_ref().map_or(self.opened_at, Consensus::position);
         let announced = self.address.announced();
         Hello {
-            cluster: self.genesis.digest(),
+            cluster: self.cluster_file.digest(),
             name: self.name.clone(),
             version: VERSION.to_owned(),
             address: announced.address(),
@@ -112,7 +112,9 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
             Ok(()) => is_unconfirmed(standing, hello).then_some(DistrustReason::Unconfirmed),
         };
         self.positions.answered(peer, distrust);
-        if decided.is_ok() && self.genesis.initial_members().contains_key(peer) && hello.shown.disk != DiskId::default()
+        if decided.is_ok()
+            && self.cluster_file.initial_members().contains_key(peer)
+            && hello.shown.disk != DiskId::default()
         {
             self.positions.saw_disk(*peer, hello.shown.disk);
         }
@@ -210,7 +212,7 @@ impl<R: Runtime> NodeGate<R> {
                 Some(ListedStanding::Member) => (true, true),
                 Some(ListedStanding::Removed) => (false, true),
                 // The initial members may not all have been admitted when it was told.
-                Some(ListedStanding::Unknown) => (self.genesis.initial_members().contains_key(peer), false),
+                Some(ListedStanding::Unknown) => (self.cluster_file.initial_members().contains_key(peer), false),
                 None => (member, known),
             };
             CommittedPeerState {
@@ -227,7 +229,7 @@ impl<R: Runtime> NodeGate<R> {
         let (member, known) = standing.map_or_else(
             || match self.directory.standing(peer, ChainVersion::default()) {
                 Some(listed) => (listed == ListedStanding::Member, listed == ListedStanding::Removed),
-                None => (self.genesis.initial_members().contains_key(peer), false),
+                None => (self.cluster_file.initial_members().contains_key(peer), false),
             },
             |standing| (standing.member, standing.known),
         );
@@ -265,9 +267,9 @@ impl<R: Runtime> NodeGate<R> {
     ) -> Result<(), NodeRefusal> {
         let refuse = |kind, reason| Err(NodeRefusal { kind, reason });
         let (me, them) = (&self.name, &hello.name);
-        let mine = self.genesis.digest();
+        let mine = self.cluster_file.digest();
         if hello.cluster != mine {
-            let cluster = self.genesis.declaration().name();
+            let cluster = self.cluster_file.declaration().name();
             return refuse(
                 NodeRefusalKind::OtherCluster,
                 format!(
@@ -339,8 +341,8 @@ mod tests {
     use std::net::SocketAddr;
 
     use revoada_attest::NodeKey;
+    use revoada_core::cluster_file::InitialMember;
     use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
-    use revoada_core::genesis::InitialMember;
     use revoada_mesh::files::SystemFiles;
 
     use super::*;
@@ -354,7 +356,7 @@ mod tests {
         let initial_members = (1..=3).map(|n| (id(n), InitialMember::named(format!("node-{n}"))));
         NodeGate {
             me: id(1),
-            genesis: Arc::new(Genesis::prove(declaration, initial_members, None).unwrap()),
+            cluster_file: Arc::new(ClusterFile::prove(declaration, initial_members, None).unwrap()),
             name: "node-1".to_owned(),
             address: Arc::new(OwnAddress::new(
                 NodeKey::from_seed([1; 32]),
@@ -535,7 +537,7 @@ mod tests {
             "node-1",
             "homelab",
             &other.cluster.short(),
-            &gate.genesis.digest().short(),
+            &gate.cluster_file.digest().short(),
         ] {
             assert!(refusal.reason.contains(part), "{part} is missing: {refusal}");
         }

@@ -56,9 +56,9 @@ async fn join<R: Runtime>(
             "this machine's version of revoada cannot join a cluster of version {VERSION}"
         ))
     })?;
-    let cluster = driver.genesis.declaration().name();
+    let cluster = driver.cluster_file.declaration().name();
     let (digest, level) = (
-        driver.genesis.digest(),
+        driver.cluster_file.digest(),
         driver.consensus.read(|state| state.feature_level()),
     );
     if request.protocol != PROTOCOL || request.feature_level < level.number() {
@@ -131,7 +131,7 @@ fn joined<R: Runtime>(driver: &Driver<R>, address: SocketAddr, admitted: Admitte
         zone: admitted.location.zone,
         rack: admitted.location.rack,
         address,
-        genesis: driver.genesis.render(),
+        genesis: driver.cluster_file.render(),
         directory: admitted.directory,
         seeds: admitted.seeds,
         untrusted: admitted.untrusted,

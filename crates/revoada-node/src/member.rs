@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use revoada_attest::{NodeId, NodeKey};
 use revoada_core::FeatureLevel;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::limits;
 use revoada_mesh::addresses::{AddressBook, OwnAddress};
 use revoada_mesh::consensus::peers::PeerLinks;
@@ -70,8 +70,8 @@ pub struct MemberOptions {
 }
 
 /// Returns the declared rules for taking a node for dead.
-pub fn judgement(genesis: &Genesis) -> DetectorThresholds {
-    let membership = &genesis.declaration().strategy().membership;
+pub fn judgement(cluster_file: &ClusterFile) -> DetectorThresholds {
+    let membership = &cluster_file.declaration().strategy().membership;
     let cadence = membership.gossip_cadence;
     DetectorThresholds {
         interval: cadence,
@@ -91,7 +91,7 @@ pub struct OpenedMember<R: Runtime = Tokio> {
     seeds: Arc<dyn SeedSource>,
     key: NodeKey,
     clock_ms: WallClock,
-    genesis: Arc<Genesis>,
+    cluster_file: Arc<ClusterFile>,
     opened: OpenedConsensus<R>,
     positions: Arc<PeerPositions<R>>,
     gate: Arc<NodeGate<R>>,
@@ -100,8 +100,8 @@ pub struct OpenedMember<R: Runtime = Tokio> {
 impl<R: Runtime> OpenedMember<R> {
     /// Reads log, checkpoint and positions. Blocks for as long as that takes.
     pub fn open(mut options: MemberOptions) -> Result<Self, ConsensusOpenError> {
-        let genesis = options.consensus.genesis.clone();
-        options.consensus.log.identity = log_identity(&genesis, &options.key);
+        let cluster_file = options.consensus.cluster_file.clone();
+        options.consensus.log.identity = log_identity(&cluster_file, &options.key);
         let (files, path) = (
             options.consensus.log.files.clone(),
             options.consensus.folder.join("positions.json"),
@@ -119,7 +119,7 @@ impl<R: Runtime> OpenedMember<R> {
         let positions = Arc::new(PeerPositions::open(files, path));
         let gate = Arc::new(NodeGate {
             me: options.key.id(),
-            genesis: genesis.clone(),
+            cluster_file: cluster_file.clone(),
             name: options.name.clone(),
             address: address.clone(),
             book: book.clone(),
@@ -140,7 +140,7 @@ impl<R: Runtime> OpenedMember<R> {
             seeds: options.seeds,
             key: options.key,
             clock_ms: options.clock_ms,
-            genesis,
+            cluster_file,
             opened,
             positions,
             gate,
@@ -177,7 +177,7 @@ impl<R: Runtime> OpenedMember<R> {
             seeds: self.seeds,
             key: self.key,
             clock_ms: self.clock_ms,
-            genesis: self.genesis,
+            cluster_file: self.cluster_file,
             peers,
             consensus,
             positions: self.positions,
@@ -188,9 +188,11 @@ impl<R: Runtime> OpenedMember<R> {
 
 /// Derives the identity of a log from its cluster and its node, so that segments that were copied from another one are
 /// refused.
-fn log_identity(genesis: &Genesis, key: &NodeKey) -> u64 {
+fn log_identity(cluster_file: &ClusterFile, key: &NodeKey) -> u64 {
     let mut hasher = blake3::Hasher::new();
-    hasher.update(genesis.digest().as_bytes()).update(key.id().as_bytes());
+    hasher
+        .update(cluster_file.digest().as_bytes())
+        .update(key.id().as_bytes());
     let mut identity = [0; 8];
     identity.copy_from_slice(&hasher.finalize().as_bytes()[..8]);
     u64::from_le_bytes(identity)
@@ -205,7 +207,7 @@ pub struct ClusterMember<R: Runtime = Tokio> {
     seeds: Arc<dyn SeedSource>,
     key: NodeKey,
     clock_ms: WallClock,
-    genesis: Arc<Genesis>,
+    cluster_file: Arc<ClusterFile>,
     peers: PeerLinks<R>,
     consensus: Consensus<R>,
     positions: Arc<PeerPositions<R>>,
@@ -307,7 +309,7 @@ impl<R: Runtime> ClusterMember<R> {
 
     /// Creates its admin port, its handlers, and its tasks.
     pub fn work(&self, surroundings: MemberSurroundings<R>) -> WorkingMember<R> {
-        let declaration = self.genesis.declaration();
+        let declaration = self.cluster_file.declaration();
         let direct_contacts: Arc<Mutex<DirectContacts<R>>> = Arc::default();
         let (stop, stop_request) = watch::channel(None);
         let driver = Driver {
@@ -316,10 +318,10 @@ impl<R: Runtime> ClusterMember<R> {
             address: self.address.clone(),
             key: self.key.clone(),
             declared: Arc::new(DeclarationInForce::new(
-                self.genesis.clone(),
+                self.cluster_file.clone(),
                 self.gate.directory.clone(),
             )),
-            genesis: self.genesis.clone(),
+            cluster_file: self.cluster_file.clone(),
             consensus: self.consensus.clone(),
             view: surroundings.view.clone(),
             positions: self.positions.clone(),
@@ -331,8 +333,8 @@ impl<R: Runtime> ClusterMember<R> {
             acting: Arc::default(),
             why: Arc::new(Mutex::new(Vec::new())),
             direct_contacts: direct_contacts.clone(),
-            silence_min: judgement(&self.genesis).silence_min,
-            warm_up: judgement(&self.genesis).warm_up(),
+            silence_min: judgement(&self.cluster_file).silence_min,
+            warm_up: judgement(&self.cluster_file).warm_up(),
             bounds_history: surroundings.bounds_history,
             programs: surroundings.programs.clone(),
             check_declaration: surroundings.check_declaration,
@@ -345,7 +347,7 @@ impl<R: Runtime> ClusterMember<R> {
             peers: self.peers.clone(),
             facts: facts.clone(),
             store: surroundings.store,
-            backend: BackendHealthCache::of(self.genesis.declaration().backend().kind()),
+            backend: BackendHealthCache::of(self.cluster_file.declaration().backend().kind()),
             backups: surroundings.backups,
             stop,
             features: surroundings.features.clone(),
@@ -356,14 +358,14 @@ impl<R: Runtime> ClusterMember<R> {
         let shared_driver = Arc::new(driver.clone());
         join_handler::open(&shared_driver, self.peers.transport());
         let forward = self.consensus.forward_handler(admin::extra(admin.clone()));
-        let (me, genesis, seeds) = (self.key.id(), self.genesis.clone(), self.seeds.clone());
+        let (me, cluster_file, seeds) = (self.key.id(), self.cluster_file.clone(), self.seeds.clone());
         let (peers, consensus, view) = (self.peers.clone(), self.consensus.clone(), surroundings.view);
         let directory = self.gate.directory.clone();
         let mut tasks: Vec<BoxFuture<'static, ()>> = vec![
             Box::pin(async move {
                 let formed = bootstrap::run(
                     me,
-                    genesis.clone(),
+                    cluster_file.clone(),
                     directory,
                     seeds.clone(),
                     peers.clone(),
@@ -371,7 +373,7 @@ impl<R: Runtime> ClusterMember<R> {
                     direct_contacts,
                 );
                 formed.await;
-                contacts::keep(me, genesis, seeds, peers, consensus, view).await;
+                contacts::keep(me, cluster_file, seeds, peers, consensus, view).await;
             }),
             Box::pin(contacts::remember(
                 self.remembered.clone(),
@@ -517,23 +519,23 @@ async fn announce_facts<R: Runtime>(
 
 #[cfg(test)]
 mod tests {
+    use revoada_core::cluster_file::InitialMember;
     use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
-    use revoada_core::genesis::InitialMember;
 
     use super::*;
 
     #[test]
     fn a_log_is_tied_to_its_cluster_and_its_node() {
         let key = |n| NodeKey::from_seed([n; 32]);
-        let genesis = |name: &str| {
+        let cluster_file = |name: &str| {
             let mut draft = prescribed_for("quorum-3m", 3).unwrap();
             draft.name = name.to_owned();
             let initial_members = (1..=3).map(|n| (key(n).id(), InitialMember::named(format!("node-{n}"))));
-            Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap()
+            ClusterFile::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap()
         };
-        let mine = log_identity(&genesis("homelab"), &key(1));
-        assert_eq!(mine, log_identity(&genesis("homelab"), &key(1)));
-        assert_ne!(mine, log_identity(&genesis("other"), &key(1)));
-        assert_ne!(mine, log_identity(&genesis("homelab"), &key(2)));
+        let mine = log_identity(&cluster_file("homelab"), &key(1));
+        assert_eq!(mine, log_identity(&cluster_file("homelab"), &key(1)));
+        assert_ne!(mine, log_identity(&cluster_file("other"), &key(1)));
+        assert_ne!(mine, log_identity(&cluster_file("homelab"), &key(2)));
     }
 }

@@ -130,7 +130,7 @@ impl<R: Runtime> Driver<R> {
         // Only a voter runs the components of Kubernetes. Workers would accept flags with which they fail after a promotion.
         let face = next.face();
         if face.kind() == FaceKind::Kubernetes
-            && face.spec != self.genesis.declaration().face().spec
+            && face.spec != self.cluster_file.declaration().face().spec
             && let Some(voter) = members.iter().position(|member| observed.voters.contains(&member.id))
         {
             members[..=voter].rotate_right(1);
@@ -163,7 +163,7 @@ impl<R: Runtime> Driver<R> {
         }
         // With shorter election timeouts, the other nodes would not wait for the heartbeats of this leader.
         let beats_too_slowly = self.declaration().strategy().consensus.election_timeout
-            < self.genesis.declaration().strategy().consensus.election_timeout;
+            < self.cluster_file.declaration().strategy().consensus.election_timeout;
         let restarted = observed
             .voters
             .iter()

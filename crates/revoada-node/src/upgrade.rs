@@ -85,7 +85,7 @@ pub(crate) async fn announce<R: Runtime>(driver: Driver<R>, mine: watch::Receive
     if driver.consensus.read(|state| is_finished(&driver, state)) {
         return;
     }
-    let mut ticks = PeriodicTimer::<R>::every(driver.genesis.declaration().strategy().reconciliation);
+    let mut ticks = PeriodicTimer::<R>::every(driver.cluster_file.declaration().strategy().reconciliation);
     loop {
         ticks.tick().await;
         if driver.consensus.read(|state| is_finished(&driver, state)) {
@@ -151,7 +151,7 @@ pub(crate) fn status<R: Runtime>(driver: &Driver<R>) -> Option<UpgradeStatus> {
             return None;
         }
         let roles = state.roles();
-        let initial_members = driver.genesis.initial_members().iter();
+        let initial_members = driver.cluster_file.initial_members().iter();
         let unadmitted = initial_members.filter(|(id, _)| roles.get(id).is_none());
         let unadmitted = unadmitted.map(|(id, initial_member)| (*id, initial_member.name.clone()));
         let members = roles.members().map(|record| (record.id, record.name.clone()));
@@ -240,8 +240,8 @@ pub(crate) async fn raise<R: Runtime>(driver: &Driver<R>) -> Result<UpgradeFinis
 #[cfg(test)]
 mod tests {
     use revoada_attest::NodeKey;
+    use revoada_core::cluster_file::{ClusterFile, InitialMember};
     use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
-    use revoada_core::genesis::{Genesis, InitialMember};
     use revoada_core::machine::CommandPosition;
 
     use super::*;
@@ -269,8 +269,8 @@ mod tests {
 
     fn state() -> ReplicatedState {
         let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-        let genesis = Genesis::prove(declaration, [(node(1), InitialMember::named("node-1"))], None).unwrap();
-        ReplicatedState::new(&genesis)
+        let cluster_file = ClusterFile::prove(declaration, [(node(1), InitialMember::named("node-1"))], None).unwrap();
+        ReplicatedState::new(&cluster_file)
     }
 
     fn levels(state: &ReplicatedState) -> [Option<u32>; 3] {

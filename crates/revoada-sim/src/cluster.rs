@@ -15,8 +15,8 @@ use openraft_rt::{AsyncRuntime, Instant as _};
 use parking_lot::Mutex;
 use revoada_attest::{NodeId, NodeKey};
 use revoada_core::FeatureLevel;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorChain;
-use revoada_core::genesis::Genesis;
 use revoada_core::limits;
 use revoada_mesh::consensus::{CheckpointRule, Consensus, ConsensusConfig};
 use revoada_mesh::disk_id::DiskId;
@@ -104,7 +104,7 @@ struct SimMachine {
     /// Its disk and its key are lost, and it does not start again.
     is_lost: bool,
     /// Declaration of this node alone, instead of the cluster's.
-    declares: Option<Arc<Genesis>>,
+    declares: Option<Arc<ClusterFile>>,
     /// A second process has run with the key of its node.
     is_copied: bool,
     /// The highest feature level that the installed version supports.
@@ -126,7 +126,7 @@ pub struct SimCluster {
     /// Factor by which the cluster is slower than prescribed.
     pub pace: ClusterPace,
     /// The cluster file, with the initial members.
-    pub genesis: Arc<Genesis>,
+    pub cluster_file: Arc<ClusterFile>,
     /// Number of initial members.
     initial_members: usize,
     /// The ids of the machines' keys, by place.
@@ -155,12 +155,12 @@ pub struct SimCluster {
 }
 
 impl SimCluster {
-    /// Creates machines that are off: one for each initial member in `genesis`, whose keys are `keys` in the order of
+    /// Creates machines that are off: one for each initial member in `cluster_file`, whose keys are `keys` in the order of
     /// their places; a spare one behind them, for a copy of another node's key; and `newcomers` that can join.
     pub fn new(
         seed: u64,
         pace: ClusterPace,
-        genesis: Arc<Genesis>,
+        cluster_file: Arc<ClusterFile>,
         mut keys: Vec<NodeKey>,
         newcomers: usize,
     ) -> Arc<Self> {
@@ -177,7 +177,7 @@ impl SimCluster {
                     is_lost: false,
                     declares: None,
                     is_copied: false,
-                    supports: genesis.feature_level(),
+                    supports: cluster_file.feature_level(),
                     disk: SimDisk::new(SeededRng::of(seed, &format!("disk {place}"))),
                     clock_ms: Arc::default(),
                     starts: 0,
@@ -198,7 +198,7 @@ impl SimCluster {
         Arc::new(Self {
             seed,
             pace,
-            genesis,
+            cluster_file,
             initial_members,
             ids: Arc::new(keys.iter().map(NodeKey::id).collect()),
             net: SimNetwork::new(keys.len(), SeededRng::of(seed, "net")),
@@ -435,7 +435,7 @@ impl SimCluster {
     }
 
     /// Sets the declaration of the node at a place from its next start on; `None` restores the cluster's.
-    pub fn declare(&self, place: MachineIndex, declares: Option<Arc<Genesis>>) {
+    pub fn declare(&self, place: MachineIndex, declares: Option<Arc<ClusterFile>>) {
         self.machines[place].lock().declares = declares;
     }
 
@@ -474,10 +474,15 @@ impl SimCluster {
     async fn boot(self: &Arc<Self>, place: MachineIndex, starts: u64) -> Result<SimNode, String> {
         let mut chance = SeededRng::of(self.seed, &format!("boot {place} {starts}"));
         SimNodeRuntime::sleep(chance.ms(5, 60)).await;
-        let (disk, offset, whose, genesis) = {
+        let (disk, offset, whose, cluster_file) = {
             let machine = self.machines[place].lock();
-            let genesis = machine.declares.clone().unwrap_or_else(|| self.genesis.clone());
-            (machine.disk.clone(), machine.clock_ms.clone(), machine.whose, genesis)
+            let cluster_file = machine.declares.clone().unwrap_or_else(|| self.cluster_file.clone());
+            (
+                machine.disk.clone(),
+                machine.clock_ms.clone(),
+                machine.whose,
+                cluster_file,
+            )
         };
         let clock_ms: WallClock = Arc::new(move || {
             let since = SimInstant::now().elapsed_since_start().as_millis() as i64;
@@ -489,26 +494,26 @@ impl SimCluster {
         files
             .make_folder(&folder)
             .map_err(|error| ErrorChain(&error).to_string())?;
-        let (name, first, genesis) = if place > self.spare() {
+        let (name, first, cluster_file) = if place > self.spare() {
             let joined = joining::join_or_read(self, place, files.clone(), &folder, clock_ms.clone()).await?;
-            (joined.name, joined.seeds, Arc::new(joined.genesis))
+            (joined.name, joined.seeds, Arc::new(joined.cluster_file))
         } else {
             let others = (0..self.size()).filter(|other| *other != place).collect();
-            (name_of(whose), others, genesis)
+            (name_of(whose), others, cluster_file)
         };
         let directory = StoredDirectory::open(files.clone(), folder.join(StoredDirectory::FILE));
         let directory = directory.map_err(|error| error.to_string())?;
-        let cluster_file = (*genesis).clone();
-        let mut genesis = directory.continue_cluster(cluster_file.clone());
+        let original = (*cluster_file).clone();
+        let mut cluster_file = directory.continue_cluster(original.clone());
         let by_leader = std::mem::take(&mut self.machines[place].lock().is_redeclared);
-        let (digest, when) = (genesis.declaration().digest(), DeclarationRefusal::AfterItsRestart);
+        let (digest, when) = (cluster_file.declaration().digest(), DeclarationRefusal::AfterItsRestart);
         if directory.is_trying() && self.refusals.applies(place, digest, when, by_leader) {
             let refused = directory.refuse("it cannot start".to_owned());
             refused.map_err(|error| error.to_string())?;
-            genesis = directory.continue_cluster(cluster_file);
+            cluster_file = directory.continue_cluster(original);
         }
-        let (genesis, directory) = (Arc::new(genesis), Arc::new(directory));
-        let strategy = genesis.declaration().strategy();
+        let (cluster_file, directory) = (Arc::new(cluster_file), Arc::new(directory));
+        let strategy = cluster_file.declaration().strategy();
         let generation = generation::next(&*files, &folder.join("generation"), started_ms)
             .map_err(|error| ErrorChain(&error).to_string())?;
         let options = MemberOptions {
@@ -525,7 +530,7 @@ impl SimCluster {
             consensus: ConsensusConfig {
                 id,
                 folder: folder.clone(),
-                genesis: genesis.clone(),
+                cluster_file: cluster_file.clone(),
                 election_timeout: strategy.consensus.election_timeout,
                 heartbeat: strategy.consensus.heartbeat,
                 snapshot_interval: self.checkpoints.0,
@@ -572,7 +577,7 @@ impl SimCluster {
                 book: member.book().clone(),
                 net: self.net.clone(),
             },
-            judgement(&genesis),
+            judgement(&cluster_file),
             SeededRng::of(self.seed, &format!("gossip {place} {starts}")),
         );
         let chance = Mutex::new(SeededRng::of(self.seed, &format!("keyspace {place} {starts}")));

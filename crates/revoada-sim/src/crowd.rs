@@ -16,7 +16,7 @@ use crate::joining::{Invitation, PermittedKey, invite, key_of};
 use crate::ledger::CommittedHistory;
 use crate::oracles::joined;
 use crate::pace::ClusterPace;
-use crate::run::{SimBootstrap, SimulationOptions, genesis};
+use crate::run::{SimBootstrap, SimulationOptions, cluster_file};
 use crate::wire::MachineIndex;
 
 /// The longest time until a cluster without faults has a leader, or a machine is a member, in virtual time.
@@ -101,8 +101,8 @@ where
         ..SimulationOptions::default()
     };
     let pace = ClusterPace::PRESCRIBED;
-    let SimBootstrap { genesis, keys } = genesis(&options, pace);
-    let cluster = SimCluster::new(seed, pace, genesis, keys, newcomers);
+    let SimBootstrap { cluster_file, keys } = cluster_file(&options, pace);
+    let cluster = SimCluster::new(seed, pace, cluster_file, keys, newcomers);
     let result = SimRuntime::with_resolution(seed, pace.resolution()).block_on(async move {
         (0..members).for_each(|place| cluster.start(place));
         leader(&cluster).await?;

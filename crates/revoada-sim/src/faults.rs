@@ -13,8 +13,8 @@ use openraft_rt::AsyncRuntime;
 use parking_lot::Mutex;
 use revoada_attest::NodeId;
 use revoada_core::FeatureLevel;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::ClusterDeclaration;
-use revoada_core::genesis::Genesis;
 use revoada_mesh::consensus::VoterSeat;
 use revoada_mesh::runtime::Runtime;
 
@@ -380,12 +380,14 @@ fn may_be_exchanged(cluster: &SimCluster, place: MachineIndex) -> bool {
 }
 
 /// Returns a cluster file with the same initial members and another number of standbys, if it is valid.
-fn declared_otherwise(cluster: &SimCluster, standbys: u32) -> Option<Arc<Genesis>> {
-    let mut draft = cluster.genesis.declaration().draft();
+fn declared_otherwise(cluster: &SimCluster, standbys: u32) -> Option<Arc<ClusterFile>> {
+    let mut draft = cluster.cluster_file.declaration().draft();
     draft.strategy.standbys = standbys;
     let declaration = ClusterDeclaration::prove(draft).ok()?;
-    let initial_members = cluster.genesis.initial_members().clone();
-    Genesis::prove(declaration, initial_members, None).ok().map(Arc::new)
+    let initial_members = cluster.cluster_file.initial_members().clone();
+    ClusterFile::prove(declaration, initial_members, None)
+        .ok()
+        .map(Arc::new)
 }
 
 async fn cut(cluster: &SimCluster, ways: &[(MachineIndex, MachineIndex)], lasts: Duration) {

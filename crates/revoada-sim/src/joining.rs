@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use openraft_rt::AsyncRuntime;
 use revoada_attest::{NodeId, NodeKey};
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::{ErrorChain, ErrorKind};
-use revoada_core::genesis::Genesis;
 use revoada_mesh::files::{NodeFileSystem, read_whole, replace_durably};
 use revoada_mesh::keyspace::WallClock;
 use revoada_mesh::transport::NodeTransport;
@@ -32,7 +32,7 @@ use crate::wire::{MachineIndex, SimWire, place_of};
 /// The file with the name and the seeds of a node. It is written last, and exists only in the folder of a member.
 const CONFIG: &str = "config.json";
 /// The cluster file.
-const GENESIS: &str = "cluster.toml";
+const CLUSTER_FILE: &str = "cluster.toml";
 /// The longest time between two writes of a join, in milliseconds.
 const WRITE_MS_MAX: u64 = 3;
 
@@ -59,7 +59,7 @@ pub(crate) struct JoinedMachine {
     pub name: String,
     /// The places of its seeds.
     pub seeds: Vec<MachineIndex>,
-    pub genesis: Genesis,
+    pub cluster_file: ClusterFile,
 }
 
 /// Returns a key that depends on the seed and its name alone.
@@ -185,7 +185,7 @@ pub(crate) async fn join_or_read(
     };
     let in_json = |error: serde_json::Error| error.to_string();
     for (file, bytes) in [
-        (GENESIS, joined.genesis.clone().into_bytes()),
+        (CLUSTER_FILE, joined.genesis.clone().into_bytes()),
         (
             StoredDirectory::FILE,
             serde_json::to_vec(&joined.directory).map_err(in_json)?,
@@ -207,10 +207,10 @@ fn read(files: &dyn NodeFileSystem, folder: &Path) -> Result<Option<JoinedMachin
         Err(error) => return Err(error.to_string()),
     };
     let config: StoredConfig = serde_json::from_slice(&config).map_err(|error| error.to_string())?;
-    let genesis = read_whole(files, &folder.join(GENESIS)).map_err(|error| error.to_string())?;
+    let cluster_file = read_whole(files, &folder.join(CLUSTER_FILE)).map_err(|error| error.to_string())?;
     Ok(Some(JoinedMachine {
         name: config.name,
         seeds: config.seeds.into_iter().filter_map(place_of).collect(),
-        genesis: Genesis::parse(&genesis).map_err(|error| ErrorChain(&error).to_string())?,
+        cluster_file: ClusterFile::parse(&cluster_file).map_err(|error| ErrorChain(&error).to_string())?,
     }))
 }

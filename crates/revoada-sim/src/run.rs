@@ -12,8 +12,8 @@ use openraft_rt::{AsyncRuntime, Instant as _};
 use parking_lot::Mutex;
 use revoada_attest::{NodeKey, verdicts};
 use revoada_core::FeatureLevel;
+use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
-use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::runtime::Runtime;
@@ -154,13 +154,13 @@ pub fn check(options: &SimulationOptions) -> Result<(), String> {
 
 /// The cluster file of a simulation, with the keys of its members.
 pub(crate) struct SimBootstrap {
-    pub genesis: Arc<Genesis>,
+    pub cluster_file: Arc<ClusterFile>,
     /// The keys, by place.
     pub keys: Vec<NodeKey>,
 }
 
 /// Returns the cluster file and the keys of its members.
-pub(crate) fn genesis(options: &SimulationOptions, pace: ClusterPace) -> SimBootstrap {
+pub(crate) fn cluster_file(options: &SimulationOptions, pace: ClusterPace) -> SimBootstrap {
     let nodes = options.nodes;
     let keys: Vec<_> = (0..nodes)
         .map(|place| {
@@ -186,14 +186,14 @@ pub(crate) fn genesis(options: &SimulationOptions, pace: ClusterPace) -> SimBoot
         .iter()
         .enumerate()
         .map(|(place, key)| (key.id(), InitialMember::named(name_of(place))));
-    let genesis =
-        Genesis::prove(declaration, initial_members, None).expect("the initial members have names of their own");
+    let cluster_file =
+        ClusterFile::prove(declaration, initial_members, None).expect("the initial members have names of their own");
     let level = match options.scenario {
         Scenario::Upgrades => FeatureLevel::FIRST,
         _ => FeatureLevel::NEWEST,
     };
     SimBootstrap {
-        genesis: Arc::new(genesis.at_level(level)),
+        cluster_file: Arc::new(cluster_file.at_level(level)),
         keys,
     }
 }
@@ -203,10 +203,10 @@ pub fn run_plan(seed: u64, options: &SimulationOptions, plan: &[PlannedFault]) -
     // Every node verifies every block; the cache verifies each signature once.
     verdicts::remember(true);
     let pace = pace(seed, options);
-    let SimBootstrap { genesis, keys } = genesis(options, pace);
-    let cluster = SimCluster::new(seed, pace, genesis, keys, newcomers(plan));
+    let SimBootstrap { cluster_file, keys } = cluster_file(options, pace);
+    let cluster = SimCluster::new(seed, pace, cluster_file, keys, newcomers(plan));
     if options.scenario == Scenario::Fences {
-        let election_timeout = cluster.genesis.declaration().strategy().consensus.election_timeout;
+        let election_timeout = cluster.cluster_file.declaration().strategy().consensus.election_timeout;
         let fences = SimFences::new(seed, cluster.places().len(), election_timeout);
         drop(cluster.fences.set(fences));
     }
@@ -502,7 +502,7 @@ fn at_the_end(judge: &OracleRunner, history: &Arc<SharedClientRecords>) {
     let view = running.consensus().view();
     let (newest, in_force) = running.consensus().read(|state| {
         judge.ask("roles", roles::check(state, &view));
-        judge.ask("one-chain", one_chain::verifies(&cluster.genesis, place, state));
+        judge.ask("one-chain", one_chain::verifies(&cluster.cluster_file, place, state));
         judge.ask("damping", damping::check(state));
         judge.ask("trusted", trusted::check(state, &cluster.forgetful()));
         let exclusive = judge

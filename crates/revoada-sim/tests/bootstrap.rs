@@ -11,8 +11,8 @@ use std::time::Duration;
 use openraft_rt::{AsyncRuntime, Instant as _};
 use revoada_attest::NodeKey;
 use revoada_core::FeatureLevel;
+use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{ClusterDeclaration, DraftDeclaration, prescribed_for};
-use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_core::keyspace::{KeyspaceOperation, Txn, TxnOp};
 use revoada_core::roles::MemberLiveness;
 use revoada_sim::cluster::{SimCluster, name_of};
@@ -87,9 +87,9 @@ fn declared_cluster(draft: DraftDeclaration, nodes: u8, seed: u64) -> Arc<SimClu
         .iter()
         .enumerate()
         .map(|(place, key)| (key.id(), InitialMember::named(name_of(place))));
-    let genesis = Genesis::prove(declaration, initial_members, None).unwrap();
-    let genesis = Arc::new(genesis.at_level(FeatureLevel::NEWEST));
-    SimCluster::new(seed, ClusterPace::PRESCRIBED, genesis, keys, 0)
+    let cluster_file = ClusterFile::prove(declaration, initial_members, None).unwrap();
+    let cluster_file = Arc::new(cluster_file.at_level(FeatureLevel::NEWEST));
+    SimCluster::new(seed, ClusterPace::PRESCRIBED, cluster_file, keys, 0)
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn an_idle_cluster_with_rare_heartbeats_keeps_its_quorum_and_its_voters_reachabl
             let checks = node.keyspace.checks().await;
             assert!(checks.iter().all(|check| check.ok), "{checks:?}");
             let leader = cluster.running(cluster.leader().unwrap()).unwrap();
-            let unchanged = DeclarationRequest::dry_run(cluster.genesis.declaration());
+            let unchanged = DeclarationRequest::dry_run(cluster.cluster_file.declaration());
             assert_eq!(leader.admin.change_declaration(unchanged).await.unwrap().survives, 1);
             assert_eq!(node.admin.status().await.unwrap().cluster.state, QuorumState::Formed);
         }
@@ -163,7 +163,7 @@ fn distant_nodes_work_with_an_election_timeout_of_ten_round_trips() {
                 node.keyspace.execute(put).await.unwrap();
                 node.consensus().newest().await.unwrap();
                 SimNodeRuntime::sleep(10 * round_trip).await;
-                let unchanged = DeclarationRequest::dry_run(cluster.genesis.declaration());
+                let unchanged = DeclarationRequest::dry_run(cluster.cluster_file.declaration());
                 assert_eq!(node.admin.change_declaration(unchanged).await.unwrap().survives, 1);
             }
             assert_eq!(cluster.all_running().len(), 3);
@@ -218,7 +218,7 @@ fn an_initial_member_that_starts_late_keeps_its_vote() {
     for seed in 0..40 {
         let cluster = five(seed);
         SimRuntime::with_seed(seed).block_on(async move {
-            let late = (0..5).find(|place| cluster.genesis.first_voters().contains(&cluster.ids[*place]));
+            let late = (0..5).find(|place| cluster.cluster_file.first_voters().contains(&cluster.ids[*place]));
             let late = late.unwrap();
             for place in (0..5).filter(|place| *place != late) {
                 cluster.start(place);
@@ -232,7 +232,7 @@ fn an_initial_member_that_starts_late_keeps_its_vote() {
                     .map(|leader| leader.consensus().view().voters)
                     .unwrap_or_default();
                 assert!(
-                    voters.is_empty() || voters == cluster.genesis.first_voters(),
+                    voters.is_empty() || voters == cluster.cluster_file.first_voters(),
                     "{seed}: others vote"
                 );
             }

@@ -92,7 +92,7 @@ pub async fn show(request: SessionRequest, path: &str, is_refresh: bool) -> Resp
     let view = view.unwrap_or_else(|failure| failed_view(&failure));
     let frame = PageFrame {
         assets: assets::version(),
-        cluster: node.genesis.declaration().name(),
+        cluster: node.cluster_file.declaration().name(),
         node: &node.node,
         user: login.caller.user(),
         token: &login.form_token,

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use revoada_client::Failure;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorKind;
-use revoada_core::genesis::Genesis;
 use revoada_core::roles::Roles;
 use revoada_store::access::CallerStanding;
 use revoada_store::admin::{ClusterStatus, HealthReport};
@@ -30,7 +30,7 @@ pub struct PageSurroundings {
     /// The address of its HTTPS listener; without one it issues no tickets.
     pub address: Option<SocketAddr>,
     /// The cluster file, with the declaration that it runs.
-    pub genesis: Arc<Genesis>,
+    pub cluster_file: Arc<ClusterFile>,
     /// Returns the committed roles.
     pub roles: Arc<dyn Fn() -> Arc<Roles> + Send + Sync>,
     /// Returns a number that changes with the roles, the leader and the liveness of any node.

@@ -37,7 +37,7 @@ impl NodeApis for NativeFaces {
         let page = revoada_web::WebPage::new(revoada_web::PageSurroundings {
             node: node.name,
             address: node.address,
-            genesis: node.genesis,
+            cluster_file: node.genesis,
             roles: node.roles,
             nodes_digest: node.nodes_digest,
             revision: node.revision,

@@ -17,7 +17,7 @@ pub const KIND: &str = "Cluster";
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(deny_unknown_fields, rename = "Cluster")]
-pub(super) struct ClusterFile<'a> {
+pub(super) struct DeclarationFile<'a> {
     /// Always `revoada.dev/v1`.
     #[schemars(extend("const" = API_VERSION))]
     api_version: &'static str,
@@ -71,7 +71,7 @@ enum StrategyOrName {
     Whole(Box<FabricStrategy>),
 }
 
-impl<'a> ClusterFile<'a> {
+impl<'a> DeclarationFile<'a> {
     pub(super) fn of_draft(draft: &'a DraftDeclaration) -> Self {
         Self {
             api_version: API_VERSION,
@@ -94,5 +94,5 @@ impl<'a> ClusterFile<'a> {
 
 /// Returns the JSON Schema (2020-12) of a declaration, generated from the types.
 pub fn schema() -> serde_json::Value {
-    schemars::schema_for!(ClusterFile<'static>).to_value()
+    schemars::schema_for!(DeclarationFile<'static>).to_value()
 }

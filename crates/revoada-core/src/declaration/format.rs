@@ -26,7 +26,7 @@ use hcl::structure::{Block, Body, Structure};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::file::ClusterFile;
+use super::file::DeclarationFile;
 use super::tree::{DocumentTree, quoted};
 use crate::error::ErrorKind;
 use crate::limits::{DECLARATION_BYTES_MAX, DOCUMENT_DEPTH_MAX};
@@ -281,7 +281,7 @@ fn literal(expression: Expression) -> Result<DocumentTree, String> {
 }
 
 /// Renders the whole declaration with every default.
-pub(super) fn render(file: &ClusterFile<'_>, format: DeclarationFormat) -> String {
+pub(super) fn render(file: &DeclarationFile<'_>, format: DeclarationFormat) -> String {
     const WRITABLE: &str = "a declaration is texts, booleans and finite numbers under texts, in every format";
     match format {
         DeclarationFormat::Yaml => serde_saphyr::to_string(file).expect(WRITABLE),

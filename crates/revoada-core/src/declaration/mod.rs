@@ -56,7 +56,7 @@ pub(crate) use tree::DocumentTree;
 pub(crate) use validation::is_name;
 
 use crate::topology::TopologyStrategy;
-use file::ClusterFile;
+use file::DeclarationFile;
 use reader::DeclarationReader;
 use validation::DeclarationParts;
 
@@ -368,7 +368,7 @@ impl ClusterDeclaration {
 
     /// Renders the declaration as a file that states every default. Validating it again gives the same digest.
     pub fn render(&self, format: DeclarationFormat) -> String {
-        format::render(&ClusterFile::of(self), format)
+        format::render(&DeclarationFile::of(self), format)
     }
 
     /// Returns the declaration as compact JSON with sorted keys and every default, for storage: equal declarations give
@@ -380,7 +380,7 @@ impl ClusterDeclaration {
 
 fn canonical(draft: &DraftDeclaration) -> String {
     const WRITABLE: &str = "a declaration is texts, booleans and finite numbers under texts";
-    let mut value = serde_json::to_value(ClusterFile::of_draft(draft)).expect(WRITABLE);
+    let mut value = serde_json::to_value(DeclarationFile::of_draft(draft)).expect(WRITABLE);
     value.sort_all_objects();
     value.to_string()
 }
@@ -388,7 +388,7 @@ fn canonical(draft: &DraftDeclaration) -> String {
 /// Returns the file of a draft as a tree, for the order of its paths; a number that is not finite is null in it.
 fn tree_of(draft: &DraftDeclaration) -> DocumentTree {
     const WRITABLE: &str = "a draft is texts, booleans and numbers under texts";
-    let text = serde_json::to_string(&ClusterFile::of_draft(draft)).expect(WRITABLE);
+    let text = serde_json::to_string(&DeclarationFile::of_draft(draft)).expect(WRITABLE);
     serde_json::from_str(&text).expect("what serde_json wrote it reads")
 }
 
@@ -415,6 +415,6 @@ impl Eq for ClusterDeclaration {}
 /// Serializes the declaration as its file, with every default.
 impl Serialize for ClusterDeclaration {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        ClusterFile::of(self).serialize(serializer)
+        DeclarationFile::of(self).serialize(serializer)
     }
 }

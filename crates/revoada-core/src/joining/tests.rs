@@ -1,9 +1,9 @@
 use revoada_attest::{Block, BlockBody, NodeId, NodeKey, Role, Transition, TransitionKind};
 
 use super::*;
+use crate::cluster_file::{ClusterFile, InitialMember};
 use crate::declaration::{ClusterDeclaration, prescribed_for};
 use crate::feature_level::FeatureLevel;
-use crate::genesis::{Genesis, InitialMember};
 use crate::machine::{ClusterCommand, CommandPosition, CommandReply, ReplicatedState};
 use crate::pinned_file::compare_pinned;
 use crate::roles::RoleNote;
@@ -29,11 +29,11 @@ fn create(permit: JoinPermit) -> JoinPermitChange {
     JoinPermitChange::Create { permit }
 }
 
-fn genesis() -> Genesis {
+fn cluster_file() -> ClusterFile {
     let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
     let initial_member = (key(1).id(), InitialMember::named("node-1"));
-    let genesis = Genesis::prove(declaration, [initial_member], None).unwrap();
-    genesis.at_level(FeatureLevel::JOINS)
+    let cluster_file = ClusterFile::prove(declaration, [initial_member], None).unwrap();
+    cluster_file.at_level(FeatureLevel::JOINS)
 }
 
 /// A cluster whose only initial member has the key 1.
@@ -45,7 +45,7 @@ struct Cluster {
 impl Cluster {
     fn new() -> Self {
         let mut cluster = Self {
-            state: ReplicatedState::new(&genesis()),
+            state: ReplicatedState::new(&cluster_file()),
             index: 0,
         };
         let admission = cluster.transition(1, "node-1", TransitionKind::Admit, Some(Role::ControlPlane));
@@ -261,7 +261,7 @@ fn the_commands_of_level_2_are_pinned() {
         let mut written = Vec::new();
         cluster.state.clone().write_checkpoint(&mut written).unwrap();
         let stored = file.written("state", &written);
-        let read = ReplicatedState::read_checkpoint(&genesis(), &mut stored.as_slice()).unwrap();
+        let read = ReplicatedState::read_checkpoint(&cluster_file(), &mut stored.as_slice()).unwrap();
         assert_eq!(read.roles(), cluster.state.roles());
     });
 }

@@ -8,9 +8,9 @@ use revoada_attest::TransitionChain;
 use serde::{Deserialize, Serialize};
 
 use super::{CommittedHttpsAuthority, ReplicatedState, StagedRestore};
+use crate::cluster_file::ClusterFile;
 use crate::declaration::CommittedDeclaration;
 use crate::feature_level::FeatureLevel;
-use crate::genesis::Genesis;
 use crate::joining::JoinPermits;
 use crate::keyspace::KeyspaceView;
 use crate::limits;
@@ -94,7 +94,7 @@ impl ReplicatedState {
 
     /// Reads what [`ReplicatedState::write_checkpoint`] wrote. Invalid data gives the error `InvalidData`, an early end
     /// `UnexpectedEof`; the container detects a flipped bit in a value by its digest.
-    pub fn read_checkpoint(genesis: &Genesis, input: &mut impl Read) -> io::Result<Self> {
+    pub fn read_checkpoint(cluster_file: &ClusterFile, input: &mut impl Read) -> io::Result<Self> {
         let invalid = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
         let mut length = [0; 8];
         input.read_exact(&mut length)?;
@@ -111,7 +111,7 @@ impl ReplicatedState {
         let rest: CheckpointMetadata =
             cbor4ii::serde::from_slice(&bytes).map_err(|error| invalid(error.to_string()))?;
         let keyspace = KeyspaceView::read_checkpoint(&mut *input).map_err(|error| invalid(error.to_string()))?;
-        let mut state = Self::new(genesis);
+        let mut state = Self::new(cluster_file);
         state.roles = Arc::new(Roles {
             roster: rest.roster,
             permits: rest.permits,

@@ -19,10 +19,10 @@ use bytes::Bytes;
 use revoada_attest::planted::{Bug, is_planted};
 use revoada_attest::{Block, Digest, NodeId, SealedBlock, Transition, TransitionChain, TransitionKind, Witness};
 
+use crate::cluster_file::ClusterFile;
 use crate::declaration::{CommittedDeclaration, DeclarationChange};
 use crate::error::ErrorKind;
 use crate::feature_level::FeatureLevel;
-use crate::genesis::Genesis;
 use crate::joining::{JoinRefused, NodeJoin};
 use crate::keyspace::{EntryNumbers, KeyspaceOperation, KeyspaceRestore, KeyspaceView, RestoredLease};
 use crate::limits;
@@ -74,16 +74,16 @@ pub struct ReplicatedState {
 
 impl ReplicatedState {
     /// Returns the state before the first log entry.
-    pub fn new(genesis: &Genesis) -> Self {
+    pub fn new(cluster_file: &ClusterFile) -> Self {
         Self {
             keyspace: KeyspaceView::new(),
             roles: Arc::default(),
-            chain: TransitionChain::new(genesis.digest()),
-            initial_members: Arc::new(genesis.initial_members().keys().copied().collect()),
+            chain: TransitionChain::new(cluster_file.digest()),
+            initial_members: Arc::new(cluster_file.initial_members().keys().copied().collect()),
             staged: None,
-            feature_level: genesis.feature_level(),
+            feature_level: cluster_file.feature_level(),
             https_authority: None,
-            first_declaration: genesis.first_declaration().digest(),
+            first_declaration: cluster_file.first_declaration().digest(),
             declared: None,
             versions: VersionTrails::default(),
             untrusted: Arc::default(),

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use revoada_attest::{Block, BlockBody, Digest, NodeId, NodeKey, Role, Signature, Transition, TransitionKind, Witness};
 
 use super::*;
+use crate::cluster_file::InitialMember;
 use crate::declaration::{ClusterDeclaration, prescribed_for};
-use crate::genesis::InitialMember;
 use crate::keyspace::{
     Compare, CompareRelation, CompareTarget, KeyEntry, KeyRange, KeyVersion, KeyspaceOutcome, NO_LEASE, OpResult,
     OperationAnswer, OperationRefused, RangeAnswer, RangeQuery, Txn, TxnAnswer, TxnOp,
@@ -554,11 +554,11 @@ fn records() -> [NodeRecord; 3] {
 }
 
 /// Returns a state in which every field is used, and the cluster file that it belongs to.
-fn state() -> (Genesis, ReplicatedState) {
+fn state() -> (ClusterFile, ReplicatedState) {
     let key = NodeKey::from_seed([1; 32]);
     let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-    let genesis = Genesis::prove(declaration, [(key.id(), InitialMember::named("node-1"))], None).unwrap();
-    let mut state = ReplicatedState::new(&genesis);
+    let cluster_file = ClusterFile::prove(declaration, [(key.id(), InitialMember::named("node-1"))], None).unwrap();
+    let mut state = ReplicatedState::new(&cluster_file);
     let admission = Transition {
         node: key.id(),
         name: "node-1".to_owned(),
@@ -568,9 +568,9 @@ fn state() -> (Genesis, ReplicatedState) {
         reason: "it founded the cluster".to_owned(),
     };
     let body = BlockBody {
-        cluster: genesis.digest(),
+        cluster: cluster_file.digest(),
         index: 0,
-        parent: genesis.digest(),
+        parent: cluster_file.digest(),
         term: 1,
         time_ms: 1_764_000_000_000,
         proposer: key.id(),
@@ -624,17 +624,17 @@ fn state() -> (Genesis, ReplicatedState) {
     }
     let roles = Arc::make_mut(&mut state.roles);
     roles.nodes.extend(records().map(|record| (record.id, record)));
-    (genesis, state)
+    (cluster_file, state)
 }
 
 #[test]
 fn the_state_in_a_checkpoint_is_pinned() {
     compare_pinned("checkpoint.txt", |file| {
-        let (genesis, state) = state();
+        let (cluster_file, state) = state();
         let mut written = Vec::new();
         state.clone().write_checkpoint(&mut written).unwrap();
         let stored = file.written("state", &written);
-        let read = ReplicatedState::read_checkpoint(&genesis, &mut stored.as_slice()).unwrap();
+        let read = ReplicatedState::read_checkpoint(&cluster_file, &mut stored.as_slice()).unwrap();
         assert_eq!(read.keyspace, state.keyspace);
         assert_eq!(read.roles, state.roles);
         assert_eq!(read.chain, state.chain);

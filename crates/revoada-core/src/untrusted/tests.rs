@@ -1,9 +1,9 @@
 use revoada_attest::{BlockBody, NodeKey, Role, Transition, TransitionKind};
 
 use super::*;
+use crate::cluster_file::{ClusterFile, InitialMember};
 use crate::declaration::{ClusterDeclaration, prescribed_for};
 use crate::feature_level::FeatureLevel;
-use crate::genesis::{Genesis, InitialMember};
 use crate::machine::{ClusterCommand, CommandPosition, ReplicatedState};
 use crate::pinned_file::compare_pinned;
 
@@ -15,10 +15,10 @@ fn id(seed: u8) -> NodeId {
     NodeKey::from_seed([seed; 32]).id()
 }
 
-fn genesis(level: FeatureLevel) -> Genesis {
+fn cluster_file(level: FeatureLevel) -> ClusterFile {
     let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-    let genesis = Genesis::prove(declaration, [(id(1), InitialMember::named("node-1"))], None);
-    genesis.unwrap().at_level(level)
+    let cluster_file = ClusterFile::prove(declaration, [(id(1), InitialMember::named("node-1"))], None);
+    cluster_file.unwrap().at_level(level)
 }
 
 fn permit() -> SharedPermit {
@@ -65,7 +65,7 @@ fn checkpoint(state: &ReplicatedState) -> Vec<u8> {
 }
 
 fn with_permit() -> ReplicatedState {
-    let mut state = ReplicatedState::new(&genesis(FeatureLevel::JOBS));
+    let mut state = ReplicatedState::new(&cluster_file(FeatureLevel::JOBS));
     change(&mut state, UntrustedChange::Permit(permit())).unwrap();
     state
 }
@@ -157,7 +157,7 @@ fn a_machine_joins_only_in_time_from_the_range_and_with_valid_names() {
 #[test]
 fn a_permit_is_validated_and_needs_the_feature_level() {
     let refuses = |level, part, alter: fn(&mut SharedPermit)| {
-        let (mut state, mut permit) = (ReplicatedState::new(&genesis(level)), permit());
+        let (mut state, mut permit) = (ReplicatedState::new(&cluster_file(level)), permit());
         alter(&mut permit);
         assert_refused(change(&mut state, UntrustedChange::Permit(permit)), part);
     };
@@ -233,7 +233,7 @@ fn the_commands_of_level_5_are_pinned() {
         });
         pin("revocation", &|_| UntrustedChange::Revoke { key, removal: None });
         let stored = file.written("state", &checkpoint(&state));
-        let read = ReplicatedState::read_checkpoint(&genesis(FeatureLevel::JOBS), &mut stored.as_slice()).unwrap();
+        let read = ReplicatedState::read_checkpoint(&cluster_file(FeatureLevel::JOBS), &mut stored.as_slice()).unwrap();
         assert_eq!((read.untrusted(), read.roles()), (state.untrusted(), state.roles()));
     });
 }

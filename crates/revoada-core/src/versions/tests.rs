@@ -4,18 +4,18 @@ use revoada_attest::NodeKey;
 
 use super::VersionAction::{Created, Deleted, Updated};
 use super::*;
+use crate::cluster_file::{ClusterFile, InitialMember};
 use crate::declaration::{ClusterDeclaration, prescribed_for};
 use crate::feature_level::FeatureLevel;
-use crate::genesis::{Genesis, InitialMember};
 use crate::keyspace::{KeyspaceOperation, KeyspaceRestore};
 use crate::machine::{ClusterCommand, CommandPosition, ReplicatedState};
 use crate::pinned_file::compare_pinned;
 
-fn genesis() -> Genesis {
+fn cluster_file() -> ClusterFile {
     let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
     let member = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
-    let genesis = Genesis::prove(declaration, [member], None).unwrap();
-    genesis.at_level(FeatureLevel::USERS)
+    let cluster_file = ClusterFile::prove(declaration, [member], None).unwrap();
+    cluster_file.at_level(FeatureLevel::USERS)
 }
 
 fn key(name: &str) -> Bytes {
@@ -67,7 +67,7 @@ fn apply(state: &mut ReplicatedState, commands: impl IntoIterator<Item = Cluster
 }
 
 fn after(commands: impl IntoIterator<Item = ClusterCommand>) -> ReplicatedState {
-    let mut state = ReplicatedState::new(&genesis());
+    let mut state = ReplicatedState::new(&cluster_file());
     apply(&mut state, commands);
     state
 }
@@ -172,7 +172,7 @@ fn the_entries_and_the_section_of_a_checkpoint_are_pinned() {
         let encode = |commands: &Vec<ClusterCommand>| ClusterCommand::encode_batch(commands).to_vec();
         file.case("log entry", &commands, encode, ClusterCommand::decode_batch);
         let stored = file.written("state in a checkpoint", &checkpoint(&state));
-        let read = |mut bytes: &[u8]| ReplicatedState::read_checkpoint(&genesis(), &mut bytes);
+        let read = |mut bytes: &[u8]| ReplicatedState::read_checkpoint(&cluster_file(), &mut bytes);
         assert_eq!(read(&stored).unwrap().versions(), state.versions());
         assert!(read(&stored[..stored.len() - 1]).is_err());
     });

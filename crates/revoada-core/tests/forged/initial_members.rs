@@ -1,7 +1,7 @@
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 
-fn forget(genesis: &mut Genesis) {
-    genesis.initial_members.clear();
+fn forget(cluster_file: &mut ClusterFile) {
+    cluster_file.initial_members.clear();
 }
 
 fn main() {}

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::{ErrorChain, causes};
-use revoada_core::genesis::Genesis;
 use revoada_core::limits;
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::keyspace::WallClock;
@@ -156,9 +156,9 @@ impl BackupReports for BackupStatus {
 
 /// Returns the status of the backups that a node's configuration asks for; none if it asks for none. The node has been
 /// running since `since_ms`.
-pub(crate) fn of(config: &NodeConfig, genesis: &Genesis, since_ms: u64) -> Option<Arc<BackupStatus>> {
+pub(crate) fn of(config: &NodeConfig, cluster_file: &ClusterFile, since_ms: u64) -> Option<Arc<BackupStatus>> {
     let backup = config.backup.as_ref()?;
-    let (cluster, identity) = (genesis.declaration().name(), genesis.digest());
+    let (cluster, identity) = (cluster_file.declaration().name(), cluster_file.digest());
     let folder = BackupFolder::new(&backup.to, cluster, &identity, &config.name);
     Some(Arc::new(BackupStatus::new(folder, backup.every, backup.keep, since_ms)))
 }

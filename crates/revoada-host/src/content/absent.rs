@@ -34,7 +34,7 @@ pub(crate) enum NoContent {}
 
 impl NoContent {
     pub async fn start(node: ContentSurroundings<'_>) -> Result<Option<Self>, BootError> {
-        if let Some(why) = unserved_content(node.genesis.declaration()) {
+        if let Some(why) = unserved_content(node.cluster_file.declaration()) {
             tracing::warn!("{why}");
         }
         Ok(None)

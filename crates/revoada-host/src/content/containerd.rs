@@ -27,7 +27,7 @@ pub(super) struct KubeletRuntime {
 impl KubeletRuntime {
     /// Returns none unless the node is one of Kubernetes, and alone on its machine.
     pub fn of(node: &ContentSurroundings<'_>) -> Option<Self> {
-        let declaration = node.genesis.declaration();
+        let declaration = node.cluster_file.declaration();
         let has_own_machine = !node.member.address().get().ip().is_loopback();
         let configured = node
             .options

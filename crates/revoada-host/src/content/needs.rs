@@ -32,7 +32,7 @@ impl DeclaredImages {
         Self {
             keyspace: node.keyspace.clone(),
             resources: node.resources.clone(),
-            upstreams: node.genesis.declaration().strategy().content.upstream_registries(),
+            upstreams: node.cluster_file.declaration().strategy().content.upstream_registries(),
         }
     }
 }

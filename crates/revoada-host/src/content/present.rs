@@ -39,16 +39,16 @@ impl NodeContent {
         }
         let (config, consensus) = (&node.options.config, node.member.consensus().clone());
         let folder = config.folder.join(CONTENT_FOLDER);
-        let site = config.site(node.genesis.initial_members().get(&node.member.transport().id()));
+        let site = config.site(node.cluster_file.initial_members().get(&node.member.transport().id()));
         let settings = ContentSettings {
             folder: folder.clone(),
-            strategy: node.genesis.declaration().strategy().content.clone(),
+            strategy: node.cluster_file.declaration().strategy().content.clone(),
             keyspace: node.keyspace.clone(),
             peers: Arc::new(MemberPeers::new(
                 node.member,
                 node.view.clone(),
                 site.zone.unwrap_or_default(),
-                revoada_node::member::judgement(node.genesis).warm_up(),
+                revoada_node::member::judgement(node.cluster_file).warm_up(),
             )),
             needs: Arc::new(DeclaredImages::new(&node)),
             feature_level: Arc::new(move || consensus.read(|state| state.feature_level())),
@@ -71,7 +71,7 @@ impl NodeContent {
             service,
             registry,
             address: config.registry.clone().unwrap_or_default().address(),
-            cluster: node.genesis.digest(),
+            cluster: node.cluster_file.digest(),
             origins: node.options.listener_origins(),
             runtime,
         }))

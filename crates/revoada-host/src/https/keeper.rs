@@ -12,8 +12,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use revoada_attest::{NodeId, NodeKey};
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::{ErrorChain, ErrorKind};
-use revoada_core::genesis::Genesis;
 use revoada_core::machine::ClusterCommand;
 use revoada_core::{FeatureLevel, limits};
 use revoada_mesh::addresses::OwnAddress;
@@ -130,7 +130,7 @@ fn send<R: Runtime>(
 
 /// The part of every node that keeps the CA, also of one that serves no HTTPS.
 pub(crate) struct HttpsKeeper {
-    pub(super) genesis: Arc<Genesis>,
+    pub(super) cluster_file: Arc<ClusterFile>,
     key: NodeKey,
     consensus: Consensus,
     address: Arc<OwnAddress>,
@@ -151,13 +151,13 @@ impl HttpsKeeper {
     pub(crate) fn new(
         options: &NodeOptions,
         member: &ClusterMember,
-        genesis: &Arc<Genesis>,
+        cluster_file: &Arc<ClusterFile>,
         view: watch::Receiver<GossipView>,
         listener: Option<&HttpsListener>,
     ) -> Arc<Self> {
         let certificates = listener.map(|listener| listener.certificates.clone());
         Arc::new(Self {
-            genesis: genesis.clone(),
+            cluster_file: cluster_file.clone(),
             key: member.key().clone(),
             consensus: member.consensus().clone(),
             address: member.address().clone(),
@@ -245,7 +245,11 @@ impl HttpsKeeper {
             return not_in_charge();
         };
         let (committed, mut members) = self.consensus.read(|state| {
-            let known = self.genesis.initial_members().keys().chain(state.roles().nodes.keys());
+            let known = self
+                .cluster_file
+                .initial_members()
+                .keys()
+                .chain(state.roles().nodes.keys());
             let members: BTreeSet<_> = known.copied().filter(|node| state.is_member(node)).collect();
             (state.https_authority().cloned(), members)
         });

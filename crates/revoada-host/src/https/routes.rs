@@ -61,10 +61,10 @@ async fn login(State(node): State<HttpsRouteState>, Extension(caller): Extension
     let mut seen = BTreeSet::new();
     let endpoints = nodes.into_iter().filter_map(|node| node.https);
     let (ca, ca_sha256) = authority.map(|ca| (ca.certificate, ca.sha256)).unwrap_or_default();
-    let genesis = &node.keeper.genesis;
+    let cluster_file = &node.keeper.cluster_file;
     let info = LoginInfo {
-        name: genesis.declaration().name().to_owned(),
-        cluster: genesis.digest(),
+        name: cluster_file.declaration().name().to_owned(),
+        cluster: cluster_file.digest(),
         user: caller.user().to_string(),
         ca,
         ca_sha256,

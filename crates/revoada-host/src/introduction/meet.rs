@@ -27,7 +27,7 @@ use super::messages::{
     MembershipQuery, MembershipStatus, PROTOCOL, STANDING,
 };
 use super::port::PeerTls;
-use super::{InitialCluster, IntroductionServer, MemberIdentity, MemberIdentityError, genesis};
+use super::{InitialCluster, IntroductionServer, MemberIdentity, MemberIdentityError, cluster_file};
 
 /// The initial members could not form a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -159,12 +159,12 @@ pub async fn founders(
             node: met.get(&group.number(urls)).copied(),
         })
         .collect();
-    let genesis = genesis(group, &initial_members).map_err(FoundError::Genesis)?;
-    let genesis = genesis.at_level(feature_level);
+    let cluster_file = cluster_file(group, &initial_members).map_err(FoundError::Genesis)?;
+    let cluster_file = cluster_file.at_level(feature_level);
     let pins = MemberIdentity::new(me.id, group.token.clone(), initial_members);
-    pins.save(folder, Some(&genesis.render()))?;
+    pins.save(folder, Some(&cluster_file.render()))?;
     introductions.initial_member(InitialMemberMessage {
-        feature_level: genesis.feature_level().number(),
+        feature_level: cluster_file.feature_level().number(),
         ..me
     });
     introductions.pinned(&pins);
@@ -233,7 +233,7 @@ pub async fn join(
     };
     same_members(group, &welcome.members).map_err(|why| JoinError::NotAdded { why })?;
     let pins = MemberIdentity::new(welcome.id, welcome.token, welcome.members);
-    pins.save(folder, Some(&welcome.genesis))?;
+    pins.save(folder, Some(&welcome.cluster_file))?;
     introductions.pinned(&pins);
     Ok(pins)
 }

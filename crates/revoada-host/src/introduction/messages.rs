@@ -47,7 +47,8 @@ pub(super) struct JoinRequest {
 pub(super) struct JoinResponse {
     pub id: u64,
     pub token: String,
-    pub genesis: String,
+    #[serde(rename = "genesis")]
+    pub cluster_file: String,
     pub members: Vec<RosterMember>,
 }
 

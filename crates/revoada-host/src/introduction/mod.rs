@@ -27,8 +27,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use revoada_attest::NodeId;
+use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{BackendSpec, ClusterDeclaration, DraftDeclaration, FabricFace, FabricStrategy};
-use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_core::roster::RosterMember;
 use revoada_core::topology::AsAsked;
 use revoada_net::durable_file::{self, FileReaders};
@@ -49,7 +49,7 @@ pub fn node_name(id: u64) -> String {
 }
 
 /// Builds the cluster file of a group with these initial members, each with its key.
-fn genesis(group: &InitialCluster, initial_members: &[RosterMember]) -> Result<Genesis, String> {
+fn cluster_file(group: &InitialCluster, initial_members: &[RosterMember]) -> Result<ClusterFile, String> {
     let declaration = ClusterDeclaration::prove(DraftDeclaration {
         name: CLUSTER.to_owned(),
         strategy: FabricStrategy::prescribed_homelab().with_size(1),
@@ -61,7 +61,7 @@ fn genesis(group: &InitialCluster, initial_members: &[RosterMember]) -> Result<G
     let initial_members = initial_members
         .iter()
         .filter_map(|member| Some((member.node?, InitialMember::named(node_name(member.id)))));
-    Genesis::prove(declaration, initial_members, Some(group.digest())).map_err(|error| error.to_string())
+    ClusterFile::prove(declaration, initial_members, Some(group.digest())).map_err(|error| error.to_string())
 }
 
 /// Stored identity of a member, with what it knows of the others. It stays the same member, whatever flags it is
@@ -104,7 +104,7 @@ pub enum MemberIdentityError {
 }
 
 const PINS: &str = "members.json";
-const GENESIS: &str = "genesis.json";
+const CLUSTER_FILE: &str = "genesis.json";
 
 impl MemberIdentity {
     pub(crate) fn new(id: u64, token: String, members: Vec<RosterMember>) -> Self {
@@ -118,8 +118,14 @@ impl MemberIdentity {
     }
 
     /// Path of a member's cluster file in its data folder.
+    pub fn cluster_file_path(folder: &Path) -> PathBuf {
+        folder.join(CLUSTER_FILE)
+    }
+
+    /// The former name of [`Self::cluster_file_path`].
+    #[deprecated(since = "0.7.0", note = "use `cluster_file_path`")]
     pub fn genesis_path(folder: &Path) -> PathBuf {
-        folder.join(GENESIS)
+        Self::cluster_file_path(folder)
     }
 
     /// Reads the stored identity of a member; none if it was never introduced.
@@ -151,9 +157,9 @@ impl MemberIdentity {
     }
 
     /// Stores it durably, after the cluster file: a member with a stored identity always has a cluster file.
-    pub(crate) fn save(&self, folder: &Path, genesis: Option<&str>) -> Result<(), MemberIdentityError> {
-        if let Some(genesis) = genesis {
-            replace(&Self::genesis_path(folder), genesis.as_bytes())?;
+    pub(crate) fn save(&self, folder: &Path, cluster_file: Option<&str>) -> Result<(), MemberIdentityError> {
+        if let Some(cluster_file) = cluster_file {
+            replace(&Self::cluster_file_path(folder), cluster_file.as_bytes())?;
         }
         let text = serde_json::to_vec_pretty(self).expect("names and numbers can be written");
         replace(&folder.join(PINS), &text)
@@ -221,14 +227,17 @@ mod tests {
                 node: Some(NodeKey::from_seed([n; 32]).id()),
             })
             .collect();
-        let genesis = genesis(&group, &members).unwrap();
-        assert_eq!(genesis.first_voters().len(), 2);
+        let cluster_file = cluster_file(&group, &members).unwrap();
+        assert_eq!(cluster_file.first_voters().len(), 2);
         let pins = MemberIdentity::new(members[0].id, group.token.clone(), members);
-        pins.save(dir.path(), Some(&genesis.render())).unwrap();
+        pins.save(dir.path(), Some(&cluster_file.render())).unwrap();
         assert_eq!(MemberIdentity::load(dir.path()).unwrap().as_ref(), Some(&pins));
         let own: [Arc<dyn revoada_core::topology::TopologyStrategy>; 1] = [Arc::new(AsAsked)];
-        let read = fs::read(MemberIdentity::genesis_path(dir.path())).unwrap();
-        assert_eq!(Genesis::parse_with(&read, &own).unwrap().digest(), genesis.digest());
+        let read = fs::read(MemberIdentity::cluster_file_path(dir.path())).unwrap();
+        assert_eq!(
+            ClusterFile::parse_with(&read, &own).unwrap().digest(),
+            cluster_file.digest()
+        );
         fs::write(dir.path().join(PINS), "{}").unwrap();
         let error = MemberIdentity::load(dir.path()).unwrap_err();
         assert!(error.to_string().contains(PINS), "{error}");

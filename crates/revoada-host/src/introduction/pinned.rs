@@ -50,7 +50,7 @@ fn introductions_are_pinned() {
         let welcome = JoinResponse {
             id: 5,
             token: "etcd-cluster".to_owned(),
-            genesis: "{}".to_owned(),
+            cluster_file: "{}".to_owned(),
             members: vec![member],
         };
         pin(file, "welcome", &welcome);
@@ -96,10 +96,10 @@ fn the_numbers_of_members_are_pinned() {
         file.written("founder", node_name(initial_members[0].id).as_bytes());
         let added = number(&group.token, &url(3), Some(1_764_000_000_000));
         file.written("added member", node_name(added).as_bytes());
-        let genesis = genesis(&group, &initial_members).unwrap();
-        file.written("cluster", genesis.digest().to_string().as_bytes());
+        let cluster_file = cluster_file(&group, &initial_members).unwrap();
+        file.written("cluster", cluster_file.digest().to_string().as_bytes());
         let own: [Arc<dyn revoada_core::topology::TopologyStrategy>; 1] = [Arc::new(AsAsked)];
-        let stored = file.written("genesis.json", genesis.render().as_bytes());
-        assert_eq!(Genesis::parse_with(&stored, &own).unwrap(), genesis);
+        let stored = file.written("genesis.json", cluster_file.render().as_bytes());
+        assert_eq!(ClusterFile::parse_with(&stored, &own).unwrap(), cluster_file);
     });
 }

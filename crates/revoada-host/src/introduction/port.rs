@@ -22,7 +22,7 @@ use axum::routing::post;
 use axum::{Json, Router};
 use parking_lot::RwLock;
 use revoada_attest::NodeId;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::limits;
 use revoada_core::machine::ClusterCommand;
 use revoada_core::roster::RosterChange;
@@ -75,7 +75,7 @@ struct IntroductionState {
 #[derive(Clone)]
 pub(crate) struct AdmittingMember {
     pub consensus: Consensus,
-    pub genesis: Arc<Genesis>,
+    pub cluster_file: Arc<ClusterFile>,
     pub token: String,
     /// The members that `--force-new-cluster` removes.
     pub left_out: BTreeSet<NodeId>,
@@ -101,11 +101,13 @@ impl IntroductionServer {
         self.known.write().pins = Some(pins.clone());
     }
 
-    /// Sets the identity of a member that was introduced before, as the node with this key. `genesis` is its cluster
+    /// Sets the identity of a member that was introduced before, as the node with this key. `cluster_file` is its cluster
     /// file, if it is an initial member.
-    pub fn returned(&self, pins: &MemberIdentity, node: NodeId, genesis: Option<&Genesis>) {
+    pub fn returned(&self, pins: &MemberIdentity, node: NodeId, cluster_file: Option<&ClusterFile>) {
         self.pinned(pins);
-        let Some((genesis, group)) = genesis.and_then(|genesis| Some((genesis, genesis.token_digest()?))) else {
+        let Some((cluster_file, group)) =
+            cluster_file.and_then(|cluster_file| Some((cluster_file, cluster_file.token_digest()?)))
+        else {
             return;
         };
         self.initial_member(InitialMemberMessage {
@@ -114,7 +116,7 @@ impl IntroductionServer {
             node,
             group,
             // Initial members that are still looking for each other must build the same cluster file.
-            feature_level: genesis.feature_level().number(),
+            feature_level: cluster_file.feature_level().number(),
         });
     }
 
@@ -185,7 +187,7 @@ impl IntroductionServer {
         Ok(JoinResponse {
             id: member.id,
             token: host.token,
-            genesis: host.genesis.render(),
+            cluster_file: host.cluster_file.render(),
             members: roles().roster.members().cloned().collect(),
         })
     }
@@ -200,7 +202,8 @@ impl IntroductionServer {
         let standing = host.consensus.read(|state| {
             let roles = state.roles();
             // Another cluster that was started with the same flags has the same ids, but other keys.
-            let is_known = roles.get(&word.node).is_some() || host.genesis.initial_members().contains_key(&word.node);
+            let is_known =
+                roles.get(&word.node).is_some() || host.cluster_file.initial_members().contains_key(&word.node);
             match roles.roster.get(word.id) {
                 Some(member) if member.node == Some(word.node) => MembershipStatus::Member,
                 None if is_known && roles.roster.was_removed(word.id) => MembershipStatus::Removed,

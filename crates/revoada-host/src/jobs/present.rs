@@ -51,7 +51,7 @@ pub(crate) struct AgentPlace<'a> {
 impl NodeJobs {
     /// Starts the jobs of a trusted node; none unless its cluster declares the Nomad API.
     pub async fn start(node: JobsSurroundings<'_>) -> Result<Option<Self>, BootError> {
-        let declaration = node.genesis.declaration();
+        let declaration = node.cluster_file.declaration();
         let (FaceSpec::Nomad { region }, None) = (&declaration.face().spec, &node.options.store) else {
             return Ok(None);
         };
@@ -60,12 +60,17 @@ impl NodeJobs {
         let config = &node.options.config;
         let place = AgentPlace {
             config,
-            site: config.site(node.genesis.initial_members().get(&node.member.key().id())),
-            cluster: node.genesis.digest(),
+            site: config.site(node.cluster_file.initial_members().get(&node.member.key().id())),
+            cluster: node.cluster_file.digest(),
             region,
             address: node.member.address().get().ip(),
             transport: node.member.transport().clone(),
-            roster: Arc::new(MemberRoster::new(node.member, node.genesis, node.directory, node.view)),
+            roster: Arc::new(MemberRoster::new(
+                node.member,
+                node.cluster_file,
+                node.directory,
+                node.view,
+            )),
             upstreams: Arc::new(move || content.upstream_registries()),
         };
         let leader = LeaderSettings {

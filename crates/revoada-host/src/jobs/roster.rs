@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use revoada_attest::NodeId;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::roles::MemberLiveness;
 use revoada_core::roles::QuarantinedBy;
 use revoada_jobs::{JobsMember, WorkId, WorkRoster, WorkStanding};
@@ -37,11 +37,11 @@ pub(super) struct MemberRoster {
 impl MemberRoster {
     pub fn new(
         member: &ClusterMember,
-        genesis: &Genesis,
+        cluster_file: &ClusterFile,
         directory: Arc<StoredDirectory>,
         view: watch::Receiver<GossipView>,
     ) -> Self {
-        let initial = genesis.initial_members().iter();
+        let initial = cluster_file.initial_members().iter();
         Self {
             me: member.key().id(),
             consensus: member.consensus().clone(),

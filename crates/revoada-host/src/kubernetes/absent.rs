@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::FaceKind;
-use revoada_core::genesis::Genesis;
 use revoada_node::features::NodeFeatures;
 use revoada_node::fencing::Fencing;
 use revoada_node::member::ClusterMember;
@@ -35,8 +35,12 @@ impl NoKubernetes {
 }
 
 /// Refuses a cluster or a configuration with Kubernetes.
-pub(crate) fn settings(config: &NodeConfig, genesis: &Genesis, _: IpAddr) -> Result<Option<NoKubernetes>, BootError> {
-    if config.kubernetes.is_none() && genesis.declaration().face().kind() != FaceKind::Kubernetes {
+pub(crate) fn settings(
+    config: &NodeConfig,
+    cluster_file: &ClusterFile,
+    _: IpAddr,
+) -> Result<Option<NoKubernetes>, BootError> {
+    if config.kubernetes.is_none() && cluster_file.declaration().face().kind() != FaceKind::Kubernetes {
         return Ok(None);
     }
     let what = "this program was compiled without Kubernetes: enable the feature `kubernetes` of the crate revoada";

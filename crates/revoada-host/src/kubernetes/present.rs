@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::Router;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_kubernetes::{
     BootstrapCredentialsCache, EtcdSocket, ForwardedCallRoutes, KubernetesContext, KubernetesFeature, KubernetesPlace,
     KubernetesSettingsError,
@@ -36,7 +36,7 @@ impl From<KubernetesSettingsError> for BootError {
 /// Reads the settings; none for a cluster that declares another API.
 pub(crate) fn settings(
     config: &NodeConfig,
-    genesis: &Genesis,
+    cluster_file: &ClusterFile,
     address: IpAddr,
 ) -> Result<Option<KubernetesSettings>, BootError> {
     let place = KubernetesPlace {
@@ -47,7 +47,7 @@ pub(crate) fn settings(
         watchdog: config.watchdog.clone(),
         config: config.kubernetes.clone(),
     };
-    Ok(KubernetesSettings::of(&place, genesis)?)
+    Ok(KubernetesSettings::of(&place, cluster_file)?)
 }
 
 /// Returns the features that the member gets. Each node has them, whatever API its cluster declares.
@@ -74,7 +74,7 @@ pub(crate) fn start(settings: KubernetesSettings, node: KubernetesSurroundings<'
         settings,
         KubernetesContext {
             key: node.member.key().clone(),
-            genesis: node.genesis,
+            cluster_file: node.cluster_file,
             consensus: node.member.consensus().clone(),
             view: node.view,
             reported: node.programs,

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::BackendConfig;
-use revoada_core::genesis::Genesis;
 use revoada_mesh::keyspace::{RAFT_CAPABILITIES, RaftKeyspace, WallClock};
 use revoada_net::task;
 use revoada_node::AuditPages;
@@ -38,14 +38,14 @@ pub(super) type KeptMemory = OnceLock<Arc<MemoryBackend>>;
 /// Opens the declared backend, or uses the one that several nodes share.
 pub(super) async fn open(
     options: &NodeOptions,
-    genesis: &Genesis,
+    cluster_file: &ClusterFile,
     keyspace: Arc<RaftKeyspace>,
     memory: &KeptMemory,
 ) -> Result<NodeBackend, BootError> {
-    let declaration = genesis.declaration();
+    let declaration = cluster_file.declaration();
     let opened = match &options.store {
         Some(store) => OpenedBackend::plain(store.clone()),
-        None => open_declared(options, genesis, keyspace, memory).await?,
+        None => open_declared(options, cluster_file, keyspace, memory).await?,
     };
     if declaration.backend().kind().is_foreign() {
         let seen = check_reachability(&*opened.store).await;
@@ -92,12 +92,12 @@ pub(super) fn with_audit_pages(features: &NodeFeatures, folder: &Path, clock_ms:
 
 async fn open_declared(
     options: &NodeOptions,
-    genesis: &Genesis,
+    cluster_file: &ClusterFile,
     keyspace: Arc<RaftKeyspace>,
     memory: &KeptMemory,
 ) -> Result<OpenedBackend, BootError> {
-    let declaration = genesis.declaration();
-    if let Some(what) = unserved(declaration, genesis.initial_members().len()) {
+    let declaration = cluster_file.declaration();
+    if let Some(what) = unserved(declaration, cluster_file.initial_members().len()) {
         return Err(BootError::Unsupported { what });
     }
     let store: Arc<dyn StoreBackend> = match &declaration.backend().config {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 use revoada_attest::NodeId;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_node::directory::{MemberDirectory, StoredDirectory};
 
@@ -22,15 +22,15 @@ fn path(config: &NodeConfig) -> PathBuf {
     config.genesis.with_file_name(BOOTSTRAPPED_FILE)
 }
 
-fn is_recorded(config: &NodeConfig, genesis: &Genesis) -> bool {
-    fs::read_to_string(path(config)).is_ok_and(|found| found.trim() == genesis.digest().to_string())
+fn is_recorded(config: &NodeConfig, cluster_file: &ClusterFile) -> bool {
+    fs::read_to_string(path(config)).is_ok_and(|found| found.trim() == cluster_file.digest().to_string())
 }
 
 /// Returns true if the node of `revoada init` has started before, and has neither a log nor a list of the members
 /// that have joined, which `revoada join` fetches. Blocks.
-pub fn has_lost_first_data(config: &NodeConfig, genesis: &Genesis) -> bool {
+pub fn has_lost_first_data(config: &NodeConfig, cluster_file: &ClusterFile) -> bool {
     let mut files = fs::read_dir(config.folder.join("log")).into_iter().flatten().flatten();
-    if !is_recorded(config, genesis) || files.any(|file| file.path().extension() == Some("log".as_ref())) {
+    if !is_recorded(config, cluster_file) || files.any(|file| file.path().extension() == Some("log".as_ref())) {
         return false;
     }
     let bytes = fs::read(config.folder.join(StoredDirectory::FILE)).unwrap_or_default();
@@ -38,16 +38,16 @@ pub fn has_lost_first_data(config: &NodeConfig, genesis: &Genesis) -> bool {
     directory
         .members
         .keys()
-        .all(|id| genesis.initial_members().contains_key(id))
+        .all(|id| cluster_file.initial_members().contains_key(id))
 }
 
-fn is_only_initial_member(genesis: &Genesis, me: NodeId) -> bool {
-    genesis.initial_members().keys().eq([&me])
+fn is_only_initial_member(cluster_file: &ClusterFile, me: NodeId) -> bool {
+    cluster_file.initial_members().keys().eq([&me])
 }
 
 /// Refuses a start that would bootstrap the cluster a second time.
-pub(super) fn check(config: &NodeConfig, genesis: &Genesis, me: NodeId) -> Result<(), BootError> {
-    if !is_only_initial_member(genesis, me) || !has_lost_first_data(config, genesis) {
+pub(super) fn check(config: &NodeConfig, cluster_file: &ClusterFile, me: NodeId) -> Result<(), BootError> {
+    if !is_only_initial_member(cluster_file, me) || !has_lost_first_data(config, cluster_file) {
         return Ok(());
     }
     Err(BootError::Folder {
@@ -62,13 +62,13 @@ pub(super) fn check(config: &NodeConfig, genesis: &Genesis, me: NodeId) -> Resul
 }
 
 /// Writes the record, once the log exists. The folder of the configuration may be read-only, so a failure is only logged.
-pub(super) fn record(config: &NodeConfig, genesis: &Genesis, me: NodeId) {
+pub(super) fn record(config: &NodeConfig, cluster_file: &ClusterFile, me: NodeId) {
     // Elsewhere the cluster file is the operator's own, or that of `up`.
-    let is_of_init = is_only_initial_member(genesis, me) && config.genesis.with_file_name("node.yaml").exists();
-    if !is_of_init || is_recorded(config, genesis) {
+    let is_of_init = is_only_initial_member(cluster_file, me) && config.genesis.with_file_name("node.yaml").exists();
+    if !is_of_init || is_recorded(config, cluster_file) {
         return;
     }
-    let (path, text) = (path(config), format!("{}\n", genesis.digest()));
+    let (path, text) = (path(config), format!("{}\n", cluster_file.digest()));
     if let Err(error) = durable_file::write(&path, text.as_bytes(), FileReaders::Everyone) {
         tracing::warn!(path = %path.display(), %error, "cannot record that this node has bootstrapped its cluster");
     }

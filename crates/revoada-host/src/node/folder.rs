@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revoada_attest::NodeKey;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::topology::TopologyStrategy;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_node::untrusted::UntrustedMembership;
@@ -125,14 +125,17 @@ pub(super) fn lock(folder: &Path) -> Result<LockedFile, BootError> {
     Ok(lock)
 }
 
-pub(super) fn read_genesis(config: &NodeConfig, own: &[Arc<dyn TopologyStrategy>]) -> Result<Genesis, BootError> {
+pub(super) fn read_cluster_file(
+    config: &NodeConfig,
+    own: &[Arc<dyn TopologyStrategy>],
+) -> Result<ClusterFile, BootError> {
     let path = &config.genesis;
     let bytes = fs::read(path).map_err(|source| BootError::Folder {
         verb: "read the cluster file",
         path: path.clone(),
         source,
     })?;
-    Genesis::parse_with(&bytes, own).map_err(|source| BootError::Genesis {
+    ClusterFile::parse_with(&bytes, own).map_err(|source| BootError::Genesis {
         path: path.clone(),
         source,
     })
@@ -144,13 +147,13 @@ pub(super) fn has_cluster(folder: &Path) -> bool {
 }
 
 /// Checks that the folder belongs to this cluster. The first cluster that uses a folder owns it.
-pub(super) fn check_cluster(folder: &Path, genesis: &Genesis) -> Result<(), BootError> {
+pub(super) fn check_cluster(folder: &Path, cluster_file: &ClusterFile) -> Result<(), BootError> {
     let path = folder.join(CLUSTER_FILE);
     let failed = |verb| {
         let path = path.clone();
         move |source| BootError::Folder { verb, path, source }
     };
-    let expected = genesis.digest().to_string();
+    let expected = cluster_file.digest().to_string();
     match fs::read_to_string(&path) {
         Ok(found) if found.trim() == expected => Ok(()),
         Ok(found) => Err(BootError::OtherCluster {
@@ -169,11 +172,11 @@ pub(super) fn check_cluster(folder: &Path, genesis: &Genesis) -> Result<(), Boot
 /// Checks that the node has the key of its name. `joined_as` is its name if it joined a running cluster.
 pub(super) fn check_key(
     config: &NodeConfig,
-    genesis: &Genesis,
+    cluster_file: &ClusterFile,
     key: &NodeKey,
     joined_as: Option<String>,
 ) -> Result<(), BootError> {
-    let initial_members = genesis.initial_members();
+    let initial_members = cluster_file.initial_members();
     let initial_name = || {
         initial_members
             .get(&key.id())

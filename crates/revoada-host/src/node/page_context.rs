@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::membership::GossipView;
 use revoada_node::member::ClusterMember;
@@ -16,7 +16,7 @@ use crate::page::PageContext;
 impl PageContext {
     pub(super) fn of(
         options: &NodeOptions,
-        genesis: &Arc<Genesis>,
+        cluster_file: &Arc<ClusterFile>,
         member: &ClusterMember,
         view: watch::Receiver<GossipView>,
     ) -> Self {
@@ -28,7 +28,7 @@ impl PageContext {
         Self {
             name: options.config.name.clone(),
             address: options.config.https_address().map(reachable),
-            genesis: genesis.clone(),
+            genesis: cluster_file.clone(),
             roles: Arc::new(move || for_roles.read(|state| state.roles().clone())),
             nodes_digest: Arc::new(move || nodes_digest(&for_digest, &view)),
             revision: Arc::new(move || for_revision.read(|state| state.keyspace().revision())),

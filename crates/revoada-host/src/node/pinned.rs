@@ -1,14 +1,14 @@
 //! The small files in a node's folder.
 
 use revoada_attest::NodeKey;
+use revoada_core::cluster_file::InitialMember;
 use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
-use revoada_core::genesis::InitialMember;
 use revoada_core::roster::RosterMember;
 use revoada_mesh::files::SystemFiles;
 use std::os::unix::fs::PermissionsExt as _;
 
 use revoada_attest::NodeId;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_mesh::identity;
 use revoada_node::generation;
 use std::path::Path;
@@ -20,10 +20,10 @@ use crate::pinned_file::compare_pinned;
 
 const NODE: NodeId = NodeId::from_bytes([0xe1; 32]);
 
-fn genesis() -> Genesis {
+fn cluster_file() -> ClusterFile {
     let key = NodeKey::from_seed([1; 32]);
     let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-    Genesis::prove(declaration, [(key.id(), InitialMember::named("node-1"))], None).unwrap()
+    ClusterFile::prove(declaration, [(key.id(), InitialMember::named("node-1"))], None).unwrap()
 }
 
 fn pins() -> MemberIdentity {
@@ -47,7 +47,7 @@ fn the_small_files_of_a_node_are_pinned() {
 
     let written = tempfile::tempdir().unwrap();
     let folder = written.path();
-    check_cluster(folder, &genesis()).unwrap();
+    check_cluster(folder, &cluster_file()).unwrap();
     next_generation(folder, 1_764_000_000_000);
     pins().save(folder, None).unwrap();
     identity::load_or_create(&folder.join("node.key"), || Ok([1; 32])).unwrap();
@@ -60,7 +60,7 @@ fn the_small_files_of_a_node_are_pinned() {
         }
     });
     let folder = stored.path();
-    check_cluster(folder, &genesis()).unwrap();
+    check_cluster(folder, &cluster_file()).unwrap();
     assert_eq!(next_generation(folder, 0), 1_764_000_000_001);
     assert_eq!(MemberIdentity::load(folder).unwrap(), Some(pins()));
     let key = folder.join("node.key");

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use revoada_attest::NodeId;
 use revoada_core::FeatureLevel;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::BackendKind;
-use revoada_core::genesis::Genesis;
 use revoada_core::keyspace::KeyspaceView;
 use revoada_core::limits;
 use revoada_mesh::consensus::{CheckpointRule, Consensus, ConsensusConfig};
@@ -35,7 +35,7 @@ use tower::service_fn;
 
 use super::backend::{self, KeptMemory, NodeBackend};
 use super::first_start;
-use super::folder::{check_cluster, check_key, has_cluster, read_genesis};
+use super::folder::{check_cluster, check_key, has_cluster, read_cluster_file};
 use super::listeners::{NodeListener, etcd_listeners};
 use super::retry::ServicesFailure;
 
@@ -64,7 +64,7 @@ use super::{NodeStartReason, RunningNode, ServicesOutcome, start_log, trial};
 
 /// Everything that is open before the node serves requests.
 struct OpenedNode {
-    genesis: Arc<Genesis>,
+    cluster_file: Arc<ClusterFile>,
     me: NodeId,
     transport: Arc<NodeTransport>,
     listener: NodeListener,
@@ -134,11 +134,11 @@ impl NodeServices {
     ) -> Result<Self, BootError> {
         let config = &options.config;
         let folder = &config.folder;
-        let genesis = read_genesis(config, &options.topologies)?;
+        let cluster_file = read_cluster_file(config, &options.topologies)?;
         // A new folder gets its owner only after the checks below: a refused start must not keep a corrected one from running.
         let future_owner = match has_cluster(folder) {
-            true => check_cluster(folder, &genesis).map(|()| None)?,
-            false => Some(genesis.clone()),
+            true => check_cluster(folder, &cluster_file).map(|()| None)?,
+            false => Some(cluster_file.clone()),
         };
         let key = identity::load_or_create(&folder.join("node.key"), || {
             let mut seed = [0; 32];
@@ -152,14 +152,14 @@ impl NodeServices {
             path,
             source,
         })?;
-        let genesis = Arc::new(directory.continue_cluster(genesis));
+        let cluster_file = Arc::new(directory.continue_cluster(cluster_file));
         if options.as_member.is_none() {
-            check_key(config, &genesis, &key, directory.name(&key.id()))?;
-            first_start::check(config, &genesis, key.id())?;
+            check_key(config, &cluster_file, &key, directory.name(&key.id()))?;
+            first_start::check(config, &cluster_file, key.id())?;
         }
-        let declaration = genesis.declaration();
+        let declaration = cluster_file.declaration();
         if options.store.is_none()
-            && let Some(what) = unserved(declaration, genesis.initial_members().len())
+            && let Some(what) = unserved(declaration, cluster_file.initial_members().len())
         {
             return Err(BootError::Unsupported { what });
         }
@@ -196,7 +196,7 @@ impl NodeServices {
             consensus: ConsensusConfig {
                 id: me,
                 folder: folder.clone(),
-                genesis: genesis.clone(),
+                cluster_file: cluster_file.clone(),
                 election_timeout,
                 heartbeat,
                 snapshot_interval: snapshot_interval.unwrap_or(strategy.consensus.snapshot_interval),
@@ -214,7 +214,7 @@ impl NodeServices {
             .await
             .map_err(|error| BootError::Backend(error.into()))?
             .map_err(BootError::Consensus)?;
-        first_start::record(config, &genesis, me);
+        first_start::record(config, &cluster_file, me);
         let alone = as_member.is_some_and(|member| member.alone);
         if reason.recovery().is_some() || alone {
             found.make_sole_voter().await.map_err(BootError::Consensus)?;
@@ -230,11 +230,11 @@ impl NodeServices {
         for listen in etcd_listeners(options, declaration.face().kind())? {
             etcd.push(EtcdListener::bind(&listen, &origins).await?);
         }
-        let kubernetes = kubernetes::settings(config, &genesis, address.ip())?;
+        let kubernetes = kubernetes::settings(config, &cluster_file, address.ip())?;
         let transport = Arc::new(NodeTransport::new(&key, found.gate()).map_err(BootError::Tls)?);
         let member = Arc::new(found.start(transport.clone()).await.map_err(BootError::Consensus)?);
         let serving = OpenedNode {
-            genesis,
+            cluster_file,
             me,
             transport,
             listener,
@@ -262,7 +262,7 @@ impl NodeServices {
         memory: &KeptMemory,
     ) -> Result<Self, BootError> {
         let OpenedNode {
-            genesis,
+            cluster_file,
             me,
             transport,
             listener,
@@ -280,12 +280,12 @@ impl NodeServices {
             spool,
         } = start;
         let config = &options.config;
-        start_log::starts(config, &genesis);
+        start_log::starts(config, &cluster_file);
         // With the addresses that it remembers, it may know better than with its seeds alone.
         addresses::look(&addresses, &member);
 
         let is_planned = *reason == NodeStartReason::Redeclared || super::is_planned_start();
-        let site = config.site(genesis.initial_members().get(&me));
+        let site = config.site(cluster_file.initial_members().get(&me));
         let etcd_url = config
             .etcd
             .as_ref()
@@ -309,9 +309,9 @@ impl NodeServices {
             id: me,
             generation,
             address: member.address().get(),
-            cluster: genesis.digest(),
+            cluster: cluster_file.digest(),
             seeds: addresses.found(),
-            judgement: judgement(&genesis),
+            judgement: judgement(&cluster_file),
         };
         let gossip = Gossip::start(gossip_config, transport.clone(), member.book().clone(), facts.clone())
             .await
@@ -324,9 +324,9 @@ impl NodeServices {
             store,
             mut routes,
             audit,
-        } = backend::open(options, &genesis, keyspace.clone(), memory).await?;
+        } = backend::open(options, &cluster_file, keyspace.clone(), memory).await?;
         let (stopping, stopping_seen) = watch::channel(false);
-        let backups = backup::of(config, &genesis, started_ms);
+        let backups = backup::of(config, &cluster_file, started_ms);
         let bounds = match (&kubernetes, &config.etcd) {
             // The API servers compact by themselves, and the leader keeps the history within its limits.
             (Some(kubernetes), _) => EtcdBounds {
@@ -339,10 +339,10 @@ impl NodeServices {
         let (faces, serves_etcd) = (options.faces.clone(), !etcd.is_empty() || kubernetes.is_some());
         let look = move |keys: &KeyspaceView| faces.room(&bounds, keys);
         let (programs, passed_on) = (SupervisedComponents::default(), Arc::default());
-        let fencing = kubernetes::fencing(&member, config, &options.log, &genesis, options.clock_ms.clone())?;
+        let fencing = kubernetes::fencing(&member, config, &options.log, &cluster_file, options.clock_ms.clone())?;
         let runs = programs.clone();
         let features = kubernetes::features(&member, &fencing, &passed_on, kubernetes.is_some());
-        let https_keeper = HttpsKeeper::new(options, &member, &genesis, gossip.view(), https.as_ref());
+        let https_keeper = HttpsKeeper::new(options, &member, &cluster_file, gossip.view(), https.as_ref());
         let rollout = NodeRollout::default();
         let features = backend::with_audit_pages(
             &rollout.added_to(&https_keeper.added_to(&features)),
@@ -372,16 +372,16 @@ impl NodeServices {
             features,
             bounds_history: options.faces.bounds_history(&bounds),
             room: serves_etcd.then(|| Arc::new(look) as RoomCheck),
-            check_declaration: trial::check(options, genesis.declaration(), plain.clone()),
+            check_declaration: trial::check(options, cluster_file.declaration(), plain.clone()),
         });
         let metrics: Arc<dyn Fn() -> String + Send + Sync> = Arc::new(move || process_metrics::text() + &metrics());
         let access = access::open(options, member.consensus(), keyspace.clone(), api_token);
         let audit = AuditTrail::new(audit, &access);
         let store = access.in_snapshots_of(store);
-        let mut versions = versions::of(options, &genesis, &access, keyspace.clone(), plain.clone());
+        let mut versions = versions::of(options, &cluster_file, &access, keyspace.clone(), plain.clone());
         let content = NodeContent::start(ContentSurroundings {
             options,
-            genesis: &genesis,
+            cluster_file: &cluster_file,
             member: &member,
             view: gossip.view(),
             keyspace: keyspace.clone(),
@@ -397,7 +397,7 @@ impl NodeServices {
         }
         let mut jobs = NodeJobs::start(JobsSurroundings {
             options,
-            genesis: &genesis,
+            cluster_file: &cluster_file,
             member: &member,
             directory: directory.clone(),
             view: gossip.view(),
@@ -458,7 +458,7 @@ impl NodeServices {
                 slot.clone(),
                 page.clone(),
                 access.clone(),
-                genesis.digest(),
+                cluster_file.digest(),
                 entrance.clone(),
                 listeners.clone(),
             ));
@@ -468,7 +468,7 @@ impl NodeServices {
             let group = Arc::new(NodeRaftGroup {
                 me,
                 address: member.address().clone(),
-                genesis: genesis.clone(),
+                cluster_file: cluster_file.clone(),
                 consensus: member.consensus().clone(),
                 view: gossip.view(),
                 facts: own_facts,
@@ -500,7 +500,7 @@ impl NodeServices {
             if let Some(settings) = kubernetes {
                 let surroundings = KubernetesSurroundings {
                     member: &member,
-                    genesis: genesis.clone(),
+                    cluster_file: cluster_file.clone(),
                     view: gossip.view(),
                     programs,
                     clock_ms: options.clock_ms.clone(),
@@ -523,7 +523,7 @@ impl NodeServices {
             removed = CancellationToken::new();
             as_member.introductions.host(AdmittingMember {
                 consensus: member.consensus().clone(),
-                genesis: genesis.clone(),
+                cluster_file: cluster_file.clone(),
                 token: as_member.pins.token.clone(),
                 left_out: as_member.left_out(),
             });
@@ -540,7 +540,7 @@ impl NodeServices {
             tasks.spawn_boxed(task);
         }
         if let Some(standing) = backups {
-            let is_replicated = genesis.declaration().backend().kind() == BackendKind::Openraft;
+            let is_replicated = cluster_file.declaration().backend().kind() == BackendKind::Openraft;
             let replica = is_replicated.then(|| keyspace.clone() as Arc<dyn Keyspace>);
             let clock_ms = options.clock_ms.clone();
             tasks.spawn_boxed(backup::keep_while_replicated(
@@ -562,7 +562,7 @@ impl NodeServices {
             spool,
             routes,
         };
-        let for_page = PageContext::of(options, &genesis, &member, gossip.view());
+        let for_page = PageContext::of(options, &cluster_file, &member, gossip.view());
         let routers = options.faces.serve_with_page(parts, for_page);
         *slot.write() = routers.api;
         page.fill(routers.page);

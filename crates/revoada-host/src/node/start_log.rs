@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_core::Role;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::{ClusterDeclaration, DeclarationFinding, FaceKind};
-use revoada_core::genesis::Genesis;
 use revoada_net::backoff::Backoff;
 use revoada_node::VERSION;
 use revoada_store::ClusterAdmin;
@@ -24,9 +24,9 @@ const START_LOOK: Duration = Duration::from_millis(250);
 const START_LOOKS_LAST: Duration = Duration::from_secs(4);
 
 /// Logs the identity and the addresses of a node that starts, and what it does not do of its declaration.
-pub(super) fn starts(config: &NodeConfig, genesis: &Genesis) {
-    let cluster = genesis.declaration().name();
-    let digest = genesis.digest().short();
+pub(super) fn starts(config: &NodeConfig, cluster_file: &ClusterFile) {
+    let cluster = cluster_file.declaration().name();
+    let digest = cluster_file.digest().short();
     tracing::info!(
         target: START_LOG_TARGET,
         "{} of the cluster {cluster} ({digest}) starts, revoada {VERSION}",
@@ -48,7 +48,7 @@ pub(super) fn starts(config: &NodeConfig, genesis: &Genesis) {
         config.listen,
         others.join(", ")
     );
-    for warning in ineffective(config, genesis.declaration()) {
+    for warning in ineffective(config, cluster_file.declaration()) {
         tracing::warn!(target: START_LOG_TARGET, "{warning}");
     }
 }

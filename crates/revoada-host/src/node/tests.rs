@@ -4,8 +4,8 @@ use axum::Router;
 use axum::response::IntoResponse as _;
 use futures::StreamExt as _;
 use revoada_attest::{Block, BlockBody, NodeId, NodeKey, Role, Transition, TransitionKind};
+use revoada_core::cluster_file::InitialMember;
 use revoada_core::declaration::{BackendConfig, BackendSpec, ClusterDeclaration, prescribed_for};
-use revoada_core::genesis::InitialMember;
 use revoada_core::keyspace::KeyspaceView;
 use revoada_core::machine::ClusterCommand;
 use revoada_mesh::log::RaftLogOptions;
@@ -24,7 +24,7 @@ use crate::config::{AllowedOrigins, EtcdBounds, NodeConfig, SeedNodes};
 use crate::faces::{ApiContext, EtcdApiContext, NodeApis};
 use crate::listen::EtcdRequestHandler;
 use revoada_core::FeatureLevel;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_mesh::consensus::Consensus;
 use revoada_mesh::transport::{NodeProtocol, NodeTransport};
 use std::path::Path;
@@ -88,16 +88,16 @@ fn key(n: u8) -> NodeKey {
     NodeKey::from_seed([n; 32])
 }
 
-fn genesis(name: &str) -> Genesis {
+fn cluster_file(name: &str) -> ClusterFile {
     let mut draft = prescribed_for("solo", 1).unwrap();
     draft.name = name.to_owned();
     let initial_members = [(key(1).id(), InitialMember::named("node-1"))];
-    Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap()
+    ClusterFile::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap()
 }
 
 /// A cluster of one, in `folder`.
 fn options(folder: &Path) -> NodeOptions {
-    fs::write(folder.join("genesis.json"), genesis("homelab").render()).unwrap();
+    fs::write(folder.join("genesis.json"), cluster_file("homelab").render()).unwrap();
     NodeOptions {
         config: NodeConfig {
             name: "node-1".to_owned(),
@@ -224,8 +224,8 @@ async fn a_node_whose_backend_cannot_be_opened_says_so_with_its_reason() {
     });
     let declaration = ClusterDeclaration::prove(draft).unwrap();
     let initial_members = [(key(1).id(), InitialMember::named("node-1"))];
-    let genesis = Genesis::prove(declaration, initial_members, None).unwrap();
-    fs::write(&options.config.genesis, genesis.render()).unwrap();
+    let cluster_file = ClusterFile::prove(declaration, initial_members, None).unwrap();
+    fs::write(&options.config.genesis, cluster_file.render()).unwrap();
     let stop = CancellationToken::new();
     let node = tokio::spawn(
         ClusterNode::prepare(options)
@@ -245,13 +245,13 @@ async fn a_node_whose_backend_cannot_be_opened_says_so_with_its_reason() {
 #[tokio::test]
 async fn a_folder_of_another_cluster_is_refused_by_name_and_left_alone() {
     let dir = tempfile::tempdir().unwrap();
-    check_cluster(dir.path(), &genesis("homelab")).unwrap();
-    check_cluster(dir.path(), &genesis("homelab")).unwrap();
-    let error = check_cluster(dir.path(), &genesis("other")).unwrap_err();
-    for digest in [genesis("homelab").digest(), genesis("other").digest()] {
+    check_cluster(dir.path(), &cluster_file("homelab")).unwrap();
+    check_cluster(dir.path(), &cluster_file("homelab")).unwrap();
+    let error = check_cluster(dir.path(), &cluster_file("other")).unwrap_err();
+    for digest in [cluster_file("homelab").digest(), cluster_file("other").digest()] {
         assert!(error.to_string().contains(&digest.to_string()), "{error}");
     }
-    check_cluster(dir.path(), &genesis("homelab")).unwrap();
+    check_cluster(dir.path(), &cluster_file("homelab")).unwrap();
 }
 
 #[tokio::test]
@@ -300,7 +300,7 @@ async fn reports(admin: &Arc<dyn ClusterAdmin>, is_so: impl Fn(Option<&str>, boo
 async fn a_node_that_cannot_start_with_a_changed_declaration_runs_with_the_former_one() {
     let dir = tempfile::tempdir().unwrap();
     let options = options(dir.path());
-    let first = genesis("homelab").at_level(FeatureLevel::NEWEST);
+    let first = cluster_file("homelab").at_level(FeatureLevel::NEWEST);
     fs::write(&options.config.genesis, first.render()).unwrap();
     let log = options.config.folder.join("audit.log");
     let (stop, (sender, mut starts)) = (CancellationToken::new(), tokio::sync::mpsc::unbounded_channel());
@@ -356,11 +356,11 @@ async fn a_node_that_cannot_start_with_a_changed_declaration_runs_with_the_forme
 }
 
 #[test]
-fn a_key_that_the_genesis_does_not_know_is_refused_with_a_hint() {
+fn a_key_that_the_cluster_file_does_not_know_is_refused_with_a_hint() {
     let dir = tempfile::tempdir().unwrap();
     let config = options(dir.path()).config;
-    check_key(&config, &genesis("homelab"), &key(1), None).unwrap();
-    let error = check_key(&config, &genesis("homelab"), &key(2), None)
+    check_key(&config, &cluster_file("homelab"), &key(1), None).unwrap();
+    let error = check_key(&config, &cluster_file("homelab"), &key(2), None)
         .unwrap_err()
         .to_string();
     assert!(error.contains(&key(2).id().to_string()), "{error}");
@@ -374,7 +374,7 @@ fn a_key_that_the_genesis_does_not_know_is_refused_with_a_hint() {
         name: "node-9".to_owned(),
         ..config
     };
-    let error = check_key(&renamed, &genesis("homelab"), &key(1), None)
+    let error = check_key(&renamed, &cluster_file("homelab"), &key(1), None)
         .unwrap_err()
         .to_string();
     assert!(error.ends_with("this key is node-1's"), "{error}");
@@ -486,7 +486,7 @@ async fn an_evicted_node_loses_the_connections_that_it_has() {
 fn three(folder: &Path) -> Vec<NodeOptions> {
     let draft = prescribed_for("quorum-3m", 3).unwrap();
     let initial_members = (1..=3).map(|n| (key(n).id(), InitialMember::named(format!("node-{n}"))));
-    let genesis = Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap();
+    let cluster_file = ClusterFile::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap();
     let addresses = [(); 3].map(|()| reserved_address());
     let of_node = |n: u8| {
         let mut options = options(folder);
@@ -502,7 +502,7 @@ fn three(folder: &Path) -> Vec<NodeOptions> {
         options
     };
     let nodes = (1..=3).map(of_node).collect();
-    fs::write(folder.join("genesis.json"), genesis.render()).unwrap();
+    fs::write(folder.join("genesis.json"), cluster_file.render()).unwrap();
     nodes
 }
 

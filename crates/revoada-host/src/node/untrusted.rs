@@ -13,9 +13,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::{ClusterDeclaration, FaceSpec};
 use revoada_core::error::ErrorKind;
-use revoada_core::genesis::Genesis;
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::identity;
 use revoada_mesh::transport::{NodeProtocol, NodeTransport};
@@ -29,7 +29,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::folder::{check_cluster, read_genesis};
+use super::folder::{check_cluster, read_cluster_file};
 use super::listeners::NodeListener;
 use super::retry::ServicesFailure;
 use crate::addresses::{self, ConfiguredAddresses};
@@ -70,12 +70,12 @@ pub(super) async fn run(
         let path = config.folder.join(file);
         move |source| BootError::Folder { verb, path, source }
     };
-    let genesis = read_genesis(config, &options.topologies)?;
-    check_cluster(&config.folder, &genesis)?;
+    let cluster_file = read_cluster_file(config, &options.topologies)?;
+    check_cluster(&config.folder, &cluster_file)?;
     let key = identity::load(&config.folder.join("node.key")).map_err(BootError::Key)?;
     let membership = UntrustedMembership::read(&*options.log.files, &config.folder);
     let membership = membership.map_err(failed("read", UntrustedMembership::FILE))?;
-    let region = region(&genesis, &membership);
+    let region = region(&cluster_file, &membership);
     let generation = generation::next(
         &*options.log.files,
         &config.folder.join("generation"),
@@ -90,7 +90,7 @@ pub(super) async fn run(
     ));
     let node_options = UntrustedOptions {
         name: config.name.clone(),
-        cluster: genesis.digest(),
+        cluster: cluster_file.digest(),
         address: address.clone(),
         seeds: seeds.clone(),
         files: options.log.files.clone(),
@@ -101,18 +101,26 @@ pub(super) async fn run(
     let transport = Arc::new(NodeTransport::new(&key, node.clone()).map_err(BootError::Tls)?);
     let (mut tasks, mut handlers, mut jobs) = (JoinSet::new(), BTreeMap::new(), None);
     if let Some(region) = region {
-        let (upstreams, node, transport) = (upstreams(options, &genesis), node.clone(), transport.clone());
-        let started =
-            NodeJobs::start_untrusted(config, genesis.digest(), &region, &address, upstreams, node, transport).await?;
+        let (upstreams, node, transport) = (upstreams(options, &cluster_file), node.clone(), transport.clone());
+        let started = NodeJobs::start_untrusted(
+            config,
+            cluster_file.digest(),
+            &region,
+            &address,
+            upstreams,
+            node,
+            transport,
+        )
+        .await?;
         #[cfg(all(feature = "content", feature = "jobs"))]
         tasks.spawn_boxed(crate::content::forward_registry(
             options,
-            genesis.digest(),
+            cluster_file.digest(),
             started.service(),
             stop.clone(),
         ));
         handlers.insert(NodeProtocol::Work, started.handler());
-        tasks.spawn_boxed(crate::rollout::follow_untrusted(options, &genesis, &started));
+        tasks.spawn_boxed(crate::rollout::follow_untrusted(options, &cluster_file, &started));
         tasks.spawn_boxed(jobs.insert(started).run(stop.clone()));
     }
     tasks.spawn_boxed(transport.clone().serve(listener, handlers));
@@ -124,7 +132,7 @@ pub(super) async fn run(
     ));
     *slot.write() = routes(UntrustedParts {
         name: config.name.clone(),
-        cluster: genesis.declaration().name().to_owned(),
+        cluster: cluster_file.declaration().name().to_owned(),
         node: node.clone(),
         transport: transport.clone(),
     });
@@ -148,29 +156,29 @@ pub(super) async fn run(
 }
 
 /// Returns the region of the jobs; none if the cluster no longer declares the Nomad API.
-fn region(genesis: &Genesis, membership: &UntrustedMembership) -> Option<String> {
-    match &declaration(genesis, membership).face().spec {
+fn region(cluster_file: &ClusterFile, membership: &UntrustedMembership) -> Option<String> {
+    match &declaration(cluster_file, membership).face().spec {
         FaceSpec::Nomad { region } => Some(region.clone()),
         _ => None,
     }
 }
 
 /// Returns the newest declaration that the node has received.
-fn declaration(genesis: &Genesis, membership: &UntrustedMembership) -> ClusterDeclaration {
+fn declaration(cluster_file: &ClusterFile, membership: &UntrustedMembership) -> ClusterDeclaration {
     let changed = membership.directory.declared.as_ref();
-    let changed = changed.and_then(|declared| genesis.read_declaration(&declared.change.text).ok());
-    changed.unwrap_or_else(|| genesis.declaration().clone())
+    let changed = changed.and_then(|declared| cluster_file.read_declaration(&declared.change.text).ok());
+    changed.unwrap_or_else(|| cluster_file.declaration().clone())
 }
 
 /// The services of an untrusted node run on when the declaration changes, so each call reads it again.
-fn upstreams(options: &NodeOptions, genesis: &Genesis) -> MirroredRegistries {
-    let (files, folder, genesis) = (
+fn upstreams(options: &NodeOptions, cluster_file: &ClusterFile) -> MirroredRegistries {
+    let (files, folder, cluster_file) = (
         options.log.files.clone(),
         options.config.folder.clone(),
-        genesis.clone(),
+        cluster_file.clone(),
     );
     Arc::new(move || match UntrustedMembership::read(&*files, &folder) {
-        Ok(membership) => declaration(&genesis, &membership)
+        Ok(membership) => declaration(&cluster_file, &membership)
             .strategy()
             .content
             .upstream_registries(),

@@ -18,8 +18,8 @@ use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _};
 use revoada_attest::NodeId;
 use revoada_content::{BlobInfo, BlobStream, ContentError};
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::{ErrorChain, ErrorKind};
-use revoada_core::genesis::Genesis;
 use revoada_jobs::JobsService;
 use revoada_mesh::files::NodeFileSystem;
 use revoada_net::http_body::read_within;
@@ -85,10 +85,10 @@ async fn read_json<T: DeserializeOwned>(body: Body) -> Result<T, ContentError> {
 }
 
 /// Returns the task by which an untrusted node follows rollouts.
-pub(crate) fn follow(options: &NodeOptions, genesis: &Genesis, jobs: &NodeJobs) -> BoxFuture<'static, ()> {
+pub(crate) fn follow(options: &NodeOptions, cluster_file: &ClusterFile, jobs: &NodeJobs) -> BoxFuture<'static, ()> {
     let source = Arc::new(UntrustedRolloutSource {
         jobs: jobs.service().clone(),
-        genesis: genesis.clone(),
+        cluster_file: cluster_file.clone(),
         files: options.log.files.clone(),
         folder: options.config.folder.clone(),
     });
@@ -98,7 +98,7 @@ pub(crate) fn follow(options: &NodeOptions, genesis: &Genesis, jobs: &NodeJobs) 
 
 struct UntrustedRolloutSource {
     jobs: JobsService,
-    genesis: Genesis,
+    cluster_file: ClusterFile,
     files: Arc<dyn NodeFileSystem>,
     folder: PathBuf,
 }
@@ -142,8 +142,8 @@ impl RolloutSource for UntrustedRolloutSource {
             return Vec::new();
         };
         let declaration = match membership.directory.declared {
-            Some(declared) => self.genesis.read_declaration(&declared.change.text).ok(),
-            None => Some(self.genesis.declaration().clone()),
+            Some(declared) => self.cluster_file.read_declaration(&declared.change.text).ok(),
+            None => Some(self.cluster_file.declaration().clone()),
         };
         declaration.map_or_else(Vec::new, |declared| declared.strategy().content.release_keys.clone())
     }

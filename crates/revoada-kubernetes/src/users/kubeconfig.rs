@@ -136,7 +136,7 @@ async fn create(
         signed_by: signed.signed_by,
     };
     tracing::info!(user, by = ?caller, made.valid_until, "created a user's kubeconfig");
-    let cluster = host.genesis.declaration().name();
+    let cluster = host.cluster_file.declaration().name();
     let text = kubeconfig::render_with(cluster, user, address, &credentials, Some(&made));
     ([(header::CONTENT_TYPE, "application/yaml")], text).into_response()
 }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use revoada_attest::Digest;
 use revoada_core::FeatureLevel;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::machine::ReplicatedState;
 use serde::{Deserialize, Serialize};
 
@@ -161,7 +161,7 @@ pub struct OpenedCheckpoints {
 pub struct CheckpointFolder {
     files: Arc<dyn NodeFileSystem>,
     folder: PathBuf,
-    genesis: Arc<Genesis>,
+    cluster_file: Arc<ClusterFile>,
     cluster: Digest,
     current: Mutex<Option<StoredCheckpoint>>,
     /// Held while a file is put in place, so that the highest number is the newest state.
@@ -177,7 +177,7 @@ impl CheckpointFolder {
     pub fn open(
         files: Arc<dyn NodeFileSystem>,
         folder: &Path,
-        genesis: Arc<Genesis>,
+        cluster_file: Arc<ClusterFile>,
     ) -> Result<OpenedCheckpoints, CheckpointFileError> {
         let failed = |verb, path: &Path| {
             let path = path.to_owned();
@@ -204,8 +204,8 @@ impl CheckpointFolder {
         let checkpoints = Self {
             files,
             folder: folder.to_owned(),
-            cluster: genesis.digest(),
-            genesis,
+            cluster: cluster_file.digest(),
+            cluster_file,
             current: Mutex::new(None),
             placing: Mutex::new(()),
             next: AtomicU64::new(whole.last().map_or(1, |(number, _)| number + 1)),
@@ -343,7 +343,7 @@ impl CheckpointFolder {
                 found: header.cluster,
             });
         }
-        let state = ReplicatedState::read_checkpoint(&self.genesis, &mut body).map_err(failed)?;
+        let state = ReplicatedState::read_checkpoint(&self.cluster_file, &mut body).map_err(failed)?;
         if body.limit() != 0 {
             return Err(damaged("it has extra bytes at its end"));
         }

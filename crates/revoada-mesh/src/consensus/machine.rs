@@ -13,7 +13,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::{Mutex, RwLock};
 use revoada_attest::planted::{Bug, is_planted};
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandPosition, ReplicatedState};
 
@@ -100,14 +100,14 @@ pub struct ClusterStateMachine<R: Runtime = Tokio> {
 impl<R: Runtime> ClusterStateMachine<R> {
     /// Starts from the newest checkpoint, or from the cluster file if there is none.
     pub fn new(
-        genesis: &Arc<Genesis>,
+        cluster_file: &Arc<ClusterFile>,
         checkpoints: Arc<CheckpointFolder>,
         loaded: Option<LoadedCheckpoint>,
         seats: Arc<VoterSeats>,
     ) -> Self {
         let (meta, state) = match loaded {
             Some(LoadedCheckpoint { meta, state }) => (Some(meta), state),
-            None => (None, ReplicatedState::new(genesis)),
+            None => (None, ReplicatedState::new(cluster_file)),
         };
         let (last_applied, membership) =
             meta.map_or_else(Default::default, |meta| (meta.last_log_id, meta.last_membership));

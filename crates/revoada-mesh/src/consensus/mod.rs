@@ -53,9 +53,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, Instant as _, SnapshotPolicy, StorageHelper};
 use revoada_attest::NodeId;
 use revoada_attest::planted::{Bug, is_planted};
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::RaftPosition;
 use revoada_core::error::ErrorChain;
-use revoada_core::genesis::Genesis;
 use revoada_core::limits;
 use revoada_core::machine::{ClusterCommand, CommandReply, ReplicatedState};
 use revoada_core::timestamp::milliseconds;
@@ -128,7 +128,7 @@ pub struct ConsensusConfig {
     /// Its folder, which gets the subfolders `log` and `checkpoints`.
     pub folder: PathBuf,
     /// The cluster.
-    pub genesis: Arc<Genesis>,
+    pub cluster_file: Arc<ClusterFile>,
     /// The shortest time without a leader after which a node stands for election.
     pub election_timeout: Duration,
     /// The time between two heartbeats.
@@ -252,10 +252,10 @@ impl<R: Runtime> OpenedConsensus<R> {
             });
         }
         let OpenedCheckpoints { checkpoints, loaded } =
-            CheckpointFolder::open(files, &config.folder.join("checkpoints"), config.genesis.clone())
+            CheckpointFolder::open(files, &config.folder.join("checkpoints"), config.cluster_file.clone())
                 .map_err(ConsensusOpenError::Checkpoint)?;
         let checkpoints = Arc::new(checkpoints);
-        let machine = ClusterStateMachine::new(&config.genesis, checkpoints.clone(), loaded, log.seats().clone());
+        let machine = ClusterStateMachine::new(&config.cluster_file, checkpoints.clone(), loaded, log.seats().clone());
         Ok(Self {
             config,
             log,
@@ -298,7 +298,7 @@ impl<R: Runtime> OpenedConsensus<R> {
         let config = self.config;
         let timeout = milliseconds(config.election_timeout);
         let raft_config = Config {
-            cluster_name: config.genesis.digest().short(),
+            cluster_name: config.cluster_file.digest().short(),
             heartbeat_interval: heartbeat_limit_ms(&config),
             heartbeat_min_interval: Some(heartbeat_spared_ms(&config)),
             election_timeout_min: timeout,
@@ -357,14 +357,14 @@ impl<R: Runtime> OpenedConsensus<R> {
             on_their_way,
             renewals: Arc::default(),
             answering: forward::ForwardedAnswers::default(),
-            declaration: config.genesis.first_declaration().canonical_json().into(),
+            declaration: config.cluster_file.first_declaration().canonical_json().into(),
             raft,
             shared,
             log: self.log,
             checkpoints: self.checkpoints,
             names: Arc::new(
                 config
-                    .genesis
+                    .cluster_file
                     .initial_members()
                     .iter()
                     .map(|(id, initial_member)| (*id, initial_member.name.clone()))

@@ -53,7 +53,7 @@ impl<R: Runtime> OpenedConsensus<R> {
         self.log.save_vote(&vote).await.map_err(io)?;
         let name = self
             .config
-            .genesis
+            .cluster_file
             .initial_members()
             .get(&self.config.id)
             .map(|initial_member| initial_member.name.clone());

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use revoada_attest::{NodeId, NodeKey};
+use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
-use revoada_core::genesis::{Genesis, InitialMember};
 use tempfile::TempDir;
 
 use super::checkpoint::{CheckpointFolder, OpenedCheckpoints};
@@ -18,7 +18,7 @@ use crate::runtime::Tokio;
 
 struct SuiteStoreBuilder;
 
-fn genesis() -> Arc<Genesis> {
+fn cluster_file() -> Arc<ClusterFile> {
     let declaration = ClusterDeclaration::prove(prescribed_for("quorum-3m", 3).unwrap()).unwrap();
     let initial_members = (1..=3).map(|n| {
         (
@@ -26,7 +26,7 @@ fn genesis() -> Arc<Genesis> {
             InitialMember::named(format!("node-{n}")),
         )
     });
-    Arc::new(Genesis::prove(declaration, initial_members, None).unwrap())
+    Arc::new(ClusterFile::prove(declaration, initial_members, None).unwrap())
 }
 
 impl StoreBuilder<RaftTypes<Tokio>, LogStore, ClusterStateMachine, TempDir> for SuiteStoreBuilder {
@@ -37,15 +37,15 @@ impl StoreBuilder<RaftTypes<Tokio>, LogStore, ClusterStateMachine, TempDir> for 
             ..RaftLogOptions::default()
         };
         let engine = LogEngine::open(&dir.path().join("log"), options).unwrap().engine;
-        let genesis = genesis();
+        let cluster_file = cluster_file();
         let OpenedCheckpoints { checkpoints, loaded } = CheckpointFolder::open(
             Arc::new(crate::files::SystemFiles::default()),
             &dir.path().join("checkpoints"),
-            genesis.clone(),
+            cluster_file.clone(),
         )
         .unwrap();
         let log = LogStore::new(engine, NodeId::from_bytes([0; 32])).unwrap();
-        let machine = ClusterStateMachine::new(&genesis, Arc::new(checkpoints), loaded, log.seats().clone());
+        let machine = ClusterStateMachine::new(&cluster_file, Arc::new(checkpoints), loaded, log.seats().clone());
         Ok((dir, log, machine))
     }
 }

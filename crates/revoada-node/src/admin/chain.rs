@@ -83,8 +83,8 @@ impl<R: Runtime> NodeAdmin<R> {
 
     /// Returns the keys of all present and former members, which verify the chain.
     pub(super) fn trusted_keys(&self) -> TrustedKeys {
-        let mut trust = TrustedKeys::of_cluster(self.driver.genesis.digest());
-        for (id, initial) in self.driver.genesis.initial_members() {
+        let mut trust = TrustedKeys::of_cluster(self.driver.cluster_file.digest());
+        for (id, initial) in self.driver.cluster_file.initial_members() {
             trust.insert(*id, &initial.name);
         }
         self.driver.consensus.read(|state| {

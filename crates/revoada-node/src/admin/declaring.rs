@@ -166,7 +166,7 @@ async fn decide<R: Runtime>(driver: &Driver<R>, request: DeclarationRequest) -> 
     if let Some(refusal) = closed(driver) {
         return Err(refusal);
     }
-    let next = driver.genesis.read_declaration(&request.text);
+    let next = driver.cluster_file.read_declaration(&request.text);
     let next = next.map_err(|error| LeaderRefusal::new(ErrorKind::Invalid, ErrorChain(&error).to_string()))?;
     let at_ms = (driver.clock_ms)();
     let planned = prepare(driver, &next, &request.nodes, at_ms)?;

@@ -67,7 +67,7 @@ impl<R: Runtime> NodeAdmin<R> {
     /// Returns true if a node still runs control-plane components. A demoted node keeps them until its successors are
     /// ready.
     fn runs_payloads(&self, node: &NodeId) -> bool {
-        let payloads = payloads(self.driver.genesis.declaration().face().kind());
+        let payloads = payloads(self.driver.cluster_file.declaration().face().kind());
         let is_payload = |seen: &ProgramSeen| payloads.iter().any(|payload| payload.program == seen.name);
         let runs = |facts: &NodeFacts| facts.programs.iter().any(|seen| seen.is_wanted() && is_payload(seen));
         if *node == self.driver.me {

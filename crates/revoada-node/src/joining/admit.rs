@@ -89,8 +89,8 @@ pub(crate) fn closed<R: Runtime>(driver: &Driver<R>) -> Option<LeaderRefusal> {
 /// Returns the backend if each node opens a store of its own. Several initial members start only if the program that embeds
 /// them gives them one store.
 pub(crate) fn single_node_backend<R: Runtime>(driver: &Driver<R>) -> Option<BackendKind> {
-    let backend = driver.genesis.declaration().backend().kind();
-    let is_shared = driver.genesis.initial_members().len() > 1;
+    let backend = driver.cluster_file.declaration().backend().kind();
+    let is_shared = driver.cluster_file.initial_members().len() > 1;
     (matches!(backend, BackendKind::Memory | BackendKind::Folder) && !is_shared).then_some(backend)
 }
 
@@ -176,8 +176,8 @@ pub(crate) async fn permit<R: Runtime>(
     }
     let permitted = |permit| PermittedJoin {
         permit,
-        cluster: driver.genesis.declaration().name().to_owned(),
-        digest: driver.genesis.digest(),
+        cluster: driver.cluster_file.declaration().name().to_owned(),
+        digest: driver.cluster_file.digest(),
         nodes: contacts(driver, limits::JOIN_TOKEN_NODES_MAX),
     };
     let name = request.name.as_deref().filter(|_| request.uses.unwrap_or(1) == 1);

@@ -69,7 +69,7 @@ async fn one(clients: &Clients, name: &str, change: DeclaredChange) {
 
 /// Returns a declaration that no other operator has.
 fn next(cluster: &SimCluster, name: &str, change: DeclaredChange) -> Option<ClusterDeclaration> {
-    let mut draft = cluster.genesis.declaration().draft();
+    let mut draft = cluster.cluster_file.declaration().draft();
     draft.strategy.name = format!("change-{name}");
     draft.strategy.standbys = change.standbys;
     if let Some(topology) = change.topology {

@@ -23,11 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revoada_attest::NodeKey;
+use revoada_core::cluster_file::{ClusterFile, InitialMember, InitialMembersError};
 use revoada_core::declaration::{
     BackendSpec, ClusterCoherenceError, ClusterDeclaration, DraftDeclaration, FabricFace, FabricStrategy,
 };
 use revoada_core::error::ErrorKind;
-use revoada_core::genesis::{Genesis, GenesisError, InitialMember};
 use revoada_core::roles::TransitionRefused;
 use revoada_core::topology::TopologyStrategy;
 
@@ -131,7 +131,7 @@ pub enum SimulateError {
     Incoherent(#[source] ClusterCoherenceError),
     /// The cluster cannot be made of these nodes.
     #[error("the cluster cannot be created")]
-    Genesis(#[source] GenesisError),
+    Genesis(#[source] InitialMembersError),
 }
 
 impl SimulateError {
@@ -208,9 +208,9 @@ pub fn simulate_with(
         let zones = options.zones;
         return Err(SimulateError::Zones { nodes, zones });
     }
-    let genesis = born(declaration, nodes, options.zones).map_err(SimulateError::Genesis)?;
+    let cluster_file = born(declaration, nodes, options.zones).map_err(SimulateError::Genesis)?;
     let end_ms = (years * faults::YEAR.as_millis() as f64) as u64;
-    let fleet = run::Fleet::new(&genesis, options, end_ms);
+    let fleet = run::Fleet::new(&cluster_file, options, end_ms);
     fleet.run(progress, &mut |_| {}).map_err(|stuck| SimulateError::Stuck {
         seed: options.seed,
         at: Duration::from_millis(stuck.at_ms),
@@ -227,7 +227,7 @@ pub fn nodes_least(declaration: &ClusterDeclaration) -> usize {
 
 /// Creates the cluster file of so many machines, called `node-1` and so on. If a witness is declared, the last one is
 /// it.
-fn born(declaration: &ClusterDeclaration, nodes: usize, zones: usize) -> Result<Genesis, GenesisError> {
+fn born(declaration: &ClusterDeclaration, nodes: usize, zones: usize) -> Result<ClusterFile, InitialMembersError> {
     let named = |number: usize| format!("node-{}", number + 1);
     let stranger = |witness: &&str| (0..nodes).all(|number| named(number) != **witness);
     let witness = declaration.witness().filter(stranger);
@@ -243,7 +243,7 @@ fn born(declaration: &ClusterDeclaration, nodes: usize, zones: usize) -> Result<
         };
         (key_of(number).id(), initial_member)
     });
-    Genesis::prove(declaration.clone(), initial_members, None)
+    ClusterFile::prove(declaration.clone(), initial_members, None)
 }
 
 /// Returns the key of a machine, which depends on its number alone.

@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use revoada_attest::{Digest, NodeId, Transition, TransitionKind};
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::Placement;
-use revoada_core::genesis::Genesis;
 use revoada_core::limits::{PLANS_PER_TICK_MAX, QUARANTINE_ALIVE_MS, ROLE_CHANGE_INTERVAL_MS};
 use revoada_core::policy::{
     LocatedInitialMember, NodeObservation, PlanStep, PolicyObservations, ReplicationStatus, RoleIntent, RolePlan, plan,
@@ -97,7 +97,7 @@ struct PendingMembershipChange {
 
 /// A simulated cluster.
 pub(super) struct Fleet<'a> {
-    genesis: &'a Genesis,
+    cluster_file: &'a ClusterFile,
     options: &'a Options,
     pub(super) topology: Arc<dyn TopologyStrategy>,
     standbys: usize,
@@ -150,8 +150,8 @@ pub(super) struct RefusedStep {
 }
 
 impl<'a> Fleet<'a> {
-    pub(super) fn new(genesis: &'a Genesis, options: &'a Options, end_ms: u64) -> Self {
-        let mut initial_members: Vec<(NodeId, LocatedInitialMember)> = genesis
+    pub(super) fn new(cluster_file: &'a ClusterFile, options: &'a Options, end_ms: u64) -> Self {
+        let mut initial_members: Vec<(NodeId, LocatedInitialMember)> = cluster_file
             .initial_members()
             .iter()
             .map(|(id, initial_member)| (*id, initial_member_of(initial_member)))
@@ -201,26 +201,26 @@ impl<'a> Fleet<'a> {
             membership_change_in_flight: false,
             founders: initial_members.into_iter().collect(),
         };
-        Self::of(genesis, options, end_ms, machines, observed)
+        Self::of(cluster_file, options, end_ms, machines, observed)
     }
 
     /// Makes a cluster of these machines, in the state that its leader observes.
     fn of(
-        genesis: &'a Genesis,
+        cluster_file: &'a ClusterFile,
         options: &'a Options,
         end_ms: u64,
         machines: Vec<FleetMachine>,
         observed: PolicyObservations,
     ) -> Self {
-        let declaration = genesis.declaration();
+        let declaration = cluster_file.declaration();
         let strategy = declaration.strategy();
         Self {
-            genesis,
+            cluster_file,
             options,
             topology: declaration.topology(),
             standbys: strategy.standbys as usize,
             placement: strategy.placement,
-            timing: Timing::of(genesis),
+            timing: Timing::of(cluster_file),
             end_ms,
             calm_from_ms: u64::MAX,
             ticks_always: false,
@@ -267,7 +267,7 @@ impl<'a> Fleet<'a> {
         }
         self.begin();
         let first = self.numbers_of(&self.observed.voters).next();
-        self.lead(first.expect("a genesis has voters"));
+        self.lead(first.expect("a cluster file has voters"));
         self.settle();
         let mut told = 0;
         while let Some(Reverse((at_ms, _, event))) = self.queue.pop() {
@@ -305,7 +305,7 @@ impl<'a> Fleet<'a> {
         let nodes = self.machines.len();
         let declared = voters_declared(&*self.topology, nodes);
         let subject = SimulatedSubject {
-            id: self.genesis.declaration().id(),
+            id: self.cluster_file.declaration().id(),
             nodes,
             voters_declared: declared,
             survives_declared: losses_survived(declared),
@@ -318,7 +318,7 @@ impl<'a> Fleet<'a> {
     /// Bootstraps the cluster: the initial voters have all its data, which is none.
     fn begin(&mut self) {
         self.observed.roles = Roles::default();
-        self.observed.voters = self.genesis.first_voters();
+        self.observed.voters = self.cluster_file.first_voters();
         self.observed.learners.clear();
         self.observed.membership_change_in_flight = false;
         (self.flight, self.formed, self.blocks) = (None, false, 0);
@@ -764,7 +764,7 @@ impl<'a> Fleet<'a> {
     }
 }
 
-fn initial_member_of(initial_member: &revoada_core::genesis::InitialMember) -> LocatedInitialMember {
+fn initial_member_of(initial_member: &revoada_core::cluster_file::InitialMember) -> LocatedInitialMember {
     LocatedInitialMember {
         name: initial_member.name.clone(),
         location: NodeLocation {

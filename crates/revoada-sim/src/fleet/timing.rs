@@ -9,7 +9,7 @@
 use std::time::{Duration, Instant};
 
 use revoada_attest::NodeId;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::roles::MemberLiveness;
 use revoada_core::timestamp::milliseconds;
 use revoada_mesh::consensus::election_ms_max;
@@ -50,11 +50,11 @@ pub(super) struct Timing {
 }
 
 impl Timing {
-    pub(super) fn of(genesis: &Genesis) -> Self {
-        let strategy = genesis.declaration().strategy();
+    pub(super) fn of(cluster_file: &ClusterFile) -> Self {
+        let strategy = cluster_file.declaration().strategy();
         // The lease of the failed leader has to expire, and then a timeout is drawn.
         let longest_ms = election_ms_max(milliseconds(strategy.consensus.election_timeout));
-        let (dead, alive) = detection(judgement(genesis));
+        let (dead, alive) = detection(judgement(cluster_file));
         Self {
             dead_ms: milliseconds(dead),
             alive_ms: milliseconds(alive),
@@ -108,8 +108,8 @@ mod tests {
     fn the_prescribed_cluster_takes_as_long_as_was_measured() {
         let draft = prescribed_for("cluster-3m-nw", 5).expect("it is prescribed");
         let declaration = ClusterDeclaration::prove(draft).expect("it is coherent");
-        let genesis = super::super::born(&declaration, 5, 0).expect("five nodes are enough");
-        let timing = Timing::of(&genesis);
+        let cluster_file = super::super::born(&declaration, 5, 0).expect("five nodes are enough");
+        let timing = Timing::of(&cluster_file);
         // docs/benchmarks.md: kill-leader, write gap p50; kill-control-plane, p50.
         assert_eq!(timing.election_ms, 340);
         assert_eq!(timing.dead_ms + timing.change_ms, 749);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use revoada_attest::{Digest, TrustedKeys};
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::machine::ReplicatedState;
 
 use super::Violation;
@@ -22,9 +22,9 @@ pub fn block(truth: &mut CommittedHistory, place: MachineIndex, number: u64, dig
 
 /// Verifies the chain that a node exports at the end, against the keys of all nodes that were ever members, and the head
 /// that all nodes have.
-pub fn verifies(genesis: &Genesis, place: MachineIndex, state: &ReplicatedState) -> Result<(), Violation> {
-    let mut trust = TrustedKeys::of_cluster(genesis.digest());
-    for (id, initial_member) in genesis.initial_members() {
+pub fn verifies(cluster_file: &ClusterFile, place: MachineIndex, state: &ReplicatedState) -> Result<(), Violation> {
+    let mut trust = TrustedKeys::of_cluster(cluster_file.digest());
+    for (id, initial_member) in cluster_file.initial_members() {
         trust.insert(*id, &initial_member.name);
     }
     for (id, record) in &state.roles().nodes {

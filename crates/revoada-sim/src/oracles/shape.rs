@@ -30,7 +30,7 @@ pub fn lacks(cluster: &SimCluster, lost: &BTreeSet<NodeId>) -> Option<String> {
     let view = running.consensus().view();
     let members = running.consensus().read(|state| state.roles().members().count());
     let text = running.consensus().declaration();
-    let topology = match cluster.genesis.read_declaration(&text) {
+    let topology = match cluster.cluster_file.read_declaration(&text) {
         Ok(declaration) => declaration.topology(),
         Err(error) => return Some(format!("the declaration cannot be read: {error}")),
     };

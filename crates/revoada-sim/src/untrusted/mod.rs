@@ -12,9 +12,9 @@ use std::time::Duration;
 use openraft_rt::{AsyncRuntime, Instant as _};
 use revoada_attest::{NodeKey, verdicts};
 use revoada_core::FeatureLevel;
+use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{ClusterDeclaration, FabricFace, FaceSpec, prescribed_for};
 use revoada_core::error::{ErrorChain, ErrorKind};
-use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_mesh::addresses::OwnAddress;
 use revoada_mesh::files::{NodeFileSystem, replace_durably};
 use revoada_mesh::transport::{ConnectionGate, NodeTransport};
@@ -76,13 +76,13 @@ fn on_cluster<T>(
     let region = "global".to_owned();
     draft.face = FabricFace::new(FaceSpec::Nomad { region });
     let initial_members = (0..MEMBERS).map(|place| (keys[place].id(), InitialMember::named(name_of(place))));
-    let genesis =
-        Genesis::prove(ClusterDeclaration::prove(draft).map_err(chain)?, initial_members, None).map_err(chain)?;
-    let (genesis, pace) = (
-        Arc::new(genesis.at_level(FeatureLevel::NEWEST)),
+    let cluster_file =
+        ClusterFile::prove(ClusterDeclaration::prove(draft).map_err(chain)?, initial_members, None).map_err(chain)?;
+    let (cluster_file, pace) = (
+        Arc::new(cluster_file.at_level(FeatureLevel::NEWEST)),
         ClusterPace::PRESCRIBED,
     );
-    let cluster = SimCluster::new(seed, pace, genesis, keys, newcomers);
+    let cluster = SimCluster::new(seed, pace, cluster_file, keys, newcomers);
     SimRuntime::with_resolution(seed, pace.resolution()).block_on(async move {
         (0..MEMBERS).for_each(|place| cluster.start(place));
         let result = work(&cluster).await;

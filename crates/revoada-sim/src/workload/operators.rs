@@ -96,7 +96,7 @@ impl Clients {
             return;
         }
         let text = running.consensus().declaration();
-        let Ok(declaration) = self.cluster.genesis.read_declaration(&text) else {
+        let Ok(declaration) = self.cluster.cluster_file.read_declaration(&text) else {
             return;
         };
         let mut request = DeclarationRequest::dry_run(&declaration);

@@ -46,7 +46,7 @@ async fn lead_without_gossip(cluster: &Arc<SimCluster>, heir: usize, hidden: &[u
 
 #[test]
 fn a_strict_removal_counts_an_unreported_voter_only_if_it_answers_raft() {
-    let mut draft = with_rare_heartbeats().genesis.declaration().draft();
+    let mut draft = with_rare_heartbeats().cluster_file.declaration().draft();
     draft.strategy = draft.strategy.with_size(1);
     draft.topology = Arc::new(AsAsked);
     let cluster = declared_cluster(draft, 3, 1);
@@ -92,7 +92,7 @@ fn refuses(cluster: &SimCluster, place: usize) -> bool {
 /// Lets one of three voters refuse a declaration, and hides it from the next leader. Returns its place.
 async fn unreported_refusal(cluster: &Arc<SimCluster>) -> usize {
     let leader = settled(cluster, 3).await;
-    let mut draft = cluster.genesis.declaration().draft();
+    let mut draft = cluster.cluster_file.declaration().draft();
     draft.strategy.consensus.election_timeout = REFUSED_TIMEOUT;
     let digest = ClusterDeclaration::prove(draft).unwrap().digest();
     cluster.refusals.add(digest, DeclarationRefusal::BeforeItsRestart);

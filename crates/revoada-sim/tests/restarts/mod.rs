@@ -23,7 +23,7 @@ async fn settled(cluster: &Arc<SimCluster>, nodes: usize) -> usize {
 }
 
 async fn declare_election_timeout(cluster: &SimCluster, timeout: Duration) {
-    let mut draft = cluster.genesis.declaration().draft();
+    let mut draft = cluster.cluster_file.declaration().draft();
     draft.strategy.consensus.election_timeout = timeout;
     let next = ClusterDeclaration::prove(draft).unwrap();
     let request = DeclarationRequest::dry_run(&next);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use revoada_attest::{Digest, NodeKey, Role, Transition, TransitionKind};
+use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
-use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_core::roles::Roles;
 use revoada_store::admin::joining::{JoinPermitList, JoinPermitRequest, PermittedJoin};
 use revoada_store::admin::{
@@ -20,7 +20,7 @@ pub const NOW_MS: u64 = 1_800_000_000_000;
 const ADMITTED_MS: u64 = NOW_MS - 3_600_000;
 
 pub struct StagedCluster {
-    pub genesis: Arc<Genesis>,
+    pub cluster_file: Arc<ClusterFile>,
     pub roles: Arc<Roles>,
     pub status: Mutex<ClusterStatus>,
     /// The role requests that have arrived.
@@ -53,14 +53,14 @@ impl StagedCluster {
             roles.apply(&admission, ADMITTED_MS).unwrap();
         }
         let declaration = ClusterDeclaration::prove(prescribed_for("cluster-3m-nw", count).unwrap()).unwrap();
-        let genesis = Genesis::prove(declaration, initial_members, None).unwrap();
+        let cluster_file = ClusterFile::prove(declaration, initial_members, None).unwrap();
         let status = json!({"nodes": nodes, "cluster": {
-            "id": genesis.declaration().id(), "name": "homelab", "digest": genesis.digest(), "state": "formed",
+            "id": cluster_file.declaration().id(), "name": "homelab", "digest": cluster_file.digest(), "state": "formed",
             "revision": 7, "term": 2, "leader": "node-1",
             "redundancy": {"voters_declared": 3, "voters": 3, "voters_caught_up": 3, "survives": 1},
         }});
         Self {
-            genesis: Arc::new(genesis),
+            cluster_file: Arc::new(cluster_file),
             roles: Arc::new(roles),
             status: Mutex::new(serde_json::from_value(status).unwrap()),
             requests: Mutex::default(),

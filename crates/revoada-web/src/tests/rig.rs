@@ -47,7 +47,7 @@ impl PageRig {
         let page = WebPage::new(PageSurroundings {
             node: "node-2".to_owned(),
             address: "127.0.0.1:7202".parse().ok(),
-            genesis: cluster.genesis.clone(),
+            cluster_file: cluster.cluster_file.clone(),
             roles: Arc::new(move || roles.clone()),
             nodes_digest: Arc::new(move || digest.load(Ordering::Relaxed)),
             revision: Arc::new(|| 7),

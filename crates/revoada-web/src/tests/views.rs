@@ -116,7 +116,7 @@ async fn the_switches_are_answered_by_the_policy() {
     );
 
     let mut declared: serde_json::Value =
-        serde_json::from_str(&rig.cluster.genesis.declaration().canonical_json()).unwrap();
+        serde_json::from_str(&rig.cluster.cluster_file.declaration().canonical_json()).unwrap();
     declared["topology"] = serde_json::json!({"kind": "mesh-all-peers"});
     *rig.cluster.declared.lock() = Some(declared);
     let current = forecast("dies=node-5").await;

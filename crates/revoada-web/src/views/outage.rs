@@ -114,16 +114,16 @@ async fn simulate(visit: &PageVisit, dying: &BTreeSet<&str>) -> Result<Simulated
     };
     // A node does not restart for another topology, so the declaration of its start is only a fallback.
     let declared: Option<Value> = visit.request.calls.read("/v1/declaration").await.ok();
-    let (mut genesis, roles) = ((*page.surroundings.genesis).clone(), (page.surroundings.roles)());
+    let (mut cluster_file, roles) = ((*page.surroundings.cluster_file).clone(), (page.surroundings.roles)());
     off_thread(move || {
         let _place = place;
-        let current = declared.and_then(|declared| genesis.read_declaration(&declared.to_string()).ok());
+        let current = declared.and_then(|declared| cluster_file.read_declaration(&declared.to_string()).ok());
         let is_declaration_current = current.is_some();
         if let Some(declaration) = current {
-            genesis = genesis.continued_with(declaration);
+            cluster_file = cluster_file.continued_with(declaration);
         }
         let cluster = RunningCluster {
-            genesis: &genesis,
+            cluster_file: &cluster_file,
             roles: &roles,
             nodes: &status.nodes,
             now_ms,

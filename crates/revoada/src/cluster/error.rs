@@ -3,9 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 
+use revoada_core::cluster_file::{ClusterFileError, InitialMembersError};
 use revoada_core::declaration::{BackendKind, ClusterCoherenceError, DeclarationSyntaxError, FaceKind};
 use revoada_core::error::ErrorKind;
-use revoada_core::genesis::{GenesisError, GenesisParseError};
 use revoada_host::BootError;
 use revoada_store::StoreError;
 use revoada_store::admin::AdminError;
@@ -70,7 +70,7 @@ pub enum ClusterRuntimeError {
     NotRunning,
     /// The cluster file cannot be created for these initial members.
     #[error("the cluster file cannot be created")]
-    Genesis(#[source] GenesisError),
+    Genesis(#[source] InitialMembersError),
     /// The folder's cluster file cannot be read.
     #[error("the cluster file in {} cannot be read", path.display())]
     StoredGenesis {
@@ -78,7 +78,7 @@ pub enum ClusterRuntimeError {
         path: PathBuf,
         /// The reason.
         #[source]
-        source: GenesisParseError,
+        source: ClusterFileError,
     },
     /// The folder belongs to a cluster with another declaration.
     #[error("{} contains a cluster with another declaration ({found}, not {asked})", path.display())]

@@ -8,8 +8,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use revoada_core::FeatureLevel;
+use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::ClusterDeclaration;
-use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_core::roles::MemberLiveness;
 use revoada_core::topology::TopologyStrategy;
 use revoada_host::config::{AllowedOrigins, NodeConfig, SeedNodes};
@@ -85,26 +85,30 @@ impl EmbeddedNodes {
         };
         durable_file::create_folder(&folder, FileReaders::Everyone).map_err(unusable(&folder))?;
         let own: Vec<_> = own.into_iter().collect();
-        let genesis_path = folder.join("genesis.json");
-        let genesis = match fs::read(&genesis_path) {
+        let cluster_file_path = folder.join("genesis.json");
+        let cluster_file = match fs::read(&cluster_file_path) {
             Ok(bytes) => {
-                let genesis =
-                    Genesis::parse_with(&bytes, &own).map_err(|source| ClusterRuntimeError::StoredGenesis {
+                let cluster_file =
+                    ClusterFile::parse_with(&bytes, &own).map_err(|source| ClusterRuntimeError::StoredGenesis {
                         path: folder.clone(),
                         source,
                     })?;
-                if genesis.declaration() != declaration {
+                if cluster_file.declaration() != declaration {
                     return Err(ClusterRuntimeError::OtherCluster {
                         path: folder,
                         asked: declaration.id(),
-                        found: genesis.declaration().id(),
+                        found: cluster_file.declaration().id(),
                     });
                 }
-                genesis
+                cluster_file
             }
             Err(_) => found(declaration, &folder, nodes)?,
         };
-        let reserved: std::io::Result<Vec<_>> = genesis.initial_members().values().map(|_| reserve_port()).collect();
+        let reserved: std::io::Result<Vec<_>> = cluster_file
+            .initial_members()
+            .values()
+            .map(|_| reserve_port())
+            .collect();
         let reserved = reserved.map_err(unusable(&folder))?;
         let addresses: std::io::Result<Vec<_>> = reserved.iter().map(TcpSocket::local_addr).collect();
         let addresses = addresses.map_err(unusable(&folder))?;
@@ -118,11 +122,11 @@ impl EmbeddedNodes {
             _reserved_ports: reserved,
         };
         let bridges = Arc::new(Bridges::default());
-        for (initial_member, listen) in genesis.initial_members().values().zip(addresses) {
+        for (initial_member, listen) in cluster_file.initial_members().values().zip(addresses) {
             let config = NodeConfig {
                 name: initial_member.name.clone(),
                 folder: folder.join("nodes").join(&initial_member.name),
-                genesis: genesis_path.clone(),
+                genesis: cluster_file_path.clone(),
                 listen,
                 advertise: None,
                 seeds: seeds.clone(),
@@ -334,7 +338,7 @@ fn spawn(options: NodeOptions, stop: CancellationToken) -> Result<EmbeddedNodeTh
 }
 
 /// Creates the keys and the cluster file. That file is written last: without it the folder contains no cluster.
-fn found(declaration: &ClusterDeclaration, folder: &Path, nodes: usize) -> Result<Genesis, ClusterRuntimeError> {
+fn found(declaration: &ClusterDeclaration, folder: &Path, nodes: usize) -> Result<ClusterFile, ClusterRuntimeError> {
     let unusable = |source| ClusterRuntimeError::Folder {
         path: folder.to_owned(),
         source,
@@ -354,11 +358,12 @@ fn found(declaration: &ClusterDeclaration, folder: &Path, nodes: usize) -> Resul
             .map_err(|error| unusable(std::io::Error::other(error)))?;
         initial_members.push((key.id(), InitialMember::named(name)));
     }
-    let genesis = Genesis::prove(declaration.clone(), initial_members, None).map_err(ClusterRuntimeError::Genesis)?;
-    let genesis = genesis.at_level(FeatureLevel::NEWEST);
+    let cluster_file =
+        ClusterFile::prove(declaration.clone(), initial_members, None).map_err(ClusterRuntimeError::Genesis)?;
+    let cluster_file = cluster_file.at_level(FeatureLevel::NEWEST);
     let path = folder.join("genesis.json");
-    durable_file::write(&path, genesis.render().as_bytes(), FileReaders::Everyone).map_err(unusable)?;
-    Ok(genesis)
+    durable_file::write(&path, cluster_file.render().as_bytes(), FileReaders::Everyone).map_err(unusable)?;
+    Ok(cluster_file)
 }
 
 /// Reserves a free port of loopback for as long as the socket lives. Linux assigns the port to no other socket, and a node can

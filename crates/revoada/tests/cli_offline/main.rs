@@ -574,15 +574,15 @@ fn a_reader_that_went_away_is_no_error_and_a_full_disk_is_one() {
 fn keys_and_a_cluster_file_are_made_by_hand() {
     let folder = Folder::new();
     let declaration = folder.write("cluster.yaml", DECLARATION);
-    let (genesis, token) = (folder.path("genesis.json"), folder.path("token"));
-    let (genesis, token) = (genesis.display().to_string(), token.display().to_string());
+    let (cluster_file, token) = (folder.path("genesis.json"), folder.path("token"));
+    let (cluster_file, token) = (cluster_file.display().to_string(), token.display().to_string());
     let create = [
         "genesis",
         "create",
         "--declaration",
         &declaration,
         "--out",
-        &genesis,
+        &cluster_file,
         "--token",
         &token,
     ];
@@ -604,7 +604,7 @@ fn keys_and_a_cluster_file_are_made_by_hand() {
     let made = folder.run(&arguments);
     assert_eq!(made.code, 0, "{}", made.stderr);
     assert_eq!(std::fs::read_to_string(&token).unwrap().trim().len(), 64);
-    let shown = folder.run(&["genesis", "show", &genesis, "-o", "json"]).json();
+    let shown = folder.run(&["genesis", "show", &cluster_file, "-o", "json"]).json();
     assert_eq!(shown["founders"].as_array().unwrap().len(), 3);
     assert_eq!(shown["token"], true);
 
@@ -619,7 +619,7 @@ fn keys_and_a_cluster_file_are_made_by_hand() {
         "{}",
         other.stderr
     );
-    assert_eq!(run_with(&genesis, &declaration).code, 6);
+    assert_eq!(run_with(&cluster_file, &declaration).code, 6);
     assert_eq!(std::fs::read_to_string(&declaration).unwrap(), DECLARATION);
 }
 

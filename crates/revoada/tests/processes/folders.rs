@@ -78,8 +78,11 @@ async fn a_folder_of_another_cluster_is_refused_and_left_alone() {
     );
     cluster.nodes[0].start();
     let message = cluster.nodes[0].gives_up("belongs to cluster").await;
-    assert!(message.contains(&cluster.genesis.digest().to_string()), "{message}");
-    assert!(message.contains(&other.genesis.digest().to_string()), "{message}");
+    assert!(
+        message.contains(&cluster.cluster_file.digest().to_string()),
+        "{message}"
+    );
+    assert!(message.contains(&other.cluster_file.digest().to_string()), "{message}");
     cluster.nodes[0].kill();
     cluster.nodes[0].config.genesis = own;
     assert_whole(&mut cluster).await;

@@ -160,7 +160,7 @@ async fn a_node_of_another_cluster_is_refused_by_name() {
     let mut other = TestCluster::prepare("solo", 1);
     other.nodes[0].config.seeds = cluster.nodes.iter().map(|node| node.config.listen).collect();
     other.nodes[0].start();
-    let short = other.genesis.digest().short();
+    let short = other.cluster_file.digest().short();
     refused(
         &cluster,
         usize::MAX,
@@ -197,7 +197,7 @@ async fn a_single_call_with_an_unknown_key_is_logged() {
     let cluster = TestCluster::start("solo", 1).await;
     let address = cluster.nodes[0].config.listen;
     let gate = StrangerGate(Hello {
-        cluster: cluster.genesis.digest(),
+        cluster: cluster.cluster_file.digest(),
         name: "stranger".to_owned(),
         version: "0".to_owned(),
         address,

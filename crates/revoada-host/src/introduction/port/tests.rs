@@ -93,12 +93,12 @@ async fn three(tls: impl Fn() -> PeerTls) -> (Vec<StartingMember>, InitialCluste
     (members, group)
 }
 
-fn genesis_of(member: &StartingMember) -> Vec<u8> {
-    std::fs::read(MemberIdentity::genesis_path(member.folder.path())).unwrap()
+fn cluster_file_of(member: &StartingMember) -> Vec<u8> {
+    std::fs::read(MemberIdentity::cluster_file_path(member.folder.path())).unwrap()
 }
 
 #[tokio::test]
-async fn members_that_know_urls_alone_make_one_genesis() {
+async fn members_that_know_urls_alone_make_one_cluster_file() {
     let dir = tempfile::tempdir().unwrap();
     let shown = self_signed(dir.path(), vec!["localhost".to_owned()], 1).unwrap();
     let rules = TlsRules::default();
@@ -129,8 +129,8 @@ async fn members_that_know_urls_alone_make_one_genesis() {
             .collect();
         assert_eq!(pins[0].members, pins[1].members);
         assert_eq!(pins[0].acquaintances().count(), 3);
-        assert_eq!(genesis_of(&members[0]), genesis_of(&members[1]));
-        assert_eq!(genesis_of(&members[0]), genesis_of(&members[2]));
+        assert_eq!(cluster_file_of(&members[0]), cluster_file_of(&members[1]));
+        assert_eq!(cluster_file_of(&members[0]), cluster_file_of(&members[2]));
     }
 }
 
@@ -234,7 +234,7 @@ async fn a_member_of_another_group_is_waited_for() {
     );
     let others = futures::future::join(members[1].found(&other), members[2].found(&other));
     tokio::select! {
-        _ = waits => panic!("it made a genesis of members that were started for another group"),
+        _ = waits => panic!("it made a cluster file of members that were started for another group"),
         () = async { tokio::time::timeout(Duration::from_millis(500), others).await.unwrap_err(); } => {}
     }
 }

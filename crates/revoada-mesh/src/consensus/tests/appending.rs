@@ -31,7 +31,7 @@ impl Follower {
     {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let gate = || Arc::new(OpenGate(Mutex::default(), genesis().digest(), address));
+        let gate = || Arc::new(OpenGate(Mutex::default(), cluster_file().digest(), address));
         let follower = Arc::new(NodeTransport::new(&key(2), gate()).unwrap());
         let leader = Arc::new(NodeTransport::new(&key(1), gate()).unwrap());
         let peers = PeerLinks::new(leader, Arc::default());

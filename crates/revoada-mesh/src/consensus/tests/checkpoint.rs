@@ -4,7 +4,7 @@ use super::super::checkpoint::{CheckpointFile, LoadedCheckpoint, OpenedCheckpoin
 use super::*;
 
 fn state(entries: u64) -> ReplicatedState {
-    let mut state = ReplicatedState::new(&genesis());
+    let mut state = ReplicatedState::new(&cluster_file());
     for n in 1..=entries {
         let command = put(&format!("key-{n}"), format!("value {n}").as_bytes());
         state.apply(command, CommandPosition { index: n, term: 1 }).unwrap();
@@ -21,7 +21,7 @@ fn meta(index: u64) -> SnapshotMeta {
 
 fn open(folder: &Path) -> (Arc<CheckpointFolder>, Option<LoadedCheckpoint>) {
     let OpenedCheckpoints { checkpoints, loaded } =
-        CheckpointFolder::open(Arc::new(crate::files::SystemFiles::default()), folder, genesis()).unwrap();
+        CheckpointFolder::open(Arc::new(crate::files::SystemFiles::default()), folder, cluster_file()).unwrap();
     (Arc::new(checkpoints), loaded)
 }
 
@@ -126,9 +126,13 @@ fn a_damaged_checkpoint_is_an_error_at_the_start_and_is_left_alone() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0x10;
     fs::write(&path, &bytes).unwrap();
-    let error = CheckpointFolder::open(Arc::new(crate::files::SystemFiles::default()), dir.path(), genesis())
-        .err()
-        .unwrap();
+    let error = CheckpointFolder::open(
+        Arc::new(crate::files::SystemFiles::default()),
+        dir.path(),
+        cluster_file(),
+    )
+    .err()
+    .unwrap();
     assert!(
         error.to_string().starts_with(&format!("{} is damaged", path.display())),
         "{error}"
@@ -140,7 +144,7 @@ fn a_damaged_checkpoint_is_an_error_at_the_start_and_is_left_alone() {
 fn a_checkpoint_of_another_cluster_is_refused_by_name() {
     let dir = tempfile::tempdir().unwrap();
     open(dir.path()).0.write(meta(3), state(3)).unwrap();
-    let other = genesis_named("other", 3);
+    let other = cluster_file_named("other", 3);
     let error = CheckpointFolder::open(
         Arc::new(crate::files::SystemFiles::default()),
         dir.path(),
@@ -149,7 +153,7 @@ fn a_checkpoint_of_another_cluster_is_refused_by_name() {
     .err()
     .unwrap();
     assert!(matches!(error, CheckpointFileError::OtherCluster { .. }), "{error:?}");
-    assert!(error.to_string().contains(&genesis().digest().short()));
+    assert!(error.to_string().contains(&cluster_file().digest().short()));
     assert!(error.to_string().contains(&other.digest().short()));
 }
 
@@ -159,9 +163,13 @@ fn a_newer_format_is_refused() {
     let mut bytes = bytes_of(1);
     bytes[8..12].copy_from_slice(&7u32.to_le_bytes());
     fs::write(dir.path().join("1.checkpoint"), bytes).unwrap();
-    let error = CheckpointFolder::open(Arc::new(crate::files::SystemFiles::default()), dir.path(), genesis())
-        .err()
-        .unwrap();
+    let error = CheckpointFolder::open(
+        Arc::new(crate::files::SystemFiles::default()),
+        dir.path(),
+        cluster_file(),
+    )
+    .err()
+    .unwrap();
     assert!(
         matches!(error, CheckpointFileError::NewerFormat { found: 7, .. }),
         "{error:?}"

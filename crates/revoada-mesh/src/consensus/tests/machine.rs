@@ -8,8 +8,8 @@ use crate::consensus::checkpoint::OpenedCheckpoints;
 
 fn machine(folder: &Path) -> ClusterStateMachine {
     let OpenedCheckpoints { checkpoints, loaded } =
-        CheckpointFolder::open(Arc::new(crate::files::SystemFiles::default()), folder, genesis()).unwrap();
-    ClusterStateMachine::new(&genesis(), Arc::new(checkpoints), loaded, nobodys_seats())
+        CheckpointFolder::open(Arc::new(crate::files::SystemFiles::default()), folder, cluster_file()).unwrap();
+    ClusterStateMachine::new(&cluster_file(), Arc::new(checkpoints), loaded, nobodys_seats())
 }
 
 /// Applies the entries from 1 to `last`, each with the command for its index.

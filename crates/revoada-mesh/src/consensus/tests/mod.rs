@@ -15,8 +15,8 @@ use bytes::Bytes;
 use openraft::vote::RaftLeaderId;
 use parking_lot::Mutex;
 use revoada_attest::{Digest, NodeKey};
+use revoada_core::cluster_file::InitialMember;
 use revoada_core::declaration::{ClusterDeclaration, prescribed_for};
-use revoada_core::genesis::InitialMember;
 use revoada_core::keyspace::{KeyspaceOperation, OperationAnswer, Txn, TxnOp};
 use revoada_core::machine::{CommandPosition, CommandResult};
 use tempfile::TempDir;
@@ -44,15 +44,15 @@ fn ids(nodes: impl IntoIterator<Item = u8>) -> BTreeSet<NodeId> {
     nodes.into_iter().map(id).collect()
 }
 
-fn genesis_named(name: &str, nodes: u8) -> Arc<Genesis> {
+fn cluster_file_named(name: &str, nodes: u8) -> Arc<ClusterFile> {
     let mut draft = prescribed_for("quorum-3m", usize::from(nodes.max(3))).unwrap();
     draft.name = name.to_owned();
     let initial_members = (1..=nodes.max(3)).map(|n| (id(n), InitialMember::named(format!("node-{n}"))));
-    Arc::new(Genesis::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap())
+    Arc::new(ClusterFile::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap())
 }
 
-fn genesis() -> Arc<Genesis> {
-    genesis_named("homelab", 3)
+fn cluster_file() -> Arc<ClusterFile> {
+    cluster_file_named("homelab", 3)
 }
 
 fn log_id(term: u64, index: u64) -> LogId {
@@ -112,7 +112,7 @@ impl ConnectionGate for OpenGate {
 
 /// A cluster whose nodes live in this process, each with its own folder and port.
 struct Nodes {
-    genesis: Arc<Genesis>,
+    cluster_file: Arc<ClusterFile>,
     book: Arc<AddressBook>,
     folder: TempDir,
 }
@@ -218,9 +218,9 @@ impl Running {
 
 impl Nodes {
     fn new(nodes: u8) -> Self {
-        let genesis = genesis_named("homelab", nodes);
+        let cluster_file = cluster_file_named("homelab", nodes);
         Self {
-            genesis,
+            cluster_file,
             book: Arc::default(),
             folder: tempfile::tempdir().unwrap(),
         }
@@ -230,7 +230,7 @@ impl Nodes {
         ConsensusConfig {
             id: id(n),
             folder: self.folder.path().join(format!("node-{n}")),
-            genesis: self.genesis.clone(),
+            cluster_file: self.cluster_file.clone(),
             election_timeout: Duration::from_millis(200),
             heartbeat: Duration::from_millis(50),
             snapshot_interval: 1_000,
@@ -247,7 +247,7 @@ impl Nodes {
         let opened = OpenedConsensus::open(self.config(n)).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let gate = Arc::new(OpenGate(Mutex::default(), self.genesis.digest(), address));
+        let gate = Arc::new(OpenGate(Mutex::default(), self.cluster_file.digest(), address));
         let transport = Arc::new(NodeTransport::new(&key(n), gate.clone()).unwrap());
         let peers = PeerLinks::new(transport.clone(), self.book.clone());
         let consensus = opened.start(peers.clone()).await.unwrap();

@@ -114,7 +114,8 @@ async fn the_entries_and_the_metadata_of_the_log_are_pinned() {
 
 #[test]
 fn a_checkpoint_file_is_pinned() {
-    let open = |folder: &Path| CheckpointFolder::open(Arc::new(SystemFiles::default()), folder, genesis()).unwrap();
+    let open =
+        |folder: &Path| CheckpointFolder::open(Arc::new(SystemFiles::default()), folder, cluster_file()).unwrap();
     let meta = SnapshotMeta {
         last_log_id: Some(at(4)),
         last_membership: StoredMembership::new(Some(at(3)), membership(&[&[0, 1]])),
@@ -122,7 +123,7 @@ fn a_checkpoint_file_is_pinned() {
     let folder = tempfile::tempdir().unwrap();
     let file = open(folder.path())
         .checkpoints
-        .write(meta.clone(), ReplicatedState::new(&genesis()));
+        .write(meta.clone(), ReplicatedState::new(&cluster_file()));
     let written = fs::read(file.unwrap().path()).unwrap();
     compare_pinned("checkpoint.txt", |file| {
         let stored = file.written("file", &written);
@@ -130,6 +131,6 @@ fn a_checkpoint_file_is_pinned() {
         fs::write(folder.path().join("00000000000000000002.checkpoint"), stored).unwrap();
         let found = open(folder.path()).loaded.unwrap();
         assert_eq!(found.meta, meta);
-        assert_eq!(found.state.chain().cluster(), genesis().digest());
+        assert_eq!(found.state.chain().cluster(), cluster_file().digest());
     });
 }

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use revoada_attest::NodeId;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::limits::CAUGHT_UP_LAG_MAX;
 use revoada_core::payloads::lacks_any;
 use revoada_core::policy::{NodeObservation, PolicyObservations, plan, survives, voters_declared};
@@ -24,7 +24,7 @@ const FORECAST_MS: u64 = 300_000;
 #[derive(Clone, Copy)]
 pub struct RunningCluster<'a> {
     /// Its cluster file, with the declaration in force.
-    pub genesis: &'a Genesis,
+    pub cluster_file: &'a ClusterFile,
     /// Its committed roles.
     pub roles: &'a Roles,
     /// Its nodes, as the status has them.
@@ -108,7 +108,7 @@ pub fn forecast_outage(cluster: RunningCluster<'_>, failing: &BTreeSet<NodeId>) 
 impl<'a> Fleet<'a> {
     fn resume(cluster: RunningCluster<'a>, options: &'a Options) -> Self {
         let (machines, observed) = (machines_of(cluster), observations_of(cluster));
-        let mut fleet = Self::of(cluster.genesis, options, FORECAST_MS, machines, observed);
+        let mut fleet = Self::of(cluster.cluster_file, options, FORECAST_MS, machines, observed);
         (fleet.now_ms, fleet.formed, fleet.news) = (cluster.now_ms.saturating_sub(BEGINNING_MS), true, true);
         fleet.leader = cluster.nodes.iter().position(|node| node.leader);
         fleet.replicate();
@@ -202,7 +202,7 @@ fn observations_of(cluster: RunningCluster<'_>) -> PolicyObservations {
         };
         (node.id, seen)
     });
-    let initial_members = cluster.genesis.initial_members().iter();
+    let initial_members = cluster.cluster_file.initial_members().iter();
     PolicyObservations {
         // Without a leader nothing is planned until one is elected.
         leader: those(|node| node.leader).next().unwrap_or(NodeId::from_bytes([0; 32])),

@@ -105,7 +105,7 @@ async fn one_ca_verifies_all_nodes_through_a_rotation_a_removal_and_a_lost_major
     let info = LoginReader::new(&token, &early).info(&cluster.nodes[1]).await;
     assert_eq!(
         (info.user.as_str(), info.cluster, info.endpoints.len()),
-        ("operator", cluster.genesis.digest(), 5)
+        ("operator", cluster.cluster_file.digest(), 5)
     );
     let first = folder.join("first.crt");
     fs::write(&first, &info.ca).unwrap();

@@ -163,7 +163,7 @@ async fn the_control_plane_of_a_kubernetes_moves_to_a_worker_by_itself() {
     .await;
 
     // Only a voter can find out if the components accept a flag, so one of them would restart first.
-    let mut draft = cluster.genesis.declaration().draft();
+    let mut draft = cluster.cluster_file.declaration().draft();
     if let FaceSpec::Kubernetes { flags, .. } = &mut draft.face.spec {
         flags.clear();
     }

@@ -11,8 +11,8 @@ use revoada::attest::{Digest, Role, TrustedKeys};
 use revoada::client::message::{AppliedDocuments, ApplyDocuments, Document, GetResource, ListResources, Target};
 use revoada::client::{Client, ClientError, ClientOptions, Endpoint};
 use revoada::core::FeatureLevel;
+use revoada::core::cluster_file::{ClusterFile, InitialMember};
 use revoada::core::declaration::{ClusterDeclaration, DraftDeclaration, prescribed_for};
-use revoada::core::genesis::{Genesis, InitialMember};
 use revoada::core::resource::ResourceFormat;
 use revoada::core::roles::{MemberLiveness, NodeState};
 use revoada::node::config::{AllowedOrigins, HttpConfig, NodeConfig, SeedNodes};
@@ -274,7 +274,7 @@ impl Drop for NodeProcess {
 /// A cluster whose nodes are processes. Dropping it kills them; a test that fails shows the ends of their logs.
 pub struct TestCluster {
     pub nodes: Vec<NodeProcess>,
-    pub genesis: Genesis,
+    pub cluster_file: ClusterFile,
     pub token: String,
     folder: TempDir,
 }
@@ -297,7 +297,7 @@ impl TestCluster {
         let token = folder.path().file_name().unwrap().to_string_lossy().into_owned();
         let mut initial_members = Vec::new();
         let mut nodes = Vec::new();
-        let genesis_file = folder.path().join("genesis.json");
+        let cluster_file_path = folder.path().join("genesis.json");
         let addresses = free_addresses(hosts);
         let seeds: SeedNodes = addresses.iter().map(|(mesh, _)| *mesh).collect();
         for (number, (listen, http)) in addresses.iter().enumerate() {
@@ -314,7 +314,7 @@ impl TestCluster {
                 config: NodeConfig {
                     name: name.clone(),
                     folder: node_folder,
-                    genesis: genesis_file.clone(),
+                    genesis: cluster_file_path.clone(),
                     listen: *listen,
                     advertise: None,
                     seeds: seeds.clone(),
@@ -342,12 +342,12 @@ impl TestCluster {
             });
         }
         let token_digest = Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes());
-        let genesis = Genesis::prove(declaration, initial_members, Some(token_digest)).unwrap();
-        let genesis = genesis.at_level(FeatureLevel::NEWEST);
-        fs::write(&genesis_file, genesis.render()).unwrap();
+        let cluster_file = ClusterFile::prove(declaration, initial_members, Some(token_digest)).unwrap();
+        let cluster_file = cluster_file.at_level(FeatureLevel::NEWEST);
+        fs::write(&cluster_file_path, cluster_file.render()).unwrap();
         Self {
             nodes,
-            genesis,
+            cluster_file,
             token,
             folder,
         }
@@ -367,11 +367,15 @@ impl TestCluster {
 
     /// Gives the nodes zones in the cluster file, in their order, and none in their configurations. Nothing may run yet.
     pub fn declare_zones(&mut self, zones: &[&str]) {
-        let members = self.genesis.initial_members().iter();
+        let members = self.cluster_file.initial_members().iter();
         let members = members.map(|(id, member)| (*id, member.clone().in_zone(zones[self.index_of(&member.name)])));
-        let genesis = Genesis::prove(self.genesis.declaration().clone(), members, self.genesis.token_digest());
-        self.genesis = genesis.unwrap().at_level(FeatureLevel::NEWEST);
-        fs::write(&self.nodes[0].config.genesis, self.genesis.render()).unwrap();
+        let cluster_file = ClusterFile::prove(
+            self.cluster_file.declaration().clone(),
+            members,
+            self.cluster_file.token_digest(),
+        );
+        self.cluster_file = cluster_file.unwrap().at_level(FeatureLevel::NEWEST);
+        fs::write(&self.nodes[0].config.genesis, self.cluster_file.render()).unwrap();
     }
 
     /// Starts all nodes of a new cluster, and waits until it has its declared topology.
@@ -441,7 +445,7 @@ impl TestCluster {
         self.nodes
             .iter()
             .position(|node| node.name() == name)
-            .expect("a status names nodes of the genesis")
+            .expect("a status names nodes of the cluster file")
     }
 
     /// The running node that says of itself that it leads, and what it sees.
@@ -590,8 +594,8 @@ impl TestCluster {
     /// Asserts that the chain, as one node exports it, is the one whose head all running nodes confirm, and verifies
     /// with the initial members' keys alone.
     pub async fn assert_chain_verifies(&self, node: usize) {
-        let mut trust = TrustedKeys::of_cluster(self.genesis.digest());
-        for (id, initial_member) in self.genesis.initial_members() {
+        let mut trust = TrustedKeys::of_cluster(self.cluster_file.digest());
+        for (id, initial_member) in self.cluster_file.initial_members() {
             trust.insert(*id, &initial_member.name);
         }
         // Blocks may be added between the two questions, so the heads are asked for first.

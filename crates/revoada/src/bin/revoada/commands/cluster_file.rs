@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand};
 use revoada_core::access::token_digest;
+use revoada_core::cluster_file::{self, InitialMember};
 use revoada_core::error::ErrorKind;
-use revoada_core::genesis::{self, InitialMember};
 use revoada_core::{Digest, FeatureLevel, NodeId};
 use revoada_net::durable_file::{self, FileReaders};
 use serde_json::json;
@@ -102,14 +102,14 @@ pub fn run(context: &CommandContext, arguments: &ClusterFileArguments) -> Comman
         ClusterFileCommand::Create(create_this) => create(context, create_this),
         ClusterFileCommand::Show { file } => {
             let bytes = files::read(file)?;
-            let genesis = genesis::Genesis::parse(&bytes).map_err(|error| {
+            let cluster_file = cluster_file::ClusterFile::parse(&bytes).map_err(|error| {
                 CliError::because(
                     error.kind(),
                     format!("{} is not a cluster file", files::name(file)),
                     &error,
                 )
             })?;
-            show(context, &genesis)
+            show(context, &cluster_file)
         }
     }
 }
@@ -124,21 +124,21 @@ fn create(context: &CommandContext, arguments: &ClusterFileCreateArguments) -> C
         .members
         .iter()
         .map(|InitialMemberText(id, member)| (*id, member.clone()));
-    let genesis = genesis::Genesis::prove(declaration, members, token)
+    let cluster_file = cluster_file::ClusterFile::prove(declaration, members, token)
         .map_err(|error| CliError::because(error.kind(), "these initial members do not fit the declaration", &error))?
         .at_level(FeatureLevel::NEWEST);
-    check_replaced(&arguments.out, &genesis)?;
-    durable_file::write(&arguments.out, genesis.render().as_bytes(), FileReaders::Owner)
+    check_replaced(&arguments.out, &cluster_file)?;
+    durable_file::write(&arguments.out, cluster_file.render().as_bytes(), FileReaders::Owner)
         .map_err(|error| CliError::file(format!("cannot write {}", arguments.out.display()), &error))?;
-    show(context, &genesis)
+    show(context, &cluster_file)
 }
 
 /// Refuses to replace a file that is not a cluster file, and warns if it is that of another cluster.
-fn check_replaced(path: &Path, next: &genesis::Genesis) -> Result<(), CliError> {
+fn check_replaced(path: &Path, next: &cluster_file::ClusterFile) -> Result<(), CliError> {
     if !std::fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() > 0) {
         return Ok(());
     }
-    let Ok(former) = genesis::Genesis::parse(&files::read(path)?) else {
+    let Ok(former) = cluster_file::ClusterFile::parse(&files::read(path)?) else {
         let message = format!("{} already exists, and is not a cluster file", path.display());
         return Err(CliError::new(ErrorKind::AlreadyExists, message).hint("pass another --out, or delete that file"));
     };
@@ -173,9 +173,9 @@ pub fn digest_of_token_file(file: &Path) -> Result<Digest, CliError> {
     Ok(token_digest(token))
 }
 
-fn show(context: &CommandContext, genesis: &genesis::Genesis) -> CommandOutcome {
-    let first = genesis.first_voters();
-    let initial_members: Vec<_> = genesis
+fn show(context: &CommandContext, cluster_file: &cluster_file::ClusterFile) -> CommandOutcome {
+    let first = cluster_file.first_voters();
+    let initial_members: Vec<_> = cluster_file
         .initial_members()
         .iter()
         .map(|(id, initial_member)| {
@@ -183,21 +183,21 @@ fn show(context: &CommandContext, genesis: &genesis::Genesis) -> CommandOutcome 
                    "first_voter": first.contains(id)})
         })
         .collect();
-    let declaration = genesis.declaration();
+    let declaration = cluster_file.declaration();
     let value = json!({
-        "digest": genesis.digest(), "id": declaration.id(), "name": declaration.name(),
-        "declaration": declaration.digest(), "token": genesis.token_digest().is_some(), "founders": initial_members,
+        "digest": cluster_file.digest(), "id": declaration.id(), "name": declaration.name(),
+        "declaration": declaration.digest(), "token": cluster_file.token_digest().is_some(), "founders": initial_members,
     });
     let colour = context.out.colour();
-    context.out.value(&value, || render(genesis, colour))?;
+    context.out.value(&value, || render(cluster_file, colour))?;
     Ok(CommandExit::Done)
 }
 
-fn render(genesis: &genesis::Genesis, colour: bool) -> String {
-    let first = genesis.first_voters();
-    let declaration = genesis.declaration();
+fn render(cluster_file: &cluster_file::ClusterFile, colour: bool) -> String {
+    let first = cluster_file.first_voters();
+    let declaration = cluster_file.declaration();
     let mut table = TextTable::new(&["NAME", "VOTER", "ZONE", "RACK", "ID"]);
-    for (id, member) in genesis.initial_members() {
+    for (id, member) in cluster_file.initial_members() {
         table.row([
             member.name.as_str().into(),
             if first.contains(id) { "yes" } else { "no" }.into(),
@@ -210,7 +210,7 @@ fn render(genesis: &genesis::Genesis, colour: bool) -> String {
         "{} ({})\n  identity {}\n",
         declaration.name(),
         declaration.id(),
-        genesis.digest()
+        cluster_file.digest()
     );
     head + &table.render(colour)
 }
@@ -230,8 +230,8 @@ mod tests {
             let member = member.in_zone("eu-central-1a").in_rack("rack-17");
             (revoada_attest::NodeKey::from_seed([number; 32]).id(), member)
         });
-        let genesis = genesis::Genesis::prove(declaration.into_result().unwrap(), members, None).unwrap();
-        let text = render(&genesis, false);
+        let cluster_file = cluster_file::ClusterFile::prove(declaration.into_result().unwrap(), members, None).unwrap();
+        let text = render(&cluster_file, false);
         assert!(
             text.contains("\nserver-1.example.com  yes    eu-central-1a  rack-17  "),
             "{text}"

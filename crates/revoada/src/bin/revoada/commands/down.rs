@@ -4,8 +4,8 @@ use std::fs;
 use std::io;
 
 use clap::Args;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::BackendKind;
-use revoada_core::genesis::Genesis;
 use serde_json::json;
 
 use crate::connect::{CommandContext, FoundLocalCluster};
@@ -64,7 +64,7 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
                 backend.name()
             ));
         }
-        if let Err(error) = forget_engine_logins(&|login| login.cluster == record.genesis) {
+        if let Err(error) = forget_engine_logins(&|login| login.cluster == record.cluster_file) {
             note(format!(
                 "warning: podman and docker keep their login: {}",
                 error.failure.message
@@ -78,8 +78,8 @@ pub async fn run(context: &CommandContext, arguments: &DownArguments) -> Command
 /// Returns the backend of the cluster, if that stores the resources outside of it. None if the cluster file is
 /// unreadable, which must not keep a cluster from being deleted.
 fn other_system(folder: &LocalClusterFolder) -> Option<BackendKind> {
-    let genesis = Genesis::parse(&fs::read(folder.genesis()).ok()?).ok()?;
-    let kind = genesis.declaration().backend().kind();
+    let cluster_file = ClusterFile::parse(&fs::read(folder.cluster_file()).ok()?).ok()?;
+    let kind = cluster_file.declaration().backend().kind();
     (!matches!(kind, BackendKind::Openraft | BackendKind::Memory | BackendKind::Folder)).then_some(kind)
 }
 
@@ -104,7 +104,7 @@ fn purge(folder: &LocalClusterFolder) -> Result<(), CliError> {
         gone(fs::remove_dir_all(&path)).map_err(|error| failed(&error))?;
     }
     for path in [
-        folder.genesis(),
+        folder.cluster_file(),
         folder.token(),
         super::api_token::pending_file(&folder.token()),
         folder.stale_token(),

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use clap::Args;
 use revoada::node::config::{HttpConfig, JobsConfig, NodeConfig, SeedNodes};
 use revoada_core::FeatureLevel;
+use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{ClusterDeclaration, DeclarationFormat, FaceKind, prescribed_for};
 use revoada_core::error::ErrorKind;
-use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_mesh::identity::load_or_create;
 use revoada_net::durable_file::FileReaders;
 use revoada_net::random::random_bytes;
@@ -94,7 +94,7 @@ impl MachineArguments {
         NodeConfig {
             name: name.to_owned(),
             folder: folders.data().to_owned(),
-            genesis: folders.genesis(),
+            genesis: folders.cluster_file(),
             listen,
             advertise: self.advertise,
             seeds: SeedNodes::default(),
@@ -224,20 +224,21 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
     member.zone.clone_from(&arguments.machine.zone);
     member.rack.clone_from(&arguments.machine.rack);
     let token = digest_of_token_file(&folders.token())?;
-    let genesis = Genesis::growing(declaration, [(key.id(), member)], Some(token))
+    let cluster_file = ClusterFile::growing(declaration, [(key.id(), member)], Some(token))
         .map_err(|error| CliError::because(error.kind(), "this machine does not fit the declaration", &error))?
         .at_level(FeatureLevel::NEWEST);
-    folders.write(&folders.genesis(), &genesis.render(), FileReaders::Everyone)?;
+    folders.write(&folders.cluster_file(), &cluster_file.render(), FileReaders::Everyone)?;
     folders.write_config(&config)?;
     let boots = folders.start().await?;
     if !folders.is_seen(FIRST_NODE).await? {
         note("the node is not the leader yet: `revoada status` shows when it is");
     }
-    let cluster = genesis.declaration().name();
+    let cluster = cluster_file.declaration().name();
     note_reboots(&folders, boots);
-    let value = json!({"cluster": cluster, "digest": genesis.digest(), "node": FIRST_NODE, "listen": config.listen});
+    let value =
+        json!({"cluster": cluster, "digest": cluster_file.digest(), "node": FIRST_NODE, "listen": config.listen});
     let mut nomad = None;
-    if genesis.declaration().face().kind() == FaceKind::Nomad {
+    if cluster_file.declaration().face().kind() == FaceKind::Nomad {
         let endpoint = Some(folders.control().into());
         environment::wait_for_agents(
             &CommandContext {
@@ -254,7 +255,7 @@ pub async fn run(context: &CommandContext, arguments: &InitArguments) -> Command
         result: &value,
         environment: nomad.as_ref(),
     };
-    let next = match revoada::node::unserved(genesis.declaration(), 2) {
+    let next = match revoada::node::unserved(cluster_file.declaration(), 2) {
         None => "to add a machine, run `revoada join-token create` here and `revoada join` there\n",
         Some(_) => "",
     };

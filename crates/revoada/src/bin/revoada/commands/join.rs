@@ -11,8 +11,8 @@ use revoada::node::joining::{
 };
 use revoada_attest::NodeKey;
 use revoada_core::NodeId;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorKind;
-use revoada_core::genesis::Genesis;
 use revoada_core::host_port::without_brackets;
 use revoada_mesh::identity::{self, load_or_create};
 use revoada_net::durable_file::FileReaders;
@@ -284,11 +284,12 @@ async fn ask(
     Ok((joined, reached))
 }
 
-fn cluster_of(genesis: &[u8]) -> Result<Genesis, CliError> {
-    Genesis::parse(genesis).map_err(|error| CliError::because(error.kind(), "the cluster file is not valid", &error))
+fn cluster_of(cluster_file: &[u8]) -> Result<ClusterFile, CliError> {
+    ClusterFile::parse(cluster_file)
+        .map_err(|error| CliError::because(error.kind(), "the cluster file is not valid", &error))
 }
 
-fn read_cluster(config: &NodeConfig) -> Result<Genesis, CliError> {
+fn read_cluster(config: &NodeConfig) -> Result<ClusterFile, CliError> {
     let bytes = std::fs::read(&config.genesis).map_err(|error| CliError::unreadable(&config.genesis, &error));
     let remedy = format!("copy {} from another node of the cluster", config.genesis.display());
     bytes

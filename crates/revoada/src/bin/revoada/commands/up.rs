@@ -11,12 +11,12 @@ use clap::Args;
 use revoada::node::config::JobsConfig;
 use revoada::node::{ProgramLookup, look_for_programs};
 use revoada_core::Role;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::declaration::{
     BackendConfig, BackendKind, BackendSpec, ContainerRuntime, DeclarationValidation, DraftDeclaration, FabricFace,
     FaceKind, FaceSpec, prescribed_for,
 };
 use revoada_core::error::ErrorKind;
-use revoada_core::genesis::Genesis;
 use revoada_core::roles::NodeState;
 use revoada_net::durable_file::{self, FileReaders};
 use revoada_store::admin::{ClusterStatus, NodeStatus};
@@ -336,16 +336,16 @@ fn resume(
 }
 
 fn declared_face(folder: &LocalClusterFolder) -> Result<FaceKind, CliError> {
-    let path = folder.genesis();
+    let path = folder.cluster_file();
     let bytes = fs::read(&path).map_err(|error| CliError::unreadable(&path, &error))?;
-    let genesis = Genesis::parse(&bytes).map_err(|error| {
+    let cluster_file = ClusterFile::parse(&bytes).map_err(|error| {
         CliError::because(
             ErrorKind::Invalid,
             format!("{} is not a cluster file", path.display()),
             &error,
         )
     })?;
-    Ok(genesis.declaration().face().kind())
+    Ok(cluster_file.declaration().face().kind())
 }
 
 /// Starts every node that does not run. If one cannot be started, stops the others that it started.

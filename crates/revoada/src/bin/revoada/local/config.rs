@@ -145,7 +145,7 @@ pub fn check_arguments(folder: &LocalClusterFolder, node_args: &[String]) -> Res
         name: String::new(),
         topology: String::new(),
         declaration: Digest::default(),
-        genesis: Digest::default(),
+        cluster_file: Digest::default(),
         node_args: node_args.to_vec(),
         registry_port: None,
         nodes: vec![NodeEntry {
@@ -225,7 +225,7 @@ mod tests {
             name: "homelab".to_owned(),
             topology: "solo".to_owned(),
             declaration: revoada_core::Digest::default(),
-            genesis: revoada_core::Digest::default(),
+            cluster_file: revoada_core::Digest::default(),
             node_args: node_args.iter().map(ToString::to_string).collect(),
             registry_port: None,
             nodes: vec![node(1), node(2)],

@@ -41,7 +41,7 @@ impl LocalClusterFolder {
     }
 
     /// The cluster file.
-    pub fn genesis(&self) -> PathBuf {
+    pub fn cluster_file(&self) -> PathBuf {
         self.root.join("genesis.json")
     }
 

@@ -13,8 +13,8 @@ use revoada::client::{Client, ClientError, Endpoint};
 use revoada::node::config::{NodeConfig, SeedNodes};
 use revoada::node::joining::{MemberDirectory, StoredDirectory, UntrustedMembership};
 use revoada::node::{BOOTSTRAPPED_FILE, JOINED_AT, has_lost_first_data, is_node_entry};
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorKind;
-use revoada_core::genesis::Genesis;
 use revoada_core::roles::MemberLiveness;
 use revoada_core::text::shell_word;
 use revoada_mesh::identity;
@@ -95,7 +95,7 @@ impl MachineFolders {
     }
 
     /// The cluster file.
-    pub fn genesis(&self) -> PathBuf {
+    pub fn cluster_file(&self) -> PathBuf {
         self.config.join("genesis.json")
     }
 
@@ -193,9 +193,9 @@ impl MachineFolders {
     /// # Errors
     /// The key is missing, and the data of the node exists.
     pub fn remains(&self, config: &NodeConfig) -> Result<NodeRemains, CliError> {
-        let genesis = fs::read(&config.genesis)
+        let cluster_file = fs::read(&config.genesis)
             .ok()
-            .and_then(|bytes| Genesis::parse(&bytes).ok());
+            .and_then(|bytes| ClusterFile::parse(&bytes).ok());
         let directory = fs::read(self.directory()).ok();
         let directory: Option<MemberDirectory> = directory.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let is_listed = directory.is_some();
@@ -206,16 +206,16 @@ impl MachineFolders {
         if untrusted.is_some_and(|membership| Some(membership.node) == id) {
             return Ok(NodeRemains::All);
         }
-        if genesis
+        if cluster_file
             .as_ref()
-            .is_some_and(|genesis| has_lost_first_data(config, genesis))
+            .is_some_and(|cluster_file| has_lost_first_data(config, cluster_file))
         {
             return Ok(NodeRemains::NoData);
         }
         let is_initial_member = |id| {
-            let genesis = genesis.as_ref();
-            genesis.is_some_and(|genesis| {
-                genesis
+            let cluster_file = cluster_file.as_ref();
+            cluster_file.is_some_and(|cluster_file| {
+                cluster_file
                     .initial_members()
                     .get(&id)
                     .is_some_and(|initial_member| initial_member.name == config.name)
@@ -263,7 +263,7 @@ impl MachineFolders {
         let joined_at = self.data.join(JOINED_AT);
         // Only a join writes this file, so the others are its own too.
         if joined_at.exists() {
-            for path in [self.genesis(), self.directory(), self.untrusted(), joined_at] {
+            for path in [self.cluster_file(), self.directory(), self.untrusted(), joined_at] {
                 remove(&path, fs::remove_file(&path))?;
             }
             sync_deletions(&self.data)?;

@@ -12,9 +12,9 @@ use std::path::Path;
 
 use revoada::node::config::{KubernetesConfig, RegistryConfig};
 use revoada_core::access::token_digest;
+use revoada_core::cluster_file::{ClusterFile, InitialMember};
 use revoada_core::declaration::{ClusterDeclaration, FaceKind};
 use revoada_core::error::ErrorKind;
-use revoada_core::genesis::{Genesis, InitialMember};
 use revoada_core::{Digest, FeatureLevel, NodeId};
 use revoada_mesh::identity::load_or_create;
 use revoada_net::durable_file::{self, FileReaders, sync_folder};
@@ -102,12 +102,12 @@ pub fn make(folder: &LocalClusterFolder, plan: &LocalClusterPlan) -> Result<Loca
         ));
     }
     let digest = token_digest(&token);
-    let genesis = Genesis::prove(plan.declaration.clone(), initial_members.clone(), Some(digest))
+    let cluster_file = ClusterFile::prove(plan.declaration.clone(), initial_members.clone(), Some(digest))
         .map_err(|error| CliError::because(error.kind(), "these nodes do not fit the declaration", &error))?
         .at_level(FeatureLevel::NEWEST);
     durable_file::write(
         &forming.join("genesis.json"),
-        genesis.render().as_bytes(),
+        cluster_file.render().as_bytes(),
         FileReaders::Owner,
     )
     .map_err(|error| failed(&error))?;
@@ -138,7 +138,7 @@ pub fn make(folder: &LocalClusterFolder, plan: &LocalClusterPlan) -> Result<Loca
         name: plan.declaration.name().to_owned(),
         topology: plan.declaration.topology().name().to_owned(),
         declaration: plan.declaration.digest(),
-        genesis: genesis.digest(),
+        cluster_file: cluster_file.digest(),
         node_args: plan.node_args.clone(),
         registry_port: Some(RegistryConfig::USUAL_PORT),
         nodes: initial_members
@@ -221,15 +221,15 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_made_with_a_genesis_that_reads_back_and_secrets_for_its_owner_only() {
+    fn a_cluster_is_made_with_a_cluster_file_that_reads_back_and_secrets_for_its_owner_only() {
         let (_dir, folder) = folder();
         let record = make(&folder, &plan(3)).unwrap();
         assert_eq!(LocalClusterRecord::read(&folder).unwrap().unwrap(), record);
-        let genesis = Genesis::parse(&fs::read(folder.genesis()).unwrap()).unwrap();
-        assert_eq!(genesis.digest(), record.genesis);
+        let cluster_file = ClusterFile::parse(&fs::read(folder.cluster_file()).unwrap()).unwrap();
+        assert_eq!(cluster_file.digest(), record.cluster_file);
         let token = fs::read_to_string(folder.token()).unwrap();
         assert_eq!(
-            genesis.token_digest().unwrap().as_bytes(),
+            cluster_file.token_digest().unwrap().as_bytes(),
             blake3::hash(token.trim().as_bytes()).as_bytes()
         );
         for secret in [folder.token(), folder.node("node-2").join("node.key")] {

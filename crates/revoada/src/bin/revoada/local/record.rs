@@ -28,7 +28,8 @@ pub struct LocalClusterRecord {
     /// The digest of the declaration it was made from.
     pub declaration: Digest,
     /// The digest of the cluster file, which is the cluster's identity.
-    pub genesis: Digest,
+    #[serde(rename = "genesis")]
+    pub cluster_file: Digest,
     /// Fields that are set in every node's config, as `K=V`.
     #[serde(default)]
     pub node_args: Vec<String>,
@@ -201,7 +202,7 @@ mod tests {
             name: "homelab".to_owned(),
             topology: "solo".to_owned(),
             declaration: Digest::from_bytes([0xd1; 32]),
-            genesis: Digest::from_bytes([0xc1; 32]),
+            cluster_file: Digest::from_bytes([0xc1; 32]),
             node_args: vec!["backup.keep=3".to_owned()],
             registry_port: None,
             nodes: vec![NodeEntry {

@@ -7,8 +7,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use revoada::node::config::NodeConfig;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::error::ErrorKind;
-use revoada_core::genesis::Genesis;
 use revoada_net::durable_file::FileReaders;
 
 use super::machine::{MachineFolders, remove};
@@ -18,7 +18,7 @@ use crate::failure::CliError;
 pub struct RemovedNodeConfig(pub PathBuf);
 
 impl RemovedNodeConfig {
-    pub fn of(folders: &MachineFolders, cluster: &Genesis) -> Self {
+    pub fn of(folders: &MachineFolders, cluster: &ClusterFile) -> Self {
         let name = format!("removed-{}.yaml", cluster.digest().short());
         Self(folders.config().with_file_name(name))
     }

@@ -14,7 +14,7 @@ use revoada::node::introduction::{
 use revoada::node::{self, BootError, EtcdListen, EtcdMemberSettings, EtcdServes, NodeOptions, NodeOutcome};
 use revoada::{Bridges, NativeFaces, system};
 use revoada_attest::NodeKey;
-use revoada_core::genesis::Genesis;
+use revoada_core::cluster_file::ClusterFile;
 use revoada_core::topology::{AsAsked, TopologyStrategy};
 use revoada_mesh::identity::{self, KeyFileError};
 use revoada_net::durable_file::{self, FileReaders};
@@ -185,9 +185,9 @@ async fn introduced(
         tracing::info!("data-dir" = %folder.display(), "server has already been initialized");
         let own: [Arc<dyn TopologyStrategy>; 1] = [Arc::new(AsAsked)];
         // The node reports errors in the cluster file when it reads it.
-        let genesis = fs::read(MemberIdentity::genesis_path(folder)).ok();
-        let genesis = genesis.and_then(|bytes| Genesis::parse_with(&bytes, &own).ok());
-        let initial_member = genesis.filter(|genesis| genesis.initial_members().contains_key(&key.id()));
+        let cluster_file = fs::read(MemberIdentity::cluster_file_path(folder)).ok();
+        let cluster_file = cluster_file.and_then(|bytes| ClusterFile::parse_with(&bytes, &own).ok());
+        let initial_member = cluster_file.filter(|cluster_file| cluster_file.initial_members().contains_key(&key.id()));
         us.returned(&pins, key.id(), initial_member.as_ref());
         return Ok(pins);
     }
@@ -242,7 +242,7 @@ async fn options(
     let folder = settings.data_dir.clone();
     let config = NodeConfig {
         name: node_name(pins.id),
-        genesis: MemberIdentity::genesis_path(&folder),
+        genesis: MemberIdentity::cluster_file_path(&folder),
         folder,
         listen: address,
         advertise: Some(address),

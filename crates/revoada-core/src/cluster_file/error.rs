@@ -7,7 +7,7 @@ use crate::error::ErrorKind;
 
 /// The initial members of a cluster file are invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum GenesisError {
+pub enum InitialMembersError {
     /// Two initial members have the same name.
     #[error("two initial members are named {name}: give each one a unique name")]
     DuplicateName {
@@ -56,7 +56,7 @@ pub enum GenesisError {
     },
 }
 
-impl GenesisError {
+impl InitialMembersError {
     /// Returns [`ErrorKind::Invalid`].
     pub const fn kind(&self) -> ErrorKind {
         ErrorKind::Invalid
@@ -65,7 +65,7 @@ impl GenesisError {
 
 /// A cluster file is invalid.
 #[derive(Debug, thiserror::Error)]
-pub enum GenesisParseError {
+pub enum ClusterFileError {
     /// It is not a JSON document.
     #[error("the cluster file cannot be parsed")]
     Syntax {
@@ -90,11 +90,11 @@ pub enum GenesisParseError {
     #[error("the initial members in the cluster file are invalid")]
     Founders {
         /// The reason.
-        source: GenesisError,
+        source: InitialMembersError,
     },
 }
 
-impl GenesisParseError {
+impl ClusterFileError {
     /// Returns [`ErrorKind::Invalid`].
     pub const fn kind(&self) -> ErrorKind {
         ErrorKind::Invalid

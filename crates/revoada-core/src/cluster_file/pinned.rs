@@ -5,7 +5,7 @@ use crate::declaration::prescribed_for;
 use crate::pinned_file::compare_pinned;
 
 #[test]
-fn a_genesis_with_places_and_a_token_is_pinned() {
+fn a_cluster_file_with_places_and_a_token_is_pinned() {
     let key = |seed| revoada_attest::NodeKey::from_seed([seed; 32]).id();
     let declaration = ClusterDeclaration::prove(prescribed_for("quorum-3m", 3).unwrap()).unwrap();
     let initial_members = [
@@ -13,10 +13,10 @@ fn a_genesis_with_places_and_a_token_is_pinned() {
         (key(2), InitialMember::named("node-2").in_zone("b")),
         (key(3), InitialMember::named("node-3")),
     ];
-    let genesis = Genesis::prove(declaration, initial_members, Some(Digest::from_bytes([0xd1; 32]))).unwrap();
+    let cluster_file = ClusterFile::prove(declaration, initial_members, Some(Digest::from_bytes([0xd1; 32]))).unwrap();
     compare_pinned("genesis.txt", |file| {
-        let render = |genesis: &Genesis| genesis.render().into_bytes();
-        file.case("file", &genesis, render, Genesis::parse);
-        file.written("digest", genesis.digest().to_string().as_bytes());
+        let render = |cluster_file: &ClusterFile| cluster_file.render().into_bytes();
+        file.case("file", &cluster_file, render, ClusterFile::parse);
+        file.written("digest", cluster_file.digest().to_string().as_bytes());
     });
 }

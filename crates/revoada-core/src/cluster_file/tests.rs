@@ -25,16 +25,16 @@ fn declaration(topology: &str) -> ClusterDeclaration {
     ClusterDeclaration::prove(draft(topology)).expect("coherent")
 }
 
-fn genesis(topology: &str, count: u8) -> Genesis {
-    Genesis::prove(declaration(topology), initial_members(count), None).expect("a genesis")
+fn cluster_file(topology: &str, count: u8) -> ClusterFile {
+    ClusterFile::prove(declaration(topology), initial_members(count), None).expect("a cluster file")
 }
 
 /// The names of the first voters.
-fn voters(genesis: &Genesis) -> String {
-    let mut names: Vec<&str> = genesis
+fn voters(cluster_file: &ClusterFile) -> String {
+    let mut names: Vec<&str> = cluster_file
         .first_voters()
         .iter()
-        .map(|id| genesis.initial_members()[id].name.as_str())
+        .map(|id| cluster_file.initial_members()[id].name.as_str())
         .collect();
     names.sort_unstable();
     names.join(" ")
@@ -42,14 +42,17 @@ fn voters(genesis: &Genesis) -> String {
 
 #[test]
 fn the_first_voters_are_the_first_by_name() {
-    assert_eq!(voters(&genesis("cluster-3m-nw", 12)), "node-1 node-2 node-3");
-    assert_eq!(voters(&genesis("solo", 2)), "node-1");
-    assert_eq!(voters(&genesis("pair", 2)), "node-1");
+    assert_eq!(voters(&cluster_file("cluster-3m-nw", 12)), "node-1 node-2 node-3");
+    assert_eq!(voters(&cluster_file("solo", 2)), "node-1");
+    assert_eq!(voters(&cluster_file("pair", 2)), "node-1");
     assert_eq!(
-        voters(&genesis("mesh-all-peers", 6)),
+        voters(&cluster_file("mesh-all-peers", 6)),
         "node-1 node-2 node-3 node-4 node-5"
     );
-    assert_eq!(voters(&genesis("phalanx", 10)), "node-1 node-2 node-3 node-4 node-5");
+    assert_eq!(
+        voters(&cluster_file("phalanx", 10)),
+        "node-1 node-2 node-3 node-4 node-5"
+    );
 }
 
 #[test]
@@ -71,8 +74,8 @@ fn the_first_voters_are_spread_as_the_strategy_places_them() {
         let mut draft = draft("quorum-3m");
         draft.strategy.placement = placement;
         let declaration = ClusterDeclaration::prove(draft).expect("coherent");
-        let genesis = Genesis::prove(declaration, standing.clone(), None).expect("a genesis");
-        assert_eq!(voters(&genesis), expected, "{placement:?}");
+        let cluster_file = ClusterFile::prove(declaration, standing.clone(), None).expect("a cluster file");
+        assert_eq!(voters(&cluster_file), expected, "{placement:?}");
     }
 }
 
@@ -82,9 +85,9 @@ fn a_declared_witness_votes_first_and_has_to_be_there() {
     draft.topology = Arc::new(Pair::with_witness("node-4"));
     draft.strategy.consensus.size = 3;
     let declaration = ClusterDeclaration::prove(draft).expect("coherent");
-    let genesis = Genesis::prove(declaration.clone(), initial_members(4), None).expect("a genesis");
-    assert_eq!(voters(&genesis), "node-1 node-2 node-4");
-    let error = Genesis::prove(declaration, initial_members(3), None).expect_err("no witness");
+    let cluster_file = ClusterFile::prove(declaration.clone(), initial_members(4), None).expect("a cluster file");
+    assert_eq!(voters(&cluster_file), "node-1 node-2 node-4");
+    let error = ClusterFile::prove(declaration, initial_members(3), None).expect_err("no witness");
     assert_eq!(
         error.to_string(),
         "the witness node-4 is not among the initial members: add it, or declare another witness"
@@ -92,9 +95,9 @@ fn a_declared_witness_votes_first_and_has_to_be_there() {
 }
 
 #[test]
-fn what_is_no_genesis_is_refused_by_name() {
+fn what_is_no_cluster_file_is_refused_by_name() {
     let refused = |initial_members: Vec<(NodeId, InitialMember)>| {
-        let error = Genesis::prove(declaration("cluster-3m-nw"), initial_members, None).expect_err("refused");
+        let error = ClusterFile::prove(declaration("cluster-3m-nw"), initial_members, None).expect_err("refused");
         assert_eq!(error.kind(), crate::error::ErrorKind::Invalid);
         error.to_string()
     };
@@ -132,22 +135,22 @@ fn what_is_no_genesis_is_refused_by_name() {
 
 #[test]
 fn the_digest_is_the_identity() {
-    let five = genesis("cluster-3m-nw", 5);
-    let reversed =
-        Genesis::prove(declaration("cluster-3m-nw"), initial_members(5).into_iter().rev(), None).expect("a genesis");
+    let five = cluster_file("cluster-3m-nw", 5);
+    let reversed = ClusterFile::prove(declaration("cluster-3m-nw"), initial_members(5).into_iter().rev(), None)
+        .expect("a cluster file");
     assert_eq!(five, reversed, "the order of the initial members does not matter");
     let mut moved = initial_members(5);
     moved[4].1.zone = Some("b".to_owned());
     let others = [
-        genesis("cluster-3m-nw", 4),
-        genesis("quorum-3m", 5),
-        Genesis::prove(
+        cluster_file("cluster-3m-nw", 4),
+        cluster_file("quorum-3m", 5),
+        ClusterFile::prove(
             declaration("cluster-3m-nw"),
             initial_members(5),
             Some(Digest::default()),
         )
-        .expect("a genesis"),
-        Genesis::prove(declaration("cluster-3m-nw"), moved, None).expect("a genesis"),
+        .expect("a cluster file"),
+        ClusterFile::prove(declaration("cluster-3m-nw"), moved, None).expect("a cluster file"),
     ];
     for other in others {
         assert_ne!(five.digest(), other.digest());
@@ -157,18 +160,18 @@ fn the_digest_is_the_identity() {
 
 /// The digest names a cluster for good: a change here orphans every cluster that exists.
 #[test]
-fn the_digest_of_a_known_genesis_stays() {
-    insta::assert_snapshot!(genesis("quorum-3m", 3).render());
-    insta::assert_snapshot!(genesis("quorum-3m", 3).digest());
+fn the_digest_of_a_known_cluster_file_stays() {
+    insta::assert_snapshot!(cluster_file("quorum-3m", 3).render());
+    insta::assert_snapshot!(cluster_file("quorum-3m", 3).digest());
 }
 
 #[test]
 fn a_cluster_file_names_the_feature_level_unless_it_is_the_first() {
-    let first = genesis("quorum-3m", 3);
+    let first = cluster_file("quorum-3m", 3);
     assert!(!first.render().contains("featureLevel"));
     let newest = first.clone().at_level(FeatureLevel::NEWEST);
     assert_ne!(first.digest(), newest.digest());
-    let read = Genesis::parse(newest.render().as_bytes()).expect("a genesis");
+    let read = ClusterFile::parse(newest.render().as_bytes()).expect("a cluster file");
     assert_eq!(
         (read.digest(), read.feature_level()),
         (newest.digest(), FeatureLevel::NEWEST)
@@ -184,7 +187,7 @@ fn a_cluster_file_names_the_feature_level_unless_it_is_the_first() {
 
 /// Returns the error with its causes, as the command line prints it.
 fn refused(text: &str) -> String {
-    let error = Genesis::parse(text.as_bytes()).expect_err("no genesis");
+    let error = ClusterFile::parse(text.as_bytes()).expect_err("no cluster file");
     assert_eq!(error.kind(), crate::error::ErrorKind::Invalid);
     let mut refusal = error.to_string();
     let mut cause = error.source();
@@ -196,9 +199,9 @@ fn refused(text: &str) -> String {
 }
 
 #[test]
-fn a_file_that_is_no_genesis_says_where() {
-    let good = genesis("quorum-3m", 3).render();
-    Genesis::parse(good.as_bytes()).expect("a genesis");
+fn a_file_that_is_no_cluster_file_says_where() {
+    let good = cluster_file("quorum-3m", 3).render();
+    ClusterFile::parse(good.as_bytes()).expect("a cluster file");
     let first = key(1).to_string();
     let cases = [
         (
@@ -256,13 +259,13 @@ fn a_cluster_whose_face_alone_names_the_runtime_starts_as_the_same_cluster() {
     let made = |runtime: &str| {
         let declared = "\"kind\": \"bare-metal-supervisor\", \"runtime\": \"docker\"";
         let backend = format!("\"kind\": \"supervised-systemd\", \"runtime\": \"{runtime}\", \"userUnits\": false");
-        let genesis = genesis("quorum-3m", 3).render();
-        let genesis = genesis.replace("\"kind\": \"pure-raft\"", declared);
-        Genesis::parse(genesis.replace("\"kind\": \"openraft\"", &backend).as_bytes()).expect("a genesis")
+        let cluster_file = cluster_file("quorum-3m", 3).render();
+        let cluster_file = cluster_file.replace("\"kind\": \"pure-raft\"", declared);
+        ClusterFile::parse(cluster_file.replace("\"kind\": \"openraft\"", &backend).as_bytes()).expect("a cluster file")
     };
     let cluster = made("podman");
     assert_ne!(cluster.digest(), made("docker").digest(), "nothing of it is forgotten");
-    let again = Genesis::parse(cluster.render().as_bytes()).expect("a genesis");
+    let again = ClusterFile::parse(cluster.render().as_bytes()).expect("a cluster file");
     assert_eq!(again.digest(), cluster.digest());
     let error = ClusterDeclaration::prove(cluster.declaration().draft()).expect_err("nobody may declare it anew");
     assert_eq!(error.findings[0].code, FindingCode::SaidTwice);
@@ -270,19 +273,19 @@ fn a_cluster_whose_face_alone_names_the_runtime_starts_as_the_same_cluster() {
 
 proptest! {
     #[test]
-    fn a_rendered_genesis_reads_back(
+    fn a_rendered_cluster_file_reads_back(
         count in 5..12_u8, topology in proptest::sample::select(&crate::topology::NAMES[..]),
         zones in proptest::collection::vec(proptest::option::of("[a-c]"), 12), token in proptest::option::of(any::<[u8; 32]>()),
     ) {
         let placed = initial_members(count).into_iter().zip(zones).map(|((id, initial_member), zone)| (id, InitialMember { zone, ..initial_member }));
-        let genesis = Genesis::prove(declaration(topology), placed, token.map(Digest::from_bytes)).expect("a genesis");
-        let again = Genesis::parse(genesis.render().as_bytes()).expect("it was rendered");
-        prop_assert_eq!(again.digest(), genesis.digest());
-        prop_assert_eq!(again.initial_members(), genesis.initial_members());
-        prop_assert_eq!(again.token_digest(), genesis.token_digest());
-        prop_assert_eq!(again.first_voters(), genesis.first_voters());
-        let wanted = genesis.declaration().topology().voters(usize::from(count));
-        prop_assert_eq!(genesis.first_voters().len(), wanted);
+        let cluster_file = ClusterFile::prove(declaration(topology), placed, token.map(Digest::from_bytes)).expect("a cluster file");
+        let again = ClusterFile::parse(cluster_file.render().as_bytes()).expect("it was rendered");
+        prop_assert_eq!(again.digest(), cluster_file.digest());
+        prop_assert_eq!(again.initial_members(), cluster_file.initial_members());
+        prop_assert_eq!(again.token_digest(), cluster_file.token_digest());
+        prop_assert_eq!(again.first_voters(), cluster_file.first_voters());
+        let wanted = cluster_file.declaration().topology().voters(usize::from(count));
+        prop_assert_eq!(cluster_file.first_voters().len(), wanted);
     }
 
     /// As many zones have a voter as possible.
@@ -290,23 +293,23 @@ proptest! {
     fn zones_are_used_before_one_is_used_twice(zones in proptest::collection::vec("[a-e]", 4..12)) {
         let placed = initial_members(zones.len() as u8).into_iter().zip(&zones);
         let placed = placed.map(|((id, initial_member), zone)| (id, initial_member.in_zone(zone)));
-        let genesis = Genesis::prove(declaration("cluster-3m-nw"), placed, None).expect("a genesis");
+        let cluster_file = ClusterFile::prove(declaration("cluster-3m-nw"), placed, None).expect("a cluster file");
         let all: BTreeSet<&String> = zones.iter().collect();
-        let first = genesis.first_voters();
-        let used: BTreeSet<_> = first.iter().map(|id| genesis.initial_members()[id].zone.clone()).collect();
+        let first = cluster_file.first_voters();
+        let used: BTreeSet<_> = first.iter().map(|id| cluster_file.initial_members()[id].zone.clone()).collect();
         prop_assert_eq!(used.len(), all.len().min(3));
     }
 
     #[test]
-    fn one_changed_byte_is_another_genesis_or_none(at in any::<proptest::sample::Index>(), byte in any::<u8>()) {
-        let genesis = genesis("quorum-3m", 3);
-        let mut bytes = genesis.render().into_bytes();
+    fn one_changed_byte_is_another_cluster_file_or_none(at in any::<proptest::sample::Index>(), byte in any::<u8>()) {
+        let cluster_file = cluster_file("quorum-3m", 3);
+        let mut bytes = cluster_file.render().into_bytes();
         let at = at.index(bytes.len());
         let before = std::mem::replace(&mut bytes[at], byte);
-        if let Ok(changed) = Genesis::parse(&bytes) {
+        if let Ok(changed) = ClusterFile::parse(&bytes) {
             // Whitespace between tokens and the case of hexadecimal digits have no meaning.
             let meaningless = before.eq_ignore_ascii_case(&byte) || before.is_ascii_whitespace();
-            prop_assert!(meaningless || changed.digest() != genesis.digest());
+            prop_assert!(meaningless || changed.digest() != cluster_file.digest());
         }
     }
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use revoada_attest::{Digest, NodeId};
 
-pub use error::{GenesisError, GenesisParseError};
+pub use error::{ClusterFileError, InitialMembersError};
 
 use crate::declaration::{ClusterDeclaration, check_sealed, is_name, parse_tree};
 use crate::feature_level::FeatureLevel;
@@ -64,7 +64,7 @@ impl InitialMember {
 /// A valid cluster file: it has enough initial members, with unique names and valid keys. It is immutable; a clone is
 /// cheap.
 #[derive(Debug, Clone)]
-pub struct Genesis {
+pub struct ClusterFile {
     declaration: ClusterDeclaration,
     /// The declaration with which the cluster continues, if it was changed.
     in_force: Option<ClusterDeclaration>,
@@ -77,17 +77,17 @@ pub struct Genesis {
     own: Arc<[Arc<dyn TopologyStrategy>]>,
 }
 
-impl Genesis {
+impl ClusterFile {
     /// Validates the contents of a cluster file. `token_digest` is the digest of the token with which the initial
     /// members admit each other, if they use one.
     ///
     /// # Errors
-    /// [`GenesisError`], which names the invalid member or number.
+    /// [`InitialMembersError`], which names the invalid member or number.
     pub fn prove(
         declaration: ClusterDeclaration,
         initial_members: impl IntoIterator<Item = (NodeId, InitialMember)>,
         token_digest: Option<Digest>,
-    ) -> Result<Self, GenesisError> {
+    ) -> Result<Self, InitialMembersError> {
         Self::check(declaration, initial_members, token_digest, false)
     }
 
@@ -95,12 +95,12 @@ impl Genesis {
     /// because other machines join it later. Versions below feature level 2 refuse its file.
     ///
     /// # Errors
-    /// [`GenesisError`], which names the invalid member.
+    /// [`InitialMembersError`], which names the invalid member.
     pub fn growing(
         declaration: ClusterDeclaration,
         initial_members: impl IntoIterator<Item = (NodeId, InitialMember)>,
         token_digest: Option<Digest>,
-    ) -> Result<Self, GenesisError> {
+    ) -> Result<Self, InitialMembersError> {
         Self::check(declaration, initial_members, token_digest, true)
     }
 
@@ -109,19 +109,19 @@ impl Genesis {
         initial_members: impl IntoIterator<Item = (NodeId, InitialMember)>,
         token_digest: Option<Digest>,
         grows: bool,
-    ) -> Result<Self, GenesisError> {
+    ) -> Result<Self, InitialMembersError> {
         let mut by_key = BTreeMap::new();
         let mut names = BTreeSet::new();
         for (id, initial_member) in initial_members {
             check_initial_member(&id, &initial_member)?;
             if !names.insert(initial_member.name.clone()) {
-                return Err(GenesisError::DuplicateName {
+                return Err(InitialMembersError::DuplicateName {
                     name: initial_member.name,
                 });
             }
             let name = initial_member.name.clone();
             if by_key.insert(id, initial_member).is_some() {
-                return Err(GenesisError::DuplicateKey { id, name });
+                return Err(InitialMembersError::DuplicateKey { id, name });
             }
         }
         let size = declaration.strategy().consensus.size as usize;
@@ -131,7 +131,7 @@ impl Genesis {
         };
         if by_key.len() < founders_min {
             let topology = declaration.topology().name().to_owned();
-            return Err(GenesisError::TooFewFounders {
+            return Err(InitialMembersError::TooFewFounders {
                 topology,
                 founders: by_key.len(),
                 founders_min,
@@ -140,7 +140,7 @@ impl Genesis {
         if let Some(witness) = declaration.witness()
             && !names.contains(witness)
         {
-            return Err(GenesisError::NoWitness {
+            return Err(InitialMembersError::NoWitness {
                 witness: witness.to_owned(),
             });
         }
@@ -228,21 +228,21 @@ impl Genesis {
     /// Parses and validates a cluster file.
     ///
     /// # Errors
-    /// [`GenesisParseError`]: the file is not JSON, has the wrong fields, an invalid declaration, or invalid initial
+    /// [`ClusterFileError`]: the file is not JSON, has the wrong fields, an invalid declaration, or invalid initial
     /// members.
-    pub fn parse(bytes: &[u8]) -> Result<Self, GenesisParseError> {
+    pub fn parse(bytes: &[u8]) -> Result<Self, ClusterFileError> {
         Self::parse_with(bytes, &[])
     }
 
-    /// [`Genesis::parse`] for a program with custom topologies.
+    /// [`ClusterFile::parse`] for a program with custom topologies.
     ///
     /// # Errors
-    /// As [`Genesis::parse`].
-    pub fn parse_with(bytes: &[u8], own: &[Arc<dyn TopologyStrategy>]) -> Result<Self, GenesisParseError> {
-        let genesis = file::parse(bytes, own)?;
+    /// As [`ClusterFile::parse`].
+    pub fn parse_with(bytes: &[u8], own: &[Arc<dyn TopologyStrategy>]) -> Result<Self, ClusterFileError> {
+        let cluster_file = file::parse(bytes, own)?;
         Ok(Self {
             own: own.into(),
-            ..genesis
+            ..cluster_file
         })
     }
 
@@ -250,12 +250,12 @@ impl Genesis {
     /// may name.
     ///
     /// # Errors
-    /// [`GenesisParseError::Syntax`] and [`GenesisParseError::Declaration`].
-    pub fn read_declaration(&self, text: &str) -> Result<ClusterDeclaration, GenesisParseError> {
-        let tree = parse_tree(text.as_bytes(), None).map_err(|source| GenesisParseError::Syntax { source })?;
+    /// [`ClusterFileError::Syntax`] and [`ClusterFileError::Declaration`].
+    pub fn read_declaration(&self, text: &str) -> Result<ClusterDeclaration, ClusterFileError> {
+        let tree = parse_tree(text.as_bytes(), None).map_err(|source| ClusterFileError::Syntax { source })?;
         let own: Vec<_> = self.own.iter().cloned().chain([self.declaration.topology()]).collect();
         let read = check_sealed(&tree, &own).into_result();
-        read.map_err(|source| GenesisParseError::Declaration { source })
+        read.map_err(|source| ClusterFileError::Declaration { source })
     }
 
     /// Renders the cluster file as JSON. Parsing it again gives the same digest.
@@ -264,18 +264,18 @@ impl Genesis {
     }
 }
 
-impl PartialEq for Genesis {
+impl PartialEq for ClusterFile {
     fn eq(&self, other: &Self) -> bool {
         self.digest == other.digest
     }
 }
 
-impl Eq for Genesis {}
+impl Eq for ClusterFile {}
 
-fn check_initial_member(id: &NodeId, initial_member: &InitialMember) -> Result<(), GenesisError> {
+fn check_initial_member(id: &NodeId, initial_member: &InitialMember) -> Result<(), InitialMembersError> {
     let name = || initial_member.name.clone();
     if !is_name(&initial_member.name) {
-        return Err(GenesisError::InvalidName {
+        return Err(InitialMembersError::InvalidName {
             what: "name",
             name: name(),
         });
@@ -284,7 +284,7 @@ fn check_initial_member(id: &NodeId, initial_member: &InitialMember) -> Result<(
         if let Some(place) = place
             && !is_name(place)
         {
-            return Err(GenesisError::InvalidName {
+            return Err(InitialMembersError::InvalidName {
                 what,
                 name: place.clone(),
             });
@@ -293,6 +293,6 @@ fn check_initial_member(id: &NodeId, initial_member: &InitialMember) -> Result<(
     // For a key of small order anybody can make signatures that verify, so it identifies nobody.
     match ed25519_dalek::VerifyingKey::from_bytes(id.as_bytes()) {
         Ok(key) if !key.is_weak() => Ok(()),
-        _ => Err(GenesisError::InvalidKey { id: *id, name: name() }),
+        _ => Err(InitialMembersError::InvalidKey { id: *id, name: name() }),
     }
 }

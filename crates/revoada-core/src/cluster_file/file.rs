@@ -12,7 +12,7 @@ use std::sync::Arc;
 use revoada_attest::{Digest, NodeId};
 use serde::Serialize;
 
-use super::{Genesis, GenesisParseError, InitialMember};
+use super::{ClusterFile, ClusterFileError, InitialMember};
 use crate::declaration::{API_VERSION, ClusterDeclaration, DeclarationFormat, DocumentTree, check_sealed, parse_tree};
 use crate::feature_level::FeatureLevel;
 use crate::topology::TopologyStrategy;
@@ -21,7 +21,7 @@ const KIND: &str = "Genesis";
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct GenesisFile<'a> {
+struct RenderedClusterFile<'a> {
     api_version: &'a str,
     kind: &'a str,
     declaration: &'a ClusterDeclaration,
@@ -48,8 +48,8 @@ struct InitialMemberEntry<'a> {
 
 const WRITABLE: &str = "a cluster file has only string keys, strings, booleans and finite numbers";
 
-fn file(genesis: &Genesis) -> GenesisFile<'_> {
-    let initial_members = genesis
+fn file(cluster_file: &ClusterFile) -> RenderedClusterFile<'_> {
+    let initial_members = cluster_file
         .initial_members
         .iter()
         .map(|(id, initial_member)| InitialMemberEntry {
@@ -58,37 +58,37 @@ fn file(genesis: &Genesis) -> GenesisFile<'_> {
             zone: initial_member.zone.as_deref(),
             rack: initial_member.rack.as_deref(),
         });
-    GenesisFile {
+    RenderedClusterFile {
         api_version: API_VERSION,
         kind: KIND,
-        declaration: &genesis.declaration,
+        declaration: &cluster_file.declaration,
         founders: initial_members.collect(),
-        token_digest: genesis.token_digest,
-        feature_level: (genesis.feature_level != FeatureLevel::FIRST).then_some(genesis.feature_level),
-        grows: genesis.grows,
+        token_digest: cluster_file.token_digest,
+        feature_level: (cluster_file.feature_level != FeatureLevel::FIRST).then_some(cluster_file.feature_level),
+        grows: cluster_file.grows,
     }
 }
 
-pub(super) fn render(genesis: &Genesis) -> String {
-    serde_json::to_string_pretty(&file(genesis)).expect(WRITABLE) + "\n"
+pub(super) fn render(cluster_file: &ClusterFile) -> String {
+    serde_json::to_string_pretty(&file(cluster_file)).expect(WRITABLE) + "\n"
 }
 
 /// Returns the canonical JSON of a cluster file: fields sorted, initial members in the order of their keys.
-pub(super) fn canonical(genesis: &Genesis) -> String {
-    let mut value = serde_json::to_value(file(genesis)).expect(WRITABLE);
+pub(super) fn canonical(cluster_file: &ClusterFile) -> String {
+    let mut value = serde_json::to_value(file(cluster_file)).expect(WRITABLE);
     value.sort_all_objects();
     value.to_string()
 }
 
-pub(super) fn parse(bytes: &[u8], own: &[Arc<dyn TopologyStrategy>]) -> Result<Genesis, GenesisParseError> {
+pub(super) fn parse(bytes: &[u8], own: &[Arc<dyn TopologyStrategy>]) -> Result<ClusterFile, ClusterFileError> {
     let tree =
-        parse_tree(bytes, Some(DeclarationFormat::Json)).map_err(|source| GenesisParseError::Syntax { source })?;
+        parse_tree(bytes, Some(DeclarationFormat::Json)).map_err(|source| ClusterFileError::Syntax { source })?;
     let mut fields = UnreadFields::of(&tree, "the cluster file")?;
     fields.fixed("apiVersion", API_VERSION)?;
     fields.fixed("kind", KIND)?;
     let declaration = check_sealed(fields.required("declaration")?, own)
         .into_result()
-        .map_err(|source| GenesisParseError::Declaration { source })?;
+        .map_err(|source| ClusterFileError::Declaration { source })?;
     let initial_members = match fields.required("founders")? {
         DocumentTree::List(items) => items
             .iter()
@@ -116,12 +116,12 @@ pub(super) fn parse(bytes: &[u8], own: &[Arc<dyn TopologyStrategy>]) -> Result<G
         Some(other) => return Err(fields.shape("grows", format!("it is {}, not a boolean", other.describe()))),
     };
     fields.finish()?;
-    let genesis = Genesis::check(declaration, initial_members, token_digest, grows);
-    let genesis = genesis.map_err(|source| GenesisParseError::Founders { source })?;
-    Ok(genesis.at_level(feature_level))
+    let cluster_file = ClusterFile::check(declaration, initial_members, token_digest, grows);
+    let cluster_file = cluster_file.map_err(|source| ClusterFileError::Founders { source })?;
+    Ok(cluster_file.at_level(feature_level))
 }
 
-fn initial_member((nth, tree): (usize, &DocumentTree)) -> Result<(NodeId, InitialMember), GenesisParseError> {
+fn initial_member((nth, tree): (usize, &DocumentTree)) -> Result<(NodeId, InitialMember), ClusterFileError> {
     let mut fields = UnreadFields::of(tree, &format!("founders[{nth}] of the cluster file"))?;
     let id = fields
         .required_text("id")?
@@ -141,21 +141,21 @@ struct UnreadFields<'t> {
 }
 
 impl<'t> UnreadFields<'t> {
-    fn of(tree: &'t DocumentTree, path: &str) -> Result<Self, GenesisParseError> {
+    fn of(tree: &'t DocumentTree, path: &str) -> Result<Self, ClusterFileError> {
         match tree {
             DocumentTree::Object(fields) => Ok(Self {
                 path: path.to_owned(),
                 left: fields.iter().map(|(key, value)| (key.as_str(), value)).collect(),
             }),
-            other => Err(GenesisParseError::Shape {
+            other => Err(ClusterFileError::Shape {
                 path: path.to_owned(),
                 problem: format!("it is {}, not an object", other.describe()),
             }),
         }
     }
 
-    fn shape(&self, key: &str, problem: impl Into<String>) -> GenesisParseError {
-        GenesisParseError::Shape {
+    fn shape(&self, key: &str, problem: impl Into<String>) -> ClusterFileError {
+        ClusterFileError::Shape {
             path: format!("`{key}` of {}", self.path),
             problem: problem.into(),
         }
@@ -166,11 +166,11 @@ impl<'t> UnreadFields<'t> {
         Some(self.left.remove(at).1)
     }
 
-    fn required(&mut self, key: &str) -> Result<&'t DocumentTree, GenesisParseError> {
+    fn required(&mut self, key: &str) -> Result<&'t DocumentTree, ClusterFileError> {
         self.take(key).ok_or_else(|| self.shape(key, "it is missing"))
     }
 
-    fn text(&mut self, key: &str) -> Result<Option<&'t str>, GenesisParseError> {
+    fn text(&mut self, key: &str) -> Result<Option<&'t str>, ClusterFileError> {
         match self.take(key) {
             None => Ok(None),
             Some(DocumentTree::Text(text)) => Ok(Some(text)),
@@ -178,18 +178,18 @@ impl<'t> UnreadFields<'t> {
         }
     }
 
-    fn required_text(&mut self, key: &str) -> Result<&'t str, GenesisParseError> {
+    fn required_text(&mut self, key: &str) -> Result<&'t str, ClusterFileError> {
         self.text(key)?.ok_or_else(|| self.shape(key, "it is missing"))
     }
 
-    fn fixed(&mut self, key: &str, only: &str) -> Result<(), GenesisParseError> {
+    fn fixed(&mut self, key: &str, only: &str) -> Result<(), ClusterFileError> {
         match self.required_text(key)? {
             given if given == only => Ok(()),
             given => Err(self.shape(key, format!("it is {given:?}, not {only:?}"))),
         }
     }
 
-    fn finish(self) -> Result<(), GenesisParseError> {
+    fn finish(self) -> Result<(), ClusterFileError> {
         match self.left.first() {
             None => Ok(()),
             Some((key, _)) => Err(self.shape(key, "there is no such field; remove it")),
