@@ -108,9 +108,9 @@ mod tests {
     use crate::pinned_file::compare_pinned;
 
     fn cluster_file() -> ClusterFile {
-        let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
+        let declaration = ClusterDeclaration::validate(prescribed_for("solo", 1).unwrap()).unwrap();
         let initial_member = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
-        ClusterFile::prove(declaration, [initial_member], None).unwrap()
+        ClusterFile::validate(declaration, [initial_member], None).unwrap()
     }
 
     fn checkpoint(state: &ReplicatedState) -> Vec<u8> {
@@ -202,7 +202,7 @@ mod tests {
         let with_standbys = |standbys| {
             let mut draft = first.draft();
             draft.strategy.standbys = standbys;
-            ClusterDeclaration::prove(draft).unwrap()
+            ClusterDeclaration::validate(draft).unwrap()
         };
         let (second, third) = (with_standbys(7), with_standbys(8));
         let mut state = ReplicatedState::new(&cluster_file);

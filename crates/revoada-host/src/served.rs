@@ -53,7 +53,7 @@ mod tests {
     fn declared(change: impl FnOnce(&mut DraftDeclaration)) -> ClusterDeclaration {
         let mut draft = prescribed_for("quorum-3m", 3).unwrap();
         change(&mut draft);
-        ClusterDeclaration::prove(draft).unwrap()
+        ClusterDeclaration::validate(draft).unwrap()
     }
 
     #[test]

@@ -142,21 +142,21 @@ mod tests {
     #[test]
     fn a_declaration_that_cannot_be_read_leaves_the_last_one_in_force() {
         let mut draft = prescribed_for("solo", 1).unwrap();
-        let first = ClusterDeclaration::prove(draft.clone()).unwrap();
+        let first = ClusterDeclaration::validate(draft.clone()).unwrap();
         let initial_member = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
-        let cluster_file = Arc::new(ClusterFile::prove(first.clone(), [initial_member], None).unwrap());
+        let cluster_file = Arc::new(ClusterFile::validate(first.clone(), [initial_member], None).unwrap());
         let folder = tempfile::tempdir().unwrap();
         let directory = StoredDirectory::open(Arc::new(SystemFiles::default()), folder.path().join("directory.json"));
         let in_force = DeclarationInForce::new(cluster_file, Arc::new(directory.unwrap()));
         let digest = |n| Digest::from_bytes([n; 32]);
         assert_eq!(in_force.read(digest(1), "{").declaration, first);
         draft.strategy.standbys = 0;
-        let second = ClusterDeclaration::prove(draft.clone()).unwrap();
+        let second = ClusterDeclaration::validate(draft.clone()).unwrap();
         let read = in_force.read(digest(2), &second.canonical_json());
         assert_eq!((&read.declaration, read.needs_restart), (&second, false));
         assert_eq!(in_force.read(digest(3), "{}").declaration, second);
         draft.strategy.reconciliation += Duration::from_millis(1);
-        let third = ClusterDeclaration::prove(draft).unwrap();
+        let third = ClusterDeclaration::validate(draft).unwrap();
         assert!(in_force.read(digest(4), &third.canonical_json()).needs_restart);
     }
 }

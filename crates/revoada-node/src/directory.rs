@@ -454,7 +454,7 @@ mod tests {
         let mut draft = prescribed_for("solo", 1).unwrap();
         draft.strategy.reconciliation += Duration::from_millis(timing.into());
         draft.strategy.standbys = standbys;
-        ClusterDeclaration::prove(draft).unwrap()
+        ClusterDeclaration::validate(draft).unwrap()
     }
 
     /// A node with its folder, which starts again and again.
@@ -470,7 +470,7 @@ mod tests {
             let member = (NodeId::from_bytes([1; 32]), InitialMember::named("node-1"));
             let folder = tempfile::tempdir().unwrap();
             let mut node = Self {
-                cluster_file: ClusterFile::prove(declared(0, 0), [member], None).unwrap(),
+                cluster_file: ClusterFile::validate(declared(0, 0), [member], None).unwrap(),
                 directory: Self::open(&folder),
                 folder,
                 changes: 0,

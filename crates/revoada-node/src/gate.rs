@@ -352,11 +352,11 @@ mod tests {
     }
 
     fn gate(folder: &std::path::Path) -> NodeGate {
-        let declaration = ClusterDeclaration::prove(prescribed_for("quorum-3m", 3).unwrap()).unwrap();
+        let declaration = ClusterDeclaration::validate(prescribed_for("quorum-3m", 3).unwrap()).unwrap();
         let initial_members = (1..=3).map(|n| (id(n), InitialMember::named(format!("node-{n}"))));
         NodeGate {
             me: id(1),
-            cluster_file: Arc::new(ClusterFile::prove(declaration, initial_members, None).unwrap()),
+            cluster_file: Arc::new(ClusterFile::validate(declaration, initial_members, None).unwrap()),
             name: "node-1".to_owned(),
             address: Arc::new(OwnAddress::new(
                 NodeKey::from_seed([1; 32]),

@@ -531,7 +531,7 @@ mod tests {
             let mut draft = prescribed_for("quorum-3m", 3).unwrap();
             draft.name = name.to_owned();
             let initial_members = (1..=3).map(|n| (key(n).id(), InitialMember::named(format!("node-{n}"))));
-            ClusterFile::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap()
+            ClusterFile::validate(ClusterDeclaration::validate(draft).unwrap(), initial_members, None).unwrap()
         };
         let mine = log_identity(&cluster_file("homelab"), &key(1));
         assert_eq!(mine, log_identity(&cluster_file("homelab"), &key(1)));

@@ -268,8 +268,9 @@ mod tests {
     }
 
     fn state() -> ReplicatedState {
-        let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-        let cluster_file = ClusterFile::prove(declaration, [(node(1), InitialMember::named("node-1"))], None).unwrap();
+        let declaration = ClusterDeclaration::validate(prescribed_for("solo", 1).unwrap()).unwrap();
+        let cluster_file =
+            ClusterFile::validate(declaration, [(node(1), InitialMember::named("node-1"))], None).unwrap();
         ReplicatedState::new(&cluster_file)
     }
 

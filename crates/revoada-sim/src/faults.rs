@@ -383,9 +383,9 @@ fn may_be_exchanged(cluster: &SimCluster, place: MachineIndex) -> bool {
 fn declared_otherwise(cluster: &SimCluster, standbys: u32) -> Option<Arc<ClusterFile>> {
     let mut draft = cluster.cluster_file.declaration().draft();
     draft.strategy.standbys = standbys;
-    let declaration = ClusterDeclaration::prove(draft).ok()?;
+    let declaration = ClusterDeclaration::validate(draft).ok()?;
     let initial_members = cluster.cluster_file.initial_members().clone();
-    ClusterFile::prove(declaration, initial_members, None)
+    ClusterFile::validate(declaration, initial_members, None)
         .ok()
         .map(Arc::new)
 }

@@ -181,13 +181,13 @@ pub(crate) fn cluster_file(options: &SimulationOptions, pace: ClusterPace) -> Si
     ] {
         *cadence = pace.stretched(*cadence);
     }
-    let declaration = ClusterDeclaration::prove(draft).expect("what is prescribed is proved");
+    let declaration = ClusterDeclaration::validate(draft).expect("what is prescribed is proved");
     let initial_members = keys
         .iter()
         .enumerate()
         .map(|(place, key)| (key.id(), InitialMember::named(name_of(place))));
     let cluster_file =
-        ClusterFile::prove(declaration, initial_members, None).expect("the initial members have names of their own");
+        ClusterFile::validate(declaration, initial_members, None).expect("the initial members have names of their own");
     let level = match options.scenario {
         Scenario::Upgrades => FeatureLevel::FIRST,
         _ => FeatureLevel::NEWEST,

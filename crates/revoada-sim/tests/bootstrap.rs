@@ -82,12 +82,12 @@ fn cluster_of(topology: &str, nodes: u8, seed: u64) -> Arc<SimCluster> {
 
 fn declared_cluster(draft: DraftDeclaration, nodes: u8, seed: u64) -> Arc<SimCluster> {
     let keys: Vec<_> = (1..=nodes).map(|n| NodeKey::from_seed([n; 32])).collect();
-    let declaration = ClusterDeclaration::prove(draft).unwrap();
+    let declaration = ClusterDeclaration::validate(draft).unwrap();
     let initial_members = keys
         .iter()
         .enumerate()
         .map(|(place, key)| (key.id(), InitialMember::named(name_of(place))));
-    let cluster_file = ClusterFile::prove(declaration, initial_members, None).unwrap();
+    let cluster_file = ClusterFile::validate(declaration, initial_members, None).unwrap();
     let cluster_file = Arc::new(cluster_file.at_level(FeatureLevel::NEWEST));
     SimCluster::new(seed, ClusterPace::PRESCRIBED, cluster_file, keys, 0)
 }

@@ -39,8 +39,10 @@ pub use revoada_bridges::kube::{KubeApiServerBackend, KubeConfig};
 pub use revoada_bridges::nomad::{NomadConfig, NomadHttpBackend};
 #[cfg(feature = "systemd")]
 pub use revoada_bridges::systemd::{SystemdConfig, SystemdDbusBackend};
+#[allow(deprecated)]
+pub use revoada_core::declaration::ClusterCoherenceError;
 pub use revoada_core::declaration::{
-    ClusterCoherenceError, ClusterDeclaration, FabricFace, FabricStrategy, FaceKind, ReconciliationCadence,
+    ClusterDeclaration, FabricFace, FabricStrategy, FaceKind, InvalidDeclaration, ReconciliationCadence,
 };
 pub use revoada_core::resource::{Resource, ResourceFormat, ResourceRef};
 pub use revoada_core::topology::{Cluster3MNW, MeshAllPeers, Pair, Phalanx, Quorum3M, Solo, TopologyStrategy};

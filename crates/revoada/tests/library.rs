@@ -131,7 +131,7 @@ async fn dropping_a_cluster_stops_its_nodes() {
 #[tokio::test]
 async fn a_cluster_starts_from_a_declaration_and_from_a_file() {
     let draft = prescribed_for("solo", 1).unwrap();
-    let declaration = ClusterDeclaration::prove(draft).unwrap();
+    let declaration = ClusterDeclaration::validate(draft).unwrap();
     let cluster = Cluster::builder()
         .declaration(declaration.clone())
         .start()
@@ -258,7 +258,7 @@ async fn an_opened_backend_goes_with_a_declaration_that_names_it_and_with_no_oth
     let memory = |topology: &str, nodes| {
         let mut draft = prescribed_for(topology, nodes).unwrap();
         draft.backend = BackendSpec::new(BackendConfig::Memory);
-        ClusterDeclaration::prove(draft).unwrap()
+        ClusterDeclaration::validate(draft).unwrap()
     };
     let cluster = Cluster::builder()
         .declaration(memory("quorum-3m", 3))
@@ -272,7 +272,7 @@ async fn an_opened_backend_goes_with_a_declaration_that_names_it_and_with_no_oth
     let kept = cluster.list("ConfigMap").await.unwrap().items.len();
     assert_eq!(kept, 1, "it rests in what was given, which outlives the nodes");
 
-    let other = ClusterDeclaration::prove(prescribed_for("quorum-3m", 3).unwrap()).unwrap();
+    let other = ClusterDeclaration::validate(prescribed_for("quorum-3m", 3).unwrap()).unwrap();
     let refused = Cluster::builder()
         .declaration(other)
         .backend(MemoryBackend::new())

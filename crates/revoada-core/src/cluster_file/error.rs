@@ -2,7 +2,7 @@
 
 use revoada_attest::NodeId;
 
-use crate::declaration::{ClusterCoherenceError, DeclarationSyntaxError};
+use crate::declaration::{DeclarationSyntaxError, InvalidDeclaration};
 use crate::error::ErrorKind;
 
 /// The initial members of a cluster file are invalid.
@@ -84,7 +84,7 @@ pub enum ClusterFileError {
     #[error("the declaration in the cluster file cannot be used; create a new cluster file from a valid declaration")]
     Declaration {
         /// The errors of the declaration.
-        source: ClusterCoherenceError,
+        source: InvalidDeclaration,
     },
     /// Its initial members are invalid.
     #[error("the initial members in the cluster file are invalid")]

@@ -83,12 +83,22 @@ impl ClusterFile {
     ///
     /// # Errors
     /// [`InitialMembersError`], which names the invalid member or number.
-    pub fn prove(
+    pub fn validate(
         declaration: ClusterDeclaration,
         initial_members: impl IntoIterator<Item = (NodeId, InitialMember)>,
         token_digest: Option<Digest>,
     ) -> Result<Self, InitialMembersError> {
         Self::check(declaration, initial_members, token_digest, false)
+    }
+
+    /// The former name of [`Self::validate`].
+    #[deprecated(since = "0.7.0", note = "use `validate`")]
+    pub fn prove(
+        declaration: ClusterDeclaration,
+        initial_members: impl IntoIterator<Item = (NodeId, InitialMember)>,
+        token_digest: Option<Digest>,
+    ) -> Result<Self, InitialMembersError> {
+        Self::validate(declaration, initial_members, token_digest)
     }
 
     /// Validates the contents of a cluster file for a cluster that starts with fewer nodes than its topology requires,

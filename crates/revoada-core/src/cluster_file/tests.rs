@@ -22,11 +22,11 @@ fn draft(topology: &str) -> DraftDeclaration {
 }
 
 fn declaration(topology: &str) -> ClusterDeclaration {
-    ClusterDeclaration::prove(draft(topology)).expect("coherent")
+    ClusterDeclaration::validate(draft(topology)).expect("coherent")
 }
 
 fn cluster_file(topology: &str, count: u8) -> ClusterFile {
-    ClusterFile::prove(declaration(topology), initial_members(count), None).expect("a cluster file")
+    ClusterFile::validate(declaration(topology), initial_members(count), None).expect("a cluster file")
 }
 
 /// The names of the first voters.
@@ -73,8 +73,8 @@ fn the_first_voters_are_spread_as_the_strategy_places_them() {
     for (placement, expected) in cases {
         let mut draft = draft("quorum-3m");
         draft.strategy.placement = placement;
-        let declaration = ClusterDeclaration::prove(draft).expect("coherent");
-        let cluster_file = ClusterFile::prove(declaration, standing.clone(), None).expect("a cluster file");
+        let declaration = ClusterDeclaration::validate(draft).expect("coherent");
+        let cluster_file = ClusterFile::validate(declaration, standing.clone(), None).expect("a cluster file");
         assert_eq!(voters(&cluster_file), expected, "{placement:?}");
     }
 }
@@ -84,10 +84,10 @@ fn a_declared_witness_votes_first_and_has_to_be_there() {
     let mut draft = draft("pair");
     draft.topology = Arc::new(Pair::with_witness("node-4"));
     draft.strategy.consensus.size = 3;
-    let declaration = ClusterDeclaration::prove(draft).expect("coherent");
-    let cluster_file = ClusterFile::prove(declaration.clone(), initial_members(4), None).expect("a cluster file");
+    let declaration = ClusterDeclaration::validate(draft).expect("coherent");
+    let cluster_file = ClusterFile::validate(declaration.clone(), initial_members(4), None).expect("a cluster file");
     assert_eq!(voters(&cluster_file), "node-1 node-2 node-4");
-    let error = ClusterFile::prove(declaration, initial_members(3), None).expect_err("no witness");
+    let error = ClusterFile::validate(declaration, initial_members(3), None).expect_err("no witness");
     assert_eq!(
         error.to_string(),
         "the witness node-4 is not among the initial members: add it, or declare another witness"
@@ -97,7 +97,7 @@ fn a_declared_witness_votes_first_and_has_to_be_there() {
 #[test]
 fn what_is_no_cluster_file_is_refused_by_name() {
     let refused = |initial_members: Vec<(NodeId, InitialMember)>| {
-        let error = ClusterFile::prove(declaration("cluster-3m-nw"), initial_members, None).expect_err("refused");
+        let error = ClusterFile::validate(declaration("cluster-3m-nw"), initial_members, None).expect_err("refused");
         assert_eq!(error.kind(), crate::error::ErrorKind::Invalid);
         error.to_string()
     };
@@ -136,7 +136,7 @@ fn what_is_no_cluster_file_is_refused_by_name() {
 #[test]
 fn the_digest_is_the_identity() {
     let five = cluster_file("cluster-3m-nw", 5);
-    let reversed = ClusterFile::prove(declaration("cluster-3m-nw"), initial_members(5).into_iter().rev(), None)
+    let reversed = ClusterFile::validate(declaration("cluster-3m-nw"), initial_members(5).into_iter().rev(), None)
         .expect("a cluster file");
     assert_eq!(five, reversed, "the order of the initial members does not matter");
     let mut moved = initial_members(5);
@@ -144,13 +144,13 @@ fn the_digest_is_the_identity() {
     let others = [
         cluster_file("cluster-3m-nw", 4),
         cluster_file("quorum-3m", 5),
-        ClusterFile::prove(
+        ClusterFile::validate(
             declaration("cluster-3m-nw"),
             initial_members(5),
             Some(Digest::default()),
         )
         .expect("a cluster file"),
-        ClusterFile::prove(declaration("cluster-3m-nw"), moved, None).expect("a cluster file"),
+        ClusterFile::validate(declaration("cluster-3m-nw"), moved, None).expect("a cluster file"),
     ];
     for other in others {
         assert_ne!(five.digest(), other.digest());
@@ -267,7 +267,7 @@ fn a_cluster_whose_face_alone_names_the_runtime_starts_as_the_same_cluster() {
     assert_ne!(cluster.digest(), made("docker").digest(), "nothing of it is forgotten");
     let again = ClusterFile::parse(cluster.render().as_bytes()).expect("a cluster file");
     assert_eq!(again.digest(), cluster.digest());
-    let error = ClusterDeclaration::prove(cluster.declaration().draft()).expect_err("nobody may declare it anew");
+    let error = ClusterDeclaration::validate(cluster.declaration().draft()).expect_err("nobody may declare it anew");
     assert_eq!(error.findings[0].code, FindingCode::SaidTwice);
 }
 
@@ -278,7 +278,7 @@ proptest! {
         zones in proptest::collection::vec(proptest::option::of("[a-c]"), 12), token in proptest::option::of(any::<[u8; 32]>()),
     ) {
         let placed = initial_members(count).into_iter().zip(zones).map(|((id, initial_member), zone)| (id, InitialMember { zone, ..initial_member }));
-        let cluster_file = ClusterFile::prove(declaration(topology), placed, token.map(Digest::from_bytes)).expect("a cluster file");
+        let cluster_file = ClusterFile::validate(declaration(topology), placed, token.map(Digest::from_bytes)).expect("a cluster file");
         let again = ClusterFile::parse(cluster_file.render().as_bytes()).expect("it was rendered");
         prop_assert_eq!(again.digest(), cluster_file.digest());
         prop_assert_eq!(again.initial_members(), cluster_file.initial_members());
@@ -293,7 +293,7 @@ proptest! {
     fn zones_are_used_before_one_is_used_twice(zones in proptest::collection::vec("[a-e]", 4..12)) {
         let placed = initial_members(zones.len() as u8).into_iter().zip(&zones);
         let placed = placed.map(|((id, initial_member), zone)| (id, initial_member.in_zone(zone)));
-        let cluster_file = ClusterFile::prove(declaration("cluster-3m-nw"), placed, None).expect("a cluster file");
+        let cluster_file = ClusterFile::validate(declaration("cluster-3m-nw"), placed, None).expect("a cluster file");
         let all: BTreeSet<&String> = zones.iter().collect();
         let first = cluster_file.first_voters();
         let used: BTreeSet<_> = first.iter().map(|id| cluster_file.initial_members()[id].zone.clone()).collect();

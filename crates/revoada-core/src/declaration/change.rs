@@ -226,7 +226,7 @@ mod tests {
     fn declared(change: impl FnOnce(&mut DraftDeclaration)) -> ClusterDeclaration {
         let mut draft = prescribed_for("quorum-3m", 5).unwrap();
         change(&mut draft);
-        ClusterDeclaration::prove(draft).unwrap()
+        ClusterDeclaration::validate(draft).unwrap()
     }
 
     #[test]

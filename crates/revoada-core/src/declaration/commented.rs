@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn each_field_is_explained_and_the_file_declares_the_same() {
-        let declaration = ClusterDeclaration::prove(prescribed_for("cluster-3m-nw", 5).unwrap()).unwrap();
+        let declaration = ClusterDeclaration::validate(prescribed_for("cluster-3m-nw", 5).unwrap()).unwrap();
         let text = declaration.commented();
         let read = check(text.as_bytes(), Some(DeclarationFormat::Yaml)).unwrap();
         assert_eq!(read.into_result().unwrap(), declaration);

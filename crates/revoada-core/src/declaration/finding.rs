@@ -207,12 +207,12 @@ impl fmt::Display for FindingCode {
 
 /// The declaration is invalid: at least one finding is an error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub struct ClusterCoherenceError {
+pub struct InvalidDeclaration {
     /// All findings, errors and others, in the order of the declaration.
     pub findings: Vec<DeclarationFinding>,
 }
 
-impl ClusterCoherenceError {
+impl InvalidDeclaration {
     /// Returns [`ErrorKind::Invalid`].
     pub const fn kind(&self) -> ErrorKind {
         ErrorKind::Invalid
@@ -224,7 +224,7 @@ impl ClusterCoherenceError {
     }
 }
 
-impl fmt::Display for ClusterCoherenceError {
+impl fmt::Display for InvalidDeclaration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the declaration is invalid")?;
         for (nth, finding) in self.errors().enumerate() {

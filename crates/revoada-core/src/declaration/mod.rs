@@ -41,7 +41,7 @@ pub use change::{
 };
 pub use face::{ContainerRuntime, FabricFace, FaceKind, FaceSpec};
 pub use file::{API_VERSION, KIND, schema};
-pub use finding::{ClusterCoherenceError, DeclarationFinding, FindingCode, FindingSeverity};
+pub use finding::{DeclarationFinding, FindingCode, FindingSeverity, InvalidDeclaration};
 pub use format::{DeclarationFormat, DeclarationSyntaxError};
 pub use kubernetes::{AddressRange, NoAddressRange, is_set_by_nodes, programs_with_flags};
 pub use prescribed::{PrescribeError, prescribed_for};
@@ -54,6 +54,10 @@ pub use upstream::UpstreamRegistry;
 pub(crate) use format::parse as parse_tree;
 pub(crate) use tree::DocumentTree;
 pub(crate) use validation::is_name;
+
+/// The name of [`InvalidDeclaration`] in the first release.
+#[deprecated(since = "0.7.0", note = "use `InvalidDeclaration`")]
+pub type ClusterCoherenceError = InvalidDeclaration;
 
 use crate::topology::TopologyStrategy;
 use file::DeclarationFile;
@@ -79,7 +83,7 @@ pub struct DraftDeclaration {
     pub backend: BackendSpec,
 }
 
-/// A valid declaration: its parts match each other. Only [`check`] and [`ClusterDeclaration::prove`] can make one
+/// A valid declaration: its parts match each other. Only [`check`] and [`ClusterDeclaration::validate`] can make one
 /// (invariant 2), and it is immutable. A clone is cheap; two are equal if their digests are.
 #[derive(Clone)]
 pub struct ClusterDeclaration {
@@ -101,9 +105,9 @@ impl DeclarationValidation {
     /// Returns the declaration, or the errors that make it invalid.
     ///
     /// # Errors
-    /// [`ClusterCoherenceError`] with all findings.
-    pub fn into_result(self) -> Result<ClusterDeclaration, ClusterCoherenceError> {
-        self.declaration.ok_or(ClusterCoherenceError {
+    /// [`InvalidDeclaration`] with all findings.
+    pub fn into_result(self) -> Result<ClusterDeclaration, InvalidDeclaration> {
+        self.declaration.ok_or(InvalidDeclaration {
             findings: self.findings,
         })
     }
@@ -116,7 +120,10 @@ impl Serialize for DeclarationValidation {
         verdict.serialize_field("id", &self.declaration.as_ref().map(ClusterDeclaration::id))?;
         verdict.serialize_field(
             "digest",
-            &self.declaration.as_ref().map(|proved| proved.digest().to_string()),
+            &self
+                .declaration
+                .as_ref()
+                .map(|validated| validated.digest().to_string()),
         )?;
         verdict.serialize_field("findings", &self.findings)?;
         verdict.end()
@@ -266,8 +273,8 @@ impl ClusterDeclaration {
     /// [`ClusterDeclaration::not_served`].
     ///
     /// # Errors
-    /// [`ClusterCoherenceError`] with all findings, if at least one is an error.
-    pub fn prove(draft: DraftDeclaration) -> Result<Self, ClusterCoherenceError> {
+    /// [`InvalidDeclaration`] with all findings, if at least one is an error.
+    pub fn validate(draft: DraftDeclaration) -> Result<Self, InvalidDeclaration> {
         let judged = validation::judge(DeclarationParts {
             name: &draft.name,
             strategy: &draft.strategy,
@@ -279,9 +286,15 @@ impl ClusterDeclaration {
         let mut findings: Vec<DeclarationFinding> = judged.into_iter().map(DeclarationFinding::for_existing).collect();
         put_in_order(&mut findings, &tree_of(&draft));
         if findings.iter().any(DeclarationFinding::is_error) {
-            return Err(ClusterCoherenceError { findings });
+            return Err(InvalidDeclaration { findings });
         }
         Ok(Self::seal(draft, findings))
+    }
+
+    /// The former name of [`Self::validate`].
+    #[deprecated(since = "0.7.0", note = "use `validate`")]
+    pub fn prove(draft: DraftDeclaration) -> Result<Self, InvalidDeclaration> {
+        Self::validate(draft)
     }
 
     fn seal(draft: DraftDeclaration, findings: Vec<DeclarationFinding>) -> Self {

@@ -1,6 +1,6 @@
-mod coherence;
 mod files;
 mod syntax;
+mod validity;
 
 use std::sync::Arc;
 
@@ -82,6 +82,6 @@ fn codes(file: &Value) -> String {
         .join(" ")
 }
 
-fn proved(file: &Value) -> ClusterDeclaration {
+fn validated(file: &Value) -> ClusterDeclaration {
     judged(file).into_result().expect("coherent")
 }

@@ -30,9 +30,9 @@ fn create(permit: JoinPermit) -> JoinPermitChange {
 }
 
 fn cluster_file() -> ClusterFile {
-    let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
+    let declaration = ClusterDeclaration::validate(prescribed_for("solo", 1).unwrap()).unwrap();
     let initial_member = (key(1).id(), InitialMember::named("node-1"));
-    let cluster_file = ClusterFile::prove(declaration, [initial_member], None).unwrap();
+    let cluster_file = ClusterFile::validate(declaration, [initial_member], None).unwrap();
     cluster_file.at_level(FeatureLevel::JOINS)
 }
 

@@ -556,8 +556,8 @@ fn records() -> [NodeRecord; 3] {
 /// Returns a state in which every field is used, and the cluster file that it belongs to.
 fn state() -> (ClusterFile, ReplicatedState) {
     let key = NodeKey::from_seed([1; 32]);
-    let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-    let cluster_file = ClusterFile::prove(declaration, [(key.id(), InitialMember::named("node-1"))], None).unwrap();
+    let declaration = ClusterDeclaration::validate(prescribed_for("solo", 1).unwrap()).unwrap();
+    let cluster_file = ClusterFile::validate(declaration, [(key.id(), InitialMember::named("node-1"))], None).unwrap();
     let mut state = ReplicatedState::new(&cluster_file);
     let admission = Transition {
         node: key.id(),

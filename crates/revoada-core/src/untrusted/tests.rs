@@ -16,8 +16,8 @@ fn id(seed: u8) -> NodeId {
 }
 
 fn cluster_file(level: FeatureLevel) -> ClusterFile {
-    let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-    let cluster_file = ClusterFile::prove(declaration, [(id(1), InitialMember::named("node-1"))], None);
+    let declaration = ClusterDeclaration::validate(prescribed_for("solo", 1).unwrap()).unwrap();
+    let cluster_file = ClusterFile::validate(declaration, [(id(1), InitialMember::named("node-1"))], None);
     cluster_file.unwrap().at_level(level)
 }
 

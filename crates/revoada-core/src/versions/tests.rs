@@ -12,9 +12,9 @@ use crate::machine::{ClusterCommand, CommandPosition, ReplicatedState};
 use crate::pinned_file::compare_pinned;
 
 fn cluster_file() -> ClusterFile {
-    let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
+    let declaration = ClusterDeclaration::validate(prescribed_for("solo", 1).unwrap()).unwrap();
     let member = (NodeKey::from_seed([1; 32]).id(), InitialMember::named("node-1"));
-    let cluster_file = ClusterFile::prove(declaration, [member], None).unwrap();
+    let cluster_file = ClusterFile::validate(declaration, [member], None).unwrap();
     cluster_file.at_level(FeatureLevel::USERS)
 }
 

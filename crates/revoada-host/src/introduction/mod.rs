@@ -50,7 +50,7 @@ pub fn node_name(id: u64) -> String {
 
 /// Builds the cluster file of a group with these initial members, each with its key.
 fn cluster_file(group: &InitialCluster, initial_members: &[RosterMember]) -> Result<ClusterFile, String> {
-    let declaration = ClusterDeclaration::prove(DraftDeclaration {
+    let declaration = ClusterDeclaration::validate(DraftDeclaration {
         name: CLUSTER.to_owned(),
         strategy: FabricStrategy::prescribed_homelab().with_size(1),
         face: FabricFace::etcd(),
@@ -61,7 +61,7 @@ fn cluster_file(group: &InitialCluster, initial_members: &[RosterMember]) -> Res
     let initial_members = initial_members
         .iter()
         .filter_map(|member| Some((member.node?, InitialMember::named(node_name(member.id)))));
-    ClusterFile::prove(declaration, initial_members, Some(group.digest())).map_err(|error| error.to_string())
+    ClusterFile::validate(declaration, initial_members, Some(group.digest())).map_err(|error| error.to_string())
 }
 
 /// Stored identity of a member, with what it knows of the others. It stays the same member, whatever flags it is

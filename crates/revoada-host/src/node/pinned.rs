@@ -22,8 +22,8 @@ const NODE: NodeId = NodeId::from_bytes([0xe1; 32]);
 
 fn cluster_file() -> ClusterFile {
     let key = NodeKey::from_seed([1; 32]);
-    let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-    ClusterFile::prove(declaration, [(key.id(), InitialMember::named("node-1"))], None).unwrap()
+    let declaration = ClusterDeclaration::validate(prescribed_for("solo", 1).unwrap()).unwrap();
+    ClusterFile::validate(declaration, [(key.id(), InitialMember::named("node-1"))], None).unwrap()
 }
 
 fn pins() -> MemberIdentity {

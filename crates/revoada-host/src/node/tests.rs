@@ -92,7 +92,7 @@ fn cluster_file(name: &str) -> ClusterFile {
     let mut draft = prescribed_for("solo", 1).unwrap();
     draft.name = name.to_owned();
     let initial_members = [(key(1).id(), InitialMember::named("node-1"))];
-    ClusterFile::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap()
+    ClusterFile::validate(ClusterDeclaration::validate(draft).unwrap(), initial_members, None).unwrap()
 }
 
 /// A cluster of one, in `folder`.
@@ -222,9 +222,9 @@ async fn a_node_whose_backend_cannot_be_opened_says_so_with_its_reason() {
         prefix: None,
         ca: None,
     });
-    let declaration = ClusterDeclaration::prove(draft).unwrap();
+    let declaration = ClusterDeclaration::validate(draft).unwrap();
     let initial_members = [(key(1).id(), InitialMember::named("node-1"))];
-    let cluster_file = ClusterFile::prove(declaration, initial_members, None).unwrap();
+    let cluster_file = ClusterFile::validate(declaration, initial_members, None).unwrap();
     fs::write(&options.config.genesis, cluster_file.render()).unwrap();
     let stop = CancellationToken::new();
     let node = tokio::spawn(
@@ -310,7 +310,7 @@ async fn a_node_that_cannot_start_with_a_changed_declaration_runs_with_the_forme
 
     let mut draft = first.declaration().draft();
     draft.backend.audit = true;
-    let request = DeclarationRequest::dry_run(&ClusterDeclaration::prove(draft).unwrap());
+    let request = DeclarationRequest::dry_run(&ClusterDeclaration::validate(draft).unwrap());
     let planned = async {
         loop {
             if let Ok(planned) = admin.change_declaration(request.clone()).await {
@@ -486,7 +486,8 @@ async fn an_evicted_node_loses_the_connections_that_it_has() {
 fn three(folder: &Path) -> Vec<NodeOptions> {
     let draft = prescribed_for("quorum-3m", 3).unwrap();
     let initial_members = (1..=3).map(|n| (key(n).id(), InitialMember::named(format!("node-{n}"))));
-    let cluster_file = ClusterFile::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap();
+    let cluster_file =
+        ClusterFile::validate(ClusterDeclaration::validate(draft).unwrap(), initial_members, None).unwrap();
     let addresses = [(); 3].map(|()| reserved_address());
     let of_node = |n: u8| {
         let mut options = options(folder);

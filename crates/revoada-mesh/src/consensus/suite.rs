@@ -19,14 +19,14 @@ use crate::runtime::Tokio;
 struct SuiteStoreBuilder;
 
 fn cluster_file() -> Arc<ClusterFile> {
-    let declaration = ClusterDeclaration::prove(prescribed_for("quorum-3m", 3).unwrap()).unwrap();
+    let declaration = ClusterDeclaration::validate(prescribed_for("quorum-3m", 3).unwrap()).unwrap();
     let initial_members = (1..=3).map(|n| {
         (
             NodeKey::from_seed([n; 32]).id(),
             InitialMember::named(format!("node-{n}")),
         )
     });
-    Arc::new(ClusterFile::prove(declaration, initial_members, None).unwrap())
+    Arc::new(ClusterFile::validate(declaration, initial_members, None).unwrap())
 }
 
 impl StoreBuilder<RaftTypes<Tokio>, LogStore, ClusterStateMachine, TempDir> for SuiteStoreBuilder {

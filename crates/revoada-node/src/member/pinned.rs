@@ -9,8 +9,8 @@ use crate::pinned_file::compare_pinned;
 #[test]
 fn the_identity_of_a_log_is_pinned() {
     let key = NodeKey::from_seed([1; 32]);
-    let declaration = ClusterDeclaration::prove(prescribed_for("solo", 1).unwrap()).unwrap();
-    let cluster_file = ClusterFile::prove(declaration, [(key.id(), InitialMember::named("node-1"))], None).unwrap();
+    let declaration = ClusterDeclaration::validate(prescribed_for("solo", 1).unwrap()).unwrap();
+    let cluster_file = ClusterFile::validate(declaration, [(key.id(), InitialMember::named("node-1"))], None).unwrap();
     compare_pinned("log-identity.txt", |file| {
         file.written("identity", &log_identity(&cluster_file, &key).to_be_bytes());
     });

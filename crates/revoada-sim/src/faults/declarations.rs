@@ -81,5 +81,5 @@ fn next(cluster: &SimCluster, name: &str, change: DeclaredChange) -> Option<Clus
         draft.strategy.consensus.election_timeout *= 2;
         draft.strategy.consensus.heartbeat *= 2;
     }
-    ClusterDeclaration::prove(draft).ok()
+    ClusterDeclaration::validate(draft).ok()
 }

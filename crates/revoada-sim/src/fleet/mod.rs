@@ -25,7 +25,7 @@ use std::time::Duration;
 use revoada_attest::NodeKey;
 use revoada_core::cluster_file::{ClusterFile, InitialMember, InitialMembersError};
 use revoada_core::declaration::{
-    BackendSpec, ClusterCoherenceError, ClusterDeclaration, DraftDeclaration, FabricFace, FabricStrategy,
+    BackendSpec, ClusterDeclaration, DraftDeclaration, FabricFace, FabricStrategy, InvalidDeclaration,
 };
 use revoada_core::error::ErrorKind;
 use revoada_core::roles::TransitionRefused;
@@ -128,7 +128,7 @@ pub enum SimulateError {
     },
     /// The topology does not fit a declaration.
     #[error("the declaration is not valid")]
-    Incoherent(#[source] ClusterCoherenceError),
+    Incoherent(#[source] InvalidDeclaration),
     /// The cluster cannot be made of these nodes.
     #[error("the cluster cannot be created")]
     Genesis(#[source] InitialMembersError),
@@ -171,7 +171,7 @@ pub fn simulate_topology(topology: impl TopologyStrategy, options: &Options) -> 
         topology: Arc::new(topology),
         backend: BackendSpec::openraft(),
     };
-    let declaration = ClusterDeclaration::prove(draft).map_err(SimulateError::Incoherent)?;
+    let declaration = ClusterDeclaration::validate(draft).map_err(SimulateError::Incoherent)?;
     simulate(&declaration, options)
 }
 
@@ -243,7 +243,7 @@ fn born(declaration: &ClusterDeclaration, nodes: usize, zones: usize) -> Result<
         };
         (key_of(number).id(), initial_member)
     });
-    ClusterFile::prove(declaration.clone(), initial_members, None)
+    ClusterFile::validate(declaration.clone(), initial_members, None)
 }
 
 /// Returns the key of a machine, which depends on its number alone.

@@ -76,8 +76,12 @@ fn on_cluster<T>(
     let region = "global".to_owned();
     draft.face = FabricFace::new(FaceSpec::Nomad { region });
     let initial_members = (0..MEMBERS).map(|place| (keys[place].id(), InitialMember::named(name_of(place))));
-    let cluster_file =
-        ClusterFile::prove(ClusterDeclaration::prove(draft).map_err(chain)?, initial_members, None).map_err(chain)?;
+    let cluster_file = ClusterFile::validate(
+        ClusterDeclaration::validate(draft).map_err(chain)?,
+        initial_members,
+        None,
+    )
+    .map_err(chain)?;
     let (cluster_file, pace) = (
         Arc::new(cluster_file.at_level(FeatureLevel::NEWEST)),
         ClusterPace::PRESCRIBED,

@@ -94,7 +94,7 @@ async fn unreported_refusal(cluster: &Arc<SimCluster>) -> usize {
     let leader = settled(cluster, 3).await;
     let mut draft = cluster.cluster_file.declaration().draft();
     draft.strategy.consensus.election_timeout = REFUSED_TIMEOUT;
-    let digest = ClusterDeclaration::prove(draft).unwrap().digest();
+    let digest = ClusterDeclaration::validate(draft).unwrap().digest();
     cluster.refusals.add(digest, DeclarationRefusal::BeforeItsRestart);
     declare_election_timeout(cluster, REFUSED_TIMEOUT).await;
     let refusing = || (0..3).find(|place| refuses(cluster, *place));

@@ -25,7 +25,7 @@ async fn settled(cluster: &Arc<SimCluster>, nodes: usize) -> usize {
 async fn declare_election_timeout(cluster: &SimCluster, timeout: Duration) {
     let mut draft = cluster.cluster_file.declaration().draft();
     draft.strategy.consensus.election_timeout = timeout;
-    let next = ClusterDeclaration::prove(draft).unwrap();
+    let next = ClusterDeclaration::validate(draft).unwrap();
     let request = DeclarationRequest::dry_run(&next);
     let admin = cluster.running(cluster.leader().unwrap()).unwrap().admin.clone();
     let shown = admin.change_declaration(request.clone()).await.unwrap();

@@ -52,8 +52,8 @@ impl StagedCluster {
             };
             roles.apply(&admission, ADMITTED_MS).unwrap();
         }
-        let declaration = ClusterDeclaration::prove(prescribed_for("cluster-3m-nw", count).unwrap()).unwrap();
-        let cluster_file = ClusterFile::prove(declaration, initial_members, None).unwrap();
+        let declaration = ClusterDeclaration::validate(prescribed_for("cluster-3m-nw", count).unwrap()).unwrap();
+        let cluster_file = ClusterFile::validate(declaration, initial_members, None).unwrap();
         let status = json!({"nodes": nodes, "cluster": {
             "id": cluster_file.declaration().id(), "name": "homelab", "digest": cluster_file.digest(), "state": "formed",
             "revision": 7, "term": 2, "leader": "node-1",

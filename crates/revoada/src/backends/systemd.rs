@@ -98,7 +98,7 @@ mod tests {
             auto_reload: true,
             address: Some(address.clone()),
         });
-        let declaration = ClusterDeclaration::prove(draft).unwrap();
+        let declaration = ClusterDeclaration::validate(draft).unwrap();
         let place = |node: &str| BackendPlace {
             node: node.to_owned(),
             folder: folder.path().join(node),

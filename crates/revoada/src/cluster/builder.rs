@@ -197,7 +197,7 @@ impl ClusterBuilder {
                     topology: self.topology.ok_or(missing("topology"))?,
                     backend: spec.clone().unwrap_or_else(BackendSpec::openraft),
                 };
-                ClusterDeclaration::prove(draft).map_err(ClusterRuntimeError::Incoherent)?
+                ClusterDeclaration::validate(draft).map_err(ClusterRuntimeError::Incoherent)?
             }
         };
         // A declaration names its backend; one that was given beside it is that one, or a mistake.

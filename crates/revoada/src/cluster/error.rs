@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use revoada_core::cluster_file::{ClusterFileError, InitialMembersError};
-use revoada_core::declaration::{BackendKind, ClusterCoherenceError, DeclarationSyntaxError, FaceKind};
+use revoada_core::declaration::{BackendKind, DeclarationSyntaxError, FaceKind, InvalidDeclaration};
 use revoada_core::error::ErrorKind;
 use revoada_host::BootError;
 use revoada_store::StoreError;
@@ -22,7 +22,7 @@ pub enum ClusterRuntimeError {
     },
     /// The parts do not fit together; nothing was started.
     #[error("the declaration is invalid")]
-    Incoherent(#[source] ClusterCoherenceError),
+    Incoherent(#[source] InvalidDeclaration),
     /// The declaration's file cannot be parsed.
     #[error("the declaration {} cannot be parsed", path.display())]
     Syntax {

@@ -359,7 +359,7 @@ fn found(declaration: &ClusterDeclaration, folder: &Path, nodes: usize) -> Resul
         initial_members.push((key.id(), InitialMember::named(name)));
     }
     let cluster_file =
-        ClusterFile::prove(declaration.clone(), initial_members, None).map_err(ClusterRuntimeError::Genesis)?;
+        ClusterFile::validate(declaration.clone(), initial_members, None).map_err(ClusterRuntimeError::Genesis)?;
     let cluster_file = cluster_file.at_level(FeatureLevel::NEWEST);
     let path = folder.join("genesis.json");
     durable_file::write(&path, cluster_file.render().as_bytes(), FileReaders::Everyone).map_err(unusable)?;

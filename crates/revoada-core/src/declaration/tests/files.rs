@@ -61,15 +61,15 @@ topology = { "kind" = "cluster-3m-nw" }
         assert_eq!(other.digest(), whole.digest());
         assert_eq!(other.canonical_json(), whole.canonical_json());
     }
-    let prescribed = ClusterDeclaration::prove(prescribed_for("cluster-3m-nw", 5).expect("five")).expect("coherent");
+    let prescribed = ClusterDeclaration::validate(prescribed_for("cluster-3m-nw", 5).expect("five")).expect("coherent");
     assert_eq!(prescribed, whole);
 }
 
 /// The digest names a cluster for good: a change here orphans every cluster that exists.
 #[test]
 fn the_digest_of_the_prescribed_declaration_stays() {
-    insta::assert_snapshot!(proved(&base()).canonical_json());
-    insta::assert_snapshot!(proved(&base()).digest());
+    insta::assert_snapshot!(validated(&base()).canonical_json());
+    insta::assert_snapshot!(validated(&base()).digest());
 }
 
 #[test]
@@ -83,14 +83,14 @@ fn a_rendered_file_reads_like_one_that_a_person_wrote() {
         ),
     ]);
     for format in DeclarationFormat::ALL {
-        insta::assert_snapshot!(format!("rendered_{format}"), proved(&file).render(format));
+        insta::assert_snapshot!(format!("rendered_{format}"), validated(&file).render(format));
     }
 }
 
 #[test]
 fn a_verdict_is_what_the_command_prints() {
     let verdict = serde_json::to_value(judged(&base())).expect("JSON");
-    let digest = proved(&base()).digest().to_string();
+    let digest = validated(&base()).digest().to_string();
     assert_eq!(
         verdict,
         json!({"id": "native/homelab-3node/quorum-3m", "digest": digest, "findings": []})
@@ -440,7 +440,7 @@ proptest! {
     #[test]
     fn rendering_and_proving_again_gives_the_same_digest(draft in declarable()) {
         // Not every backend can serve a random API; this test skips such pairs.
-        let Ok(declaration) = ClusterDeclaration::prove(draft) else { return Ok(()) };
+        let Ok(declaration) = ClusterDeclaration::validate(draft) else { return Ok(()) };
         for format in DeclarationFormat::ALL {
             let text = declaration.render(format);
             let again = check_existing(text.as_bytes(), Some(format));

@@ -151,7 +151,7 @@ fn the_format_is_recognised_by_name_and_by_content() {
         Some(DeclarationFormat::Hcl)
     );
     assert_eq!(DeclarationFormat::from_file_name("cluster"), None);
-    let declaration = proved(&base());
+    let declaration = validated(&base());
     for format in DeclarationFormat::ALL {
         let again = check(declaration.render(format).as_bytes(), None)
             .expect("recognised")
@@ -256,5 +256,5 @@ fn a_declaration_with_mistakes_is_recognized_and_a_resource_is_none() {
     }
     let framed = format!("---\n# empty\n---\n{text}\n---\n");
     let read = check(framed.as_bytes(), Some(DeclarationFormat::Yaml)).unwrap();
-    assert_eq!(read.into_result().unwrap(), proved(&base()));
+    assert_eq!(read.into_result().unwrap(), validated(&base()));
 }

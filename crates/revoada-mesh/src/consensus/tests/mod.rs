@@ -48,7 +48,7 @@ fn cluster_file_named(name: &str, nodes: u8) -> Arc<ClusterFile> {
     let mut draft = prescribed_for("quorum-3m", usize::from(nodes.max(3))).unwrap();
     draft.name = name.to_owned();
     let initial_members = (1..=nodes.max(3)).map(|n| (id(n), InitialMember::named(format!("node-{n}"))));
-    Arc::new(ClusterFile::prove(ClusterDeclaration::prove(draft).unwrap(), initial_members, None).unwrap())
+    Arc::new(ClusterFile::validate(ClusterDeclaration::validate(draft).unwrap(), initial_members, None).unwrap())
 }
 
 fn cluster_file() -> Arc<ClusterFile> {

@@ -44,7 +44,7 @@ impl ReleaseDesk {
     /// Writes the declaration of a cluster that trusts this key.
     fn declaration(&self, mut draft: DraftDeclaration) -> String {
         self.declare(&mut draft);
-        let text = ClusterDeclaration::prove(draft)
+        let text = ClusterDeclaration::validate(draft)
             .unwrap()
             .render(DeclarationFormat::Yaml);
         fs::write(self.path("cluster.yaml"), text).unwrap();
@@ -384,7 +384,7 @@ async fn an_untrusted_node_accepts_a_new_release_key_follows_and_its_task_runs_o
     let (first, other) = (site.machine("a"), site.machine("b"));
     let mut without_key = draft.clone();
     unhurried(&mut without_key);
-    let without_key = ClusterDeclaration::prove(without_key).unwrap();
+    let without_key = ClusterDeclaration::validate(without_key).unwrap();
     fs::write(desk.path("first.yaml"), without_key.render(DeclarationFormat::Yaml)).unwrap();
     first.does(&["init", "--declaration", &desk.path("first.yaml")], "");
     // While one member restarts with the key, the untrusted node waits at another.

@@ -165,7 +165,7 @@ async fn a_user_pushes_after_a_login_and_people_and_jobs_run_the_image_on_other_
     let mut draft = prescribed_for("cluster-3m-nw", 4).unwrap();
     with_jobs(&mut draft);
     unhurried(&mut draft);
-    let declaration = ClusterDeclaration::prove(draft)
+    let declaration = ClusterDeclaration::validate(draft)
         .unwrap()
         .render(DeclarationFormat::Yaml);
     fs::write(first.home.join("cluster.yaml"), declaration).unwrap();

@@ -18,7 +18,7 @@ fn first(site: &Site) -> Machine {
     let (file, first) = (site.folder.path().join("cluster.yaml"), site.machine("a"));
     fs::write(
         &file,
-        ClusterDeclaration::prove(draft)
+        ClusterDeclaration::validate(draft)
             .unwrap()
             .render(DeclarationFormat::Yaml),
     )

@@ -167,7 +167,7 @@ async fn the_control_plane_of_a_kubernetes_moves_to_a_worker_by_itself() {
     if let FaceSpec::Kubernetes { flags, .. } = &mut draft.face.spec {
         flags.clear();
     }
-    let request = DeclarationRequest::dry_run(&ClusterDeclaration::prove(draft).unwrap());
+    let request = DeclarationRequest::dry_run(&ClusterDeclaration::validate(draft).unwrap());
     let restarts = client.change_declaration(&request).await.unwrap().restarts;
     let votes: Vec<bool> = restarts.iter().map(|name| before.contains(name)).collect();
     assert_eq!(votes, [true, false, false, true, true], "{restarts:?}");

@@ -293,7 +293,7 @@ impl TestCluster {
 
     fn prepare_declared(draft: DraftDeclaration, hosts: &[IpAddr]) -> Self {
         let folder = tempfile::Builder::new().prefix("rv").tempdir().unwrap();
-        let declaration = ClusterDeclaration::prove(draft).unwrap();
+        let declaration = ClusterDeclaration::validate(draft).unwrap();
         let token = folder.path().file_name().unwrap().to_string_lossy().into_owned();
         let mut initial_members = Vec::new();
         let mut nodes = Vec::new();
@@ -342,7 +342,7 @@ impl TestCluster {
             });
         }
         let token_digest = Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes());
-        let cluster_file = ClusterFile::prove(declaration, initial_members, Some(token_digest)).unwrap();
+        let cluster_file = ClusterFile::validate(declaration, initial_members, Some(token_digest)).unwrap();
         let cluster_file = cluster_file.at_level(FeatureLevel::NEWEST);
         fs::write(&cluster_file_path, cluster_file.render()).unwrap();
         Self {
@@ -369,7 +369,7 @@ impl TestCluster {
     pub fn declare_zones(&mut self, zones: &[&str]) {
         let members = self.cluster_file.initial_members().iter();
         let members = members.map(|(id, member)| (*id, member.clone().in_zone(zones[self.index_of(&member.name)])));
-        let cluster_file = ClusterFile::prove(
+        let cluster_file = ClusterFile::validate(
             self.cluster_file.declaration().clone(),
             members,
             self.cluster_file.token_digest(),

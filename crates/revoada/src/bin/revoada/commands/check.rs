@@ -157,7 +157,11 @@ fn render(verdict: &DeclarationValidation, colour: bool) -> String {
         text.push_str(&finding_text(finding, colour));
     }
     match &verdict.declaration {
-        Some(proved) => text.push_str(&format!("{} is valid\n  digest {}\n", proved.id(), proved.digest())),
+        Some(validated) => text.push_str(&format!(
+            "{} is valid\n  digest {}\n",
+            validated.id(),
+            validated.digest()
+        )),
         None => text.push_str("the declaration is invalid: no cluster can be started from it\n"),
     }
     text

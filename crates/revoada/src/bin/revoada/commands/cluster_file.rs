@@ -124,7 +124,7 @@ fn create(context: &CommandContext, arguments: &ClusterFileCreateArguments) -> C
         .members
         .iter()
         .map(|InitialMemberText(id, member)| (*id, member.clone()));
-    let cluster_file = cluster_file::ClusterFile::prove(declaration, members, token)
+    let cluster_file = cluster_file::ClusterFile::validate(declaration, members, token)
         .map_err(|error| CliError::because(error.kind(), "these initial members do not fit the declaration", &error))?
         .at_level(FeatureLevel::NEWEST);
     check_replaced(&arguments.out, &cluster_file)?;
@@ -230,7 +230,8 @@ mod tests {
             let member = member.in_zone("eu-central-1a").in_rack("rack-17");
             (revoada_attest::NodeKey::from_seed([number; 32]).id(), member)
         });
-        let cluster_file = cluster_file::ClusterFile::prove(declaration.into_result().unwrap(), members, None).unwrap();
+        let cluster_file =
+            cluster_file::ClusterFile::validate(declaration.into_result().unwrap(), members, None).unwrap();
         let text = render(&cluster_file, false);
         assert!(
             text.contains("\nserver-1.example.com  yes    eu-central-1a  rack-17  "),

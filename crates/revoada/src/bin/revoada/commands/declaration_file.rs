@@ -21,7 +21,7 @@ pub fn accept(validation: DeclarationValidation) -> Result<ClusterDeclaration, C
 
 /// Validates a draft, and prints its warnings.
 pub fn validate(draft: DraftDeclaration) -> Result<ClusterDeclaration, CliError> {
-    let declaration = ClusterDeclaration::prove(draft).map_err(|error| invalid(&error.findings))?;
+    let declaration = ClusterDeclaration::validate(draft).map_err(|error| invalid(&error.findings))?;
     print_warnings(declaration.findings());
     Ok(declaration)
 }
@@ -75,7 +75,7 @@ pub fn with_absolute_paths(
         }
     }
     match changed {
-        true => ClusterDeclaration::prove(draft).map_err(|error| invalid(&error.findings)),
+        true => ClusterDeclaration::validate(draft).map_err(|error| invalid(&error.findings)),
         // Unchanged, so that its digest stays the same.
         false => Ok(declaration),
     }

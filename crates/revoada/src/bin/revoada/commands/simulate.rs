@@ -505,7 +505,7 @@ mod tests {
             [("DECLARED", true), ("WITHOUT REPLACEMENT", false)].map(|(heading, replacement)| SimulatedCluster {
                 heading,
                 label: "cluster.yaml".to_owned(),
-                declaration: ClusterDeclaration::prove(prescribed_for("quorum-3m", 5).unwrap()).unwrap(),
+                declaration: ClusterDeclaration::validate(prescribed_for("quorum-3m", 5).unwrap()).unwrap(),
                 options: Options {
                     faults: faults.clone(),
                     years: arguments.years,

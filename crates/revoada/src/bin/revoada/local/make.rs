@@ -102,7 +102,7 @@ pub fn make(folder: &LocalClusterFolder, plan: &LocalClusterPlan) -> Result<Loca
         ));
     }
     let digest = token_digest(&token);
-    let cluster_file = ClusterFile::prove(plan.declaration.clone(), initial_members.clone(), Some(digest))
+    let cluster_file = ClusterFile::validate(plan.declaration.clone(), initial_members.clone(), Some(digest))
         .map_err(|error| CliError::because(error.kind(), "these nodes do not fit the declaration", &error))?
         .at_level(FeatureLevel::NEWEST);
     durable_file::write(
@@ -208,7 +208,7 @@ mod tests {
     fn plan(nodes: usize) -> LocalClusterPlan {
         let draft = prescribed_for("quorum-3m", nodes).unwrap();
         LocalClusterPlan {
-            declaration: ClusterDeclaration::prove(draft).unwrap(),
+            declaration: ClusterDeclaration::validate(draft).unwrap(),
             nodes,
             node_args: Vec::new(),
         }

@@ -11,7 +11,7 @@ use crate::topology::{Cluster3MNW, Pair, Quorum3M, Solo, TopologyStrategy};
 
 #[test]
 fn the_prescribed_declaration_has_no_findings() {
-    let declaration = proved(&base());
+    let declaration = validated(&base());
     assert_eq!(declaration.id(), "native/homelab-3node/quorum-3m");
     assert_eq!(declaration.findings(), []);
     assert_eq!(*declaration.strategy(), FabricStrategy::prescribed_homelab());
@@ -546,7 +546,7 @@ fn a_draft_of_a_program_is_judged_by_the_same_rules_as_a_file() {
     wrong.strategy.membership.phi_threshold = f64::NAN;
     wrong.strategy.consensus.heartbeat = Duration::MAX;
     wrong.strategy.consensus.size = 4;
-    let error = ClusterDeclaration::prove(wrong).expect_err("not coherent");
+    let error = ClusterDeclaration::validate(wrong).expect_err("not coherent");
     let codes: Vec<&str> = error.findings.iter().map(|finding| finding.code.name()).collect();
     assert_eq!(
         codes.join(" "),
@@ -559,9 +559,9 @@ fn a_draft_of_a_program_is_judged_by_the_same_rules_as_a_file() {
             .starts_with("the declaration is invalid: name: \"a b\" is not a name")
     );
 
-    let proved = ClusterDeclaration::prove(draft()).expect("coherent");
-    assert_eq!(proved.digest(), super::proved(&base()).digest());
-    assert_eq!(proved, super::proved(&base()));
+    let validated = ClusterDeclaration::validate(draft()).expect("coherent");
+    assert_eq!(validated.digest(), super::validated(&base()).digest());
+    assert_eq!(validated, super::validated(&base()));
 }
 
 #[test]
@@ -569,7 +569,7 @@ fn warnings_stay_with_the_proved_declaration() {
     let mut alone = draft();
     alone.topology = Arc::new(Solo);
     alone.strategy.consensus.size = 1;
-    let alone = ClusterDeclaration::prove(alone).expect("a warning is no error");
+    let alone = ClusterDeclaration::validate(alone).expect("a warning is no error");
     assert_eq!(
         alone.findings().iter().map(|f| f.code).collect::<Vec<_>>(),
         [FindingCode::SurvivesNone]
@@ -607,7 +607,7 @@ fn a_topology_of_the_users_own_plugs_in() {
         name: "five-of-nine",
         voters: 5,
     });
-    let declaration = ClusterDeclaration::prove(DraftDeclaration {
+    let declaration = ClusterDeclaration::validate(DraftDeclaration {
         topology: Arc::clone(&own),
         ..draft()
     })
@@ -630,7 +630,7 @@ fn a_topology_of_the_users_own_plugs_in() {
 fn an_unsound_topology_is_refused() {
     for (name, voters) in [("none", 0), ("more-than-nodes", 10), ("quorum-3m", 5)] {
         let topology = Arc::new(OwnShape { name, voters });
-        let error = ClusterDeclaration::prove(DraftDeclaration { topology, ..draft() }).expect_err("unsound");
+        let error = ClusterDeclaration::validate(DraftDeclaration { topology, ..draft() }).expect_err("unsound");
         let codes: Vec<FindingCode> = error.findings.iter().map(|finding| finding.code).collect();
         assert_eq!(codes, [FindingCode::TopologyUnsound], "{name}");
     }
@@ -648,7 +648,7 @@ fn the_prescribed_declaration_is_adapted_to_topology_and_nodes() {
     ] {
         let draft = prescribed_for(name, nodes).expect(name);
         assert_eq!(draft.strategy.consensus.size, size, "{name}");
-        ClusterDeclaration::prove(draft).expect("what is prescribed is coherent");
+        ClusterDeclaration::validate(draft).expect("what is prescribed is coherent");
     }
     let error = prescribed_for("phalanx", 4).expect_err("five");
     assert_eq!(error.to_string(), "phalanx requires at least 5 nodes, not 4");
@@ -670,7 +670,7 @@ fn the_names_that_users_know_are_there() {
         Duration::from_secs(2)
     );
     let declared = |topology: Arc<dyn TopologyStrategy>| {
-        ClusterDeclaration::prove(DraftDeclaration { topology, ..draft() }).expect("coherent")
+        ClusterDeclaration::validate(DraftDeclaration { topology, ..draft() }).expect("coherent")
     };
     assert_eq!(declared(Arc::new(Quorum3M)).topology().name(), "quorum-3m");
     assert_eq!(declared(Arc::new(Cluster3MNW)).witness(), None);
@@ -732,9 +732,9 @@ fn a_cluster_that_exists_keeps_values_that_are_not_served() {
     let declaration = verdict.declaration.expect("it exists");
     let found: Vec<_> = verdict.findings.iter().map(|f| (f.code, f.severity)).collect();
     assert_eq!(found, [(FindingCode::NotServed, FindingSeverity::Warning); 2]);
-    let proved = ClusterDeclaration::prove(declaration.draft()).expect("a program continues it");
-    assert_eq!(proved.digest(), declaration.digest());
-    assert_eq!(proved.not_served().count(), 2);
+    let validated = ClusterDeclaration::validate(declaration.draft()).expect("a program continues it");
+    assert_eq!(validated.digest(), declaration.digest());
+    assert_eq!(validated.not_served().count(), 2);
     assert_eq!(judged(&file).declaration, None, "no new cluster is started from it");
 }
 
@@ -760,7 +760,7 @@ proptest! {
         draft.strategy.content.retention = at(5);
         draft.strategy.attestation.seal_interval = at(6);
         draft.strategy.reconciliation = at(7);
-        if let Err(error) = ClusterDeclaration::prove(draft) {
+        if let Err(error) = ClusterDeclaration::validate(draft) {
             prop_assert!(error.errors().count() > 0);
         }
     }
