@@ -365,17 +365,32 @@ pub const WITNESS_RETRY_MS: u64 = 500;
 /// Number of the newest blocks that a node checks for missing co-signatures of its own.
 pub const WITNESSED_BLOCKS_MAX: u64 = 256;
 /// The shortest pause between two attempts to bootstrap a cluster, in milliseconds.
-pub const FORMATION_PAUSE_MS: u64 = 50;
+pub const BOOTSTRAP_PAUSE_MS: u64 = 50;
 /// The longest such pause, in milliseconds, while the initial members report nothing new.
-pub const FORMATION_PAUSE_MS_MAX: u64 = 1_000;
+pub const BOOTSTRAP_PAUSE_MS_MAX: u64 = 1_000;
 /// The longest such pause while too few initial members confirm this node's disk, in milliseconds. If the others
 /// bootstrap the cluster meanwhile, and the state lasts, they treat this node as a voter that lost its disk.
-pub const FORMATION_UNVOUCHED_PAUSE_MS_MAX: u64 = 150;
+pub const BOOTSTRAP_UNCONFIRMED_PAUSE_MS_MAX: u64 = 150;
 /// Time that an initial member that could vote already waits for more initial members than a majority, in milliseconds;
 /// they tell latecomers which disk is its own.
-pub const FORMATION_PATIENCE_MS: u64 = 5_000;
+pub const BOOTSTRAP_PATIENCE_MS: u64 = 5_000;
 /// The longest pause between two such attempts while another node refuses this one, in milliseconds.
-pub const FORMATION_REFUSED_PAUSE_MS_MAX: u64 = 2_000;
+pub const BOOTSTRAP_REFUSED_PAUSE_MS_MAX: u64 = 2_000;
+/// The former name of [`BOOTSTRAP_PAUSE_MS`].
+#[deprecated(since = "0.7.0", note = "use `BOOTSTRAP_PAUSE_MS`")]
+pub const FORMATION_PAUSE_MS: u64 = BOOTSTRAP_PAUSE_MS;
+/// The former name of [`BOOTSTRAP_PAUSE_MS_MAX`].
+#[deprecated(since = "0.7.0", note = "use `BOOTSTRAP_PAUSE_MS_MAX`")]
+pub const FORMATION_PAUSE_MS_MAX: u64 = BOOTSTRAP_PAUSE_MS_MAX;
+/// The former name of [`BOOTSTRAP_UNCONFIRMED_PAUSE_MS_MAX`].
+#[deprecated(since = "0.7.0", note = "use `BOOTSTRAP_UNCONFIRMED_PAUSE_MS_MAX`")]
+pub const FORMATION_UNVOUCHED_PAUSE_MS_MAX: u64 = BOOTSTRAP_UNCONFIRMED_PAUSE_MS_MAX;
+/// The former name of [`BOOTSTRAP_PATIENCE_MS`].
+#[deprecated(since = "0.7.0", note = "use `BOOTSTRAP_PATIENCE_MS`")]
+pub const FORMATION_PATIENCE_MS: u64 = BOOTSTRAP_PATIENCE_MS;
+/// The former name of [`BOOTSTRAP_REFUSED_PAUSE_MS_MAX`].
+#[deprecated(since = "0.7.0", note = "use `BOOTSTRAP_REFUSED_PAUSE_MS_MAX`")]
+pub const FORMATION_REFUSED_PAUSE_MS_MAX: u64 = BOOTSTRAP_REFUSED_PAUSE_MS_MAX;
 /// Least time after its own start at which a node considers another one dead that never sent it anything, in milliseconds.
 pub const UNHEARD_MS_MAX: u64 = 3_000;
 /// Maximum number of log entries that a node may lack to count as caught up.

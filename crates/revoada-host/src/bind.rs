@@ -30,7 +30,7 @@ async fn bind_when_free(address: SocketAddr, all: bool) -> io::Result<TcpListene
         };
         match bound {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline => {
-                tokio::time::sleep(Duration::from_millis(limits::FORMATION_PAUSE_MS)).await;
+                tokio::time::sleep(Duration::from_millis(limits::BOOTSTRAP_PAUSE_MS)).await;
             }
             other => return other,
         }

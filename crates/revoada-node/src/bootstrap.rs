@@ -12,7 +12,7 @@
 //! member that has joined: by its directory, by the addresses that it remembers, or, if it is the only initial
 //! member, as one of its seeds.
 //!
-//! A node waits [`limits::FORMATION_PATIENCE_MS`] for missing members. After that, a majority that includes the node
+//! A node waits [`limits::BOOTSTRAP_PATIENCE_MS`] for missing members. After that, a majority that includes the node
 //! itself is enough. The log reports the weaker protection, which ends once the missing members have been there. A node
 //! waits equally long for a candidate that it has voted for and that has sent nothing since, because it failed or lost
 //! its disk.
@@ -52,7 +52,7 @@ pub(crate) async fn run<R: Runtime>(
     let majority = cluster_file.initial_members().len() / 2 + 1;
     let confirmations_min = confirmations_min(cluster_file.initial_members().len());
     let mut confirmations = BTreeSet::new();
-    let patience = Duration::from_millis(limits::FORMATION_PATIENCE_MS);
+    let patience = Duration::from_millis(limits::BOOTSTRAP_PATIENCE_MS);
     let mut few_since = None;
     let mut voted_since = None;
     let (mut has_grown, mut has_reported_loss) = (false, false);
@@ -65,7 +65,7 @@ pub(crate) async fn run<R: Runtime>(
         let (answers, refused) = ask(&seeds.addresses().await, &peers, &mut refusals).await;
         let now = InstantOf::<R>::now();
         let contacted_now = answers.keys().map(|id| (*id, now));
-        direct_contacts.lock().formed_with.extend(contacted_now);
+        direct_contacts.lock().bootstrap_answers.extend(contacted_now);
         let mine = consensus.shown();
         let members = answers
             .iter()
@@ -89,13 +89,13 @@ pub(crate) async fn run<R: Runtime>(
         {
             tracing::warn!(error = %ErrorChain(&error), "cannot store that other members have confirmed this disk");
         }
-        let formed = answers.values().any(|hello| hello.formed);
-        if formed && !first_voters.contains(&me) {
+        let bootstrapped = answers.values().any(|hello| hello.bootstrapped);
+        if bootstrapped && !first_voters.contains(&me) {
             // It has no part in bootstrapping, and in a large cluster it never receives a log.
             return;
         }
         let is_confirmed = consensus.shown().confirmed;
-        let mut lacks = match (is_confirmed, formed) {
+        let mut lacks = match (is_confirmed, bootstrapped) {
             (false, _) => BootstrapObstacle::Confirmations,
             (true, false) => BootstrapObstacle::InitialMembers,
             (true, true) => BootstrapObstacle::Leader,
@@ -114,7 +114,7 @@ pub(crate) async fn run<R: Runtime>(
         has_grown |= directory.has_member(has_joined)
             || peers.book().all().iter().any(|(id, _)| has_joined(id))
             || cluster_file.initial_members().len() == 1 && refused.iter().any(is_with_other_member);
-        if formed {
+        if bootstrapped {
             tracing::debug!("the cluster is already bootstrapped: waiting for the leader");
         } else if has_grown {
             if first_voters.contains(&me) && !std::mem::replace(&mut has_reported_loss, true) {
@@ -128,17 +128,17 @@ pub(crate) async fn run<R: Runtime>(
             && ready_voters > first_voters.len() / 2
             && first_voters.contains(&me)
         {
-            let formed = match consensus.form(&first_voters).await {
+            let outcome = match consensus.bootstrap(&first_voters).await {
                 Ok(BootstrapResult::Voted) if elapsed::<R>(*voted_since.get_or_insert(now)) >= patience => {
                     tracing::warn!(
                         "the candidate that this node voted for is down, and no member has a message from it: starting the \
                          bootstrap again"
                     );
-                    consensus.form_without_candidate(&first_voters).await
+                    consensus.bootstrap_without_candidate(&first_voters).await
                 }
-                formed => formed,
+                outcome => outcome,
             };
-            match formed {
+            match outcome {
                 Ok(BootstrapResult::Written) => return,
                 Ok(BootstrapResult::Voted) => lacks = BootstrapObstacle::Leader,
                 Err(error) => tracing::warn!(%error, "cannot write the first membership"),
@@ -170,7 +170,7 @@ struct BootstrapPause {
 impl BootstrapPause {
     const fn new() -> Self {
         Self {
-            last: Duration::from_millis(limits::FORMATION_PAUSE_MS),
+            last: Duration::from_millis(limits::BOOTSTRAP_PAUSE_MS),
             last_answers: BTreeMap::new(),
         }
     }
@@ -183,21 +183,21 @@ impl BootstrapPause {
         refused: bool,
     ) -> Duration {
         let longest = Duration::from_millis(match lacks {
-            BootstrapObstacle::Confirmations => limits::FORMATION_UNVOUCHED_PAUSE_MS_MAX,
-            BootstrapObstacle::InitialMembers | BootstrapObstacle::Leader => limits::FORMATION_PAUSE_MS_MAX,
+            BootstrapObstacle::Confirmations => limits::BOOTSTRAP_UNCONFIRMED_PAUSE_MS_MAX,
+            BootstrapObstacle::InitialMembers | BootstrapObstacle::Leader => limits::BOOTSTRAP_PAUSE_MS_MAX,
         });
         let last_answers = answers
             .iter()
-            .map(|(id, hello)| (*id, (hello.formed, hello.shown, hello.your_first_disk)))
+            .map(|(id, hello)| (*id, (hello.bootstrapped, hello.shown, hello.your_first_disk)))
             .collect();
         let has_changed = std::mem::replace(&mut self.last_answers, last_answers) != self.last_answers;
         self.last = if refused {
             // A node that refuses this one does not change its mind soon, and logs each attempt.
-            (self.last * 2).min(Duration::from_millis(limits::FORMATION_REFUSED_PAUSE_MS_MAX))
+            (self.last * 2).min(Duration::from_millis(limits::BOOTSTRAP_REFUSED_PAUSE_MS_MAX))
         } else if lacks == BootstrapObstacle::Leader {
             longest
         } else if has_changed {
-            Duration::from_millis(limits::FORMATION_PAUSE_MS)
+            Duration::from_millis(limits::BOOTSTRAP_PAUSE_MS)
         } else {
             // A late member is noticed after at most a quarter more than the time that it took.
             (self.last * 5 / 4).min(longest)
@@ -247,7 +247,7 @@ async fn ask<R: Runtime>(
         }
     }
     // Where one member accepts this node, another that does not know its key has not heard of its join yet.
-    let is_accepted = answers.values().any(|hello| hello.formed);
+    let is_accepted = answers.values().any(|hello| hello.bootstrapped);
     for (seed, error) in refused
         .iter()
         .filter(|(_, error)| !(is_accepted && is_unknown_there(error)))

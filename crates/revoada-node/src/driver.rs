@@ -103,7 +103,7 @@ pub(crate) struct Driver<R: Runtime = Tokio> {
 /// Contacts with nodes that gossip has not reported yet.
 pub(crate) struct DirectContacts<R: Runtime = Tokio> {
     /// Time of each initial member's last answer while this node bootstrapped the cluster.
-    pub formed_with: BTreeMap<NodeId, InstantOf<R>>,
+    pub bootstrap_answers: BTreeMap<NodeId, InstantOf<R>>,
     /// Start of this node's leadership, if it leads.
     leads_since: Option<InstantOf<R>>,
     /// Term in which this node has last restarted the TTLs of all leases.
@@ -115,7 +115,7 @@ pub(crate) struct DirectContacts<R: Runtime = Tokio> {
 impl<R: Runtime> Default for DirectContacts<R> {
     fn default() -> Self {
         Self {
-            formed_with: BTreeMap::new(),
+            bootstrap_answers: BTreeMap::new(),
             leads_since: None,
             renewed_in: 0,
             restarting: None,
@@ -386,7 +386,7 @@ impl<R: Runtime> Driver<R> {
         let now = InstantOf::<R>::now();
         let answered = raft.answered.get(id).map(|ago| now - *ago);
         let direct_contacts = self.direct_contacts.lock();
-        let last = answered.max(direct_contacts.formed_with.get(id).copied());
+        let last = answered.max(direct_contacts.bootstrap_answers.get(id).copied());
         let leads_since = direct_contacts.leads_since.filter(|_| raft.leads);
         let silence_min = self.consensus.allow_for_heartbeats(self.silence_min);
         let fell_silent = last.zip(leads_since).and_then(|(last, leads_since)| {

@@ -56,7 +56,7 @@ pub(crate) fn hello_for_work(cluster: Digest, name: &str, address: &OwnAddress) 
         name: name.to_owned(),
         version: VERSION.to_owned(),
         address: announced.address(),
-        formed: false,
+        bootstrapped: false,
         term: 0,
         last_index: 0,
         shown: PresentedDisk::default(),
@@ -83,7 +83,7 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
             version: VERSION.to_owned(),
             address: announced.address(),
             // A member that has replicated nothing itself may still know that others have, and tells its peers.
-            formed: last_index > 0 || self.positions.any(),
+            bootstrapped: last_index > 0 || self.positions.any(),
             term,
             last_index,
             shown: consensus.map(|consensus| consensus.shown()).unwrap_or_default(),
@@ -555,6 +555,6 @@ mod tests {
     fn before_consensus_runs_the_hello_tells_what_was_found_on_disk() {
         let dir = tempfile::tempdir().unwrap();
         let hello = gate(dir.path()).hello(&id(2));
-        assert_eq!((hello.term, hello.last_index, hello.formed), (3, 9, true));
+        assert_eq!((hello.term, hello.last_index, hello.bootstrapped), (3, 9, true));
     }
 }

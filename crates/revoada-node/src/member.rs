@@ -363,7 +363,7 @@ impl<R: Runtime> ClusterMember<R> {
         let directory = self.gate.directory.clone();
         let mut tasks: Vec<BoxFuture<'static, ()>> = vec![
             Box::pin(async move {
-                let formed = bootstrap::run(
+                let bootstrapped = bootstrap::run(
                     me,
                     cluster_file.clone(),
                     directory,
@@ -372,7 +372,7 @@ impl<R: Runtime> ClusterMember<R> {
                     consensus.clone(),
                     direct_contacts,
                 );
-                formed.await;
+                bootstrapped.await;
                 contacts::keep(me, cluster_file, seeds, peers, consensus, view).await;
             }),
             Box::pin(contacts::remember(

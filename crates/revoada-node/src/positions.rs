@@ -71,7 +71,7 @@ impl DistrustReason {
             Self::Refused => Duration::from_millis(500),
             // The cause may be a slow or full disk of another member. The voter waits for it as long as a bootstrap
             // waits for missing members, and then needs fewer confirmations.
-            Self::Unconfirmed => Duration::from_millis(limits::FORMATION_PATIENCE_MS + 1_000),
+            Self::Unconfirmed => Duration::from_millis(limits::BOOTSTRAP_PATIENCE_MS + 1_000),
         }
     }
 }

@@ -32,7 +32,7 @@ async fn declare_again<R: Runtime>(driver: &Driver<R>) -> bool {
 /// Waits until this node leads alone, and then demotes all other control-plane nodes, with the operator's reason.
 pub(crate) async fn record<R: Runtime>(driver: Driver<R>, reason: String, features: NodeFeatures) {
     loop {
-        R::sleep(Duration::from_millis(limits::FORMATION_PAUSE_MS)).await;
+        R::sleep(Duration::from_millis(limits::BOOTSTRAP_PAUSE_MS)).await;
         // Its state is behind its log at first.
         if !driver.consensus.view().leads || driver.consensus.newest().await.is_err() {
             continue;

@@ -29,9 +29,9 @@ use super::messages::{
 use super::port::PeerTls;
 use super::{InitialCluster, IntroductionServer, MemberIdentity, MemberIdentityError, cluster_file};
 
-/// The initial members could not form a cluster.
+/// The initial members could not bootstrap a cluster.
 #[derive(Debug, thiserror::Error)]
-pub enum FoundError {
+pub enum GroupBootstrapError {
     /// This member has already been bootstrapped, with another key.
     #[error("member {id:x} has already been bootstrapped ({why})")]
     Bootstrapped {
@@ -94,14 +94,14 @@ enum AskError {
 /// Cancel-safe: nothing is written before all members have answered.
 ///
 /// # Errors
-/// [`FoundError`], where waiting does not help.
-pub async fn founders(
+/// [`GroupBootstrapError`], where waiting does not help.
+pub async fn initial_members(
     folder: &Path,
     group: &InitialCluster,
     my_urls: &[String],
     key: &NodeKey,
     introductions: &IntroductionServer,
-) -> Result<MemberIdentity, FoundError> {
+) -> Result<MemberIdentity, GroupBootstrapError> {
     let me = InitialMemberMessage {
         protocol: PROTOCOL,
         id: group.number(my_urls),
@@ -132,7 +132,7 @@ pub async fn founders(
                 Ok(_) => "it was started with another token, or with other members".to_owned(),
                 Err(AskError::Refused(refusal)) if refusal.kind == IntroductionRefusalKind::Bootstrapped => {
                     let why = refusal.why;
-                    return Err(FoundError::Bootstrapped { id: me.id, why });
+                    return Err(GroupBootstrapError::Bootstrapped { id: me.id, why });
                 }
                 Err(AskError::Refused(refusal)) => refusal.why,
                 Err(AskError::Unreachable(why)) => why,
@@ -159,7 +159,7 @@ pub async fn founders(
             node: met.get(&group.number(urls)).copied(),
         })
         .collect();
-    let cluster_file = cluster_file(group, &initial_members).map_err(FoundError::Genesis)?;
+    let cluster_file = cluster_file(group, &initial_members).map_err(GroupBootstrapError::Genesis)?;
     let cluster_file = cluster_file.at_level(feature_level);
     let pins = MemberIdentity::new(me.id, group.token.clone(), initial_members);
     pins.save(folder, Some(&cluster_file.render()))?;
@@ -170,6 +170,21 @@ pub async fn founders(
     introductions.pinned(&pins);
     Ok(pins)
 }
+
+/// The former name of [`initial_members`].
+#[deprecated(since = "0.7.0", note = "use `initial_members`")]
+pub async fn founders(
+    folder: &Path,
+    group: &InitialCluster,
+    my_urls: &[String],
+    key: &NodeKey,
+    introductions: &IntroductionServer,
+) -> Result<MemberIdentity, GroupBootstrapError> {
+    initial_members(folder, group, my_urls, key, introductions).await
+}
+
+/// The former name of [`GroupBootstrapError`].
+pub use GroupBootstrapError as FoundError;
 
 /// Joins the members of `group` as the member that was added with `my_urls`. Keeps trying for as long as one of them
 /// answers.

@@ -6,7 +6,7 @@
 //! asks again ([`MemberIdentity`]).
 //!
 //! *Initial members* exchange their keys, and a digest of the token and of all members that each was started with
-//! ([`meet::founders`]). A member is done when all others have answered, and all of them build the same cluster file
+//! ([`meet::initial_members`]). A member is done when all others have answered, and all of them build the same cluster file
 //! from the same answers. A member that loses its disk meanwhile, and with it its key, builds another one. At most one
 //! of the two cluster files has a majority, because each member uses only one.
 //!
@@ -35,7 +35,7 @@ use revoada_net::durable_file::{self, FileReaders};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-pub use meet::{FoundError, JoinError};
+pub use meet::{FoundError, GroupBootstrapError, JoinError};
 pub use messages::MembershipStatus;
 pub use port::{IntroductionServer, PeerListenAddress, PeerPort, PeerTls};
 pub use revoada_node::member_ids::InitialCluster;

@@ -267,12 +267,14 @@ async fn a_node_alone_boots_serves_stops_and_boots_again() {
         }));
         let running = timeout(SOON, started).await.unwrap().unwrap();
         answers(dir.path(), "running").await;
-        let formed = async {
+        let bootstrapped = async {
             while running.admin.status().await.unwrap().cluster.leader.as_deref() != Some("node-1") {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(SOON, formed).await.expect("a cluster of one forms by itself");
+        timeout(SOON, bootstrapped)
+            .await
+            .expect("a cluster of one forms by itself");
         stop.cancel();
         assert!(matches!(
             timeout(SOON, node).await.unwrap().unwrap(),
@@ -508,7 +510,7 @@ fn three(folder: &Path) -> Vec<NodeOptions> {
 }
 
 /// Starts the nodes of a cluster, and waits until all of them are members.
-async fn form(all: &[NodeOptions]) -> Vec<NodeServices> {
+async fn bootstrap(all: &[NodeOptions]) -> Vec<NodeServices> {
     let slot: ServiceSlot = Arc::new(RwLock::new(Router::new()));
     let mut nodes = Vec::new();
     for options in all {
@@ -519,12 +521,12 @@ async fn form(all: &[NodeOptions]) -> Vec<NodeServices> {
         );
     }
     let consensus = nodes[0].member.consensus().clone();
-    let formed = async {
+    let bootstrapped = async {
         while consensus.newest().await.is_err() || consensus.read(|state| state.roles().members().count()) < all.len() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(SOON, formed).await.expect("the cluster forms");
+    timeout(SOON, bootstrapped).await.expect("the cluster forms");
     nodes
 }
 
@@ -542,7 +544,7 @@ async fn stop(nodes: Vec<NodeServices>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rotation_of_the_cas_begins_on_any_node() {
     let dir = tempfile::tempdir().unwrap();
-    let nodes = form(&three(dir.path())).await;
+    let nodes = bootstrap(&three(dir.path())).await;
     let keys = [1, 2, 3].map(key);
     for (node, key) in nodes.iter().zip(&keys) {
         let consensus = node.member.consensus();
@@ -558,7 +560,7 @@ async fn a_recovered_node_that_cannot_open_the_keys_of_kubernetes_says_so_in_the
     let dir = tempfile::tempdir().unwrap();
     let slot: ServiceSlot = Arc::new(RwLock::new(Router::new()));
     let all = three(dir.path());
-    let nodes = form(&all).await;
+    let nodes = bootstrap(&all).await;
     let consensus = nodes[0].member.consensus().clone();
     revoada_kubernetes::put_keys_of(&[key(2).id()], &consensus).await;
     consensus.newest().await.unwrap();

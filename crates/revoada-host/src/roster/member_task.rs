@@ -86,7 +86,7 @@ async fn make_known<R: Runtime>(word: &MemberPublication, consensus: &Consensus<
                 },
             }
         }
-        R::sleep(Duration::from_millis(limits::FORMATION_PAUSE_MS)).await;
+        R::sleep(Duration::from_millis(limits::BOOTSTRAP_PAUSE_MS)).await;
     }
 }
 

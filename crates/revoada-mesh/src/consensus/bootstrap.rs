@@ -26,7 +26,7 @@ pub enum BootstrapResult {
 impl<R: Runtime> Consensus<R> {
     /// Writes the first membership if this node's log is empty. All initial members pass the same voters, so any number
     /// of them may call this (Raft §4.1 asks for one agreed first configuration).
-    pub async fn form(&self, voters: &BTreeSet<NodeId>) -> Result<BootstrapResult, ProposeError> {
+    pub async fn bootstrap(&self, voters: &BTreeSet<NodeId>) -> Result<BootstrapResult, ProposeError> {
         match self.raft.initialize(self.initial_members(voters)).await {
             Ok(()) => Ok(BootstrapResult::Written),
             Err(RaftError::APIError(InitializeError::NotAllowed(refused))) if refused.last_log_id.is_none() => {
@@ -43,7 +43,10 @@ impl<R: Runtime> Consensus<R> {
     /// A candidate has the first membership in its log, and the entry is the same everywhere. So this node appends the
     /// entry that its candidate would have sent, and can then stand for election in a later term. It keeps its vote. If
     /// it has voted again meanwhile it writes nothing and waits for that candidate.
-    pub async fn form_without_candidate(&self, voters: &BTreeSet<NodeId>) -> Result<BootstrapResult, ProposeError> {
+    pub async fn bootstrap_without_candidate(
+        &self,
+        voters: &BTreeSet<NodeId>,
+    ) -> Result<BootstrapResult, ProposeError> {
         let vote = self.raft.metrics().borrow_watched().vote;
         let membership = RaftMembership::new(vec![voters.clone()], self.initial_members(voters));
         let membership = membership.map_err(|error| ProposeError::Unavailable(ErrorChain(&error).to_string()))?;

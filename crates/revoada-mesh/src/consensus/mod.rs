@@ -1,7 +1,7 @@
 //! One Raft group: the log, the state machine, writes, reads and membership changes. Only it uses openraft's Raft.
 //!
 //! A node starts consensus from its folder alone: the voters are stored in the log and the checkpoint, never in the
-//! configuration. Only the first membership is passed in, once, to [`Consensus::form`].
+//! configuration. Only the first membership is passed in, once, to [`Consensus::bootstrap`].
 //!
 //! These defaults of openraft are changed:
 //!
@@ -263,11 +263,6 @@ impl<R: Runtime> OpenedConsensus<R> {
             machine,
             recovered,
         })
-    }
-
-    /// True if the folder has log entries or a checkpoint, so that this node was once part of a bootstrapped cluster.
-    pub fn formed(&self) -> bool {
-        self.log.engine().bounds().last_index.is_some() || self.checkpoints.current().is_some()
     }
 
     /// Returns the term of the durable vote, and the last index of the log and the checkpoint.

@@ -410,7 +410,7 @@ impl<R: Runtime> BatchSender<R> {
                     };
                 }
             }
-            R::sleep(Duration::from_millis(limits::FORMATION_PAUSE_MS)).await;
+            R::sleep(Duration::from_millis(limits::BOOTSTRAP_PAUSE_MS)).await;
         }
         Err(LinkCallError::Broken)
     }

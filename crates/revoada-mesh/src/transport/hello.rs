@@ -28,7 +28,8 @@ pub struct Hello {
     /// The address at which others reach it.
     pub address: SocketAddr,
     /// Its log has entries; false for a node that was never part of a bootstrapped cluster.
-    pub formed: bool,
+    #[serde(rename = "formed")]
+    pub bootstrapped: bool,
     /// The term of its durable vote; 0 before the first.
     pub term: u64,
     /// The index of the last entry of its durable log; 0 when there is none.

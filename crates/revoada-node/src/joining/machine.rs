@@ -218,7 +218,7 @@ impl ConnectionGate for ClosedGate {
             name: "a machine that joins".to_owned(),
             version: VERSION.to_owned(),
             address: self.address,
-            formed: false,
+            bootstrapped: false,
             term: 0,
             last_index: 0,
             shown: PresentedDisk::default(),

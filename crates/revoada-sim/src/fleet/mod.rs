@@ -208,7 +208,7 @@ pub fn simulate_with(
         let zones = options.zones;
         return Err(SimulateError::Zones { nodes, zones });
     }
-    let cluster_file = born(declaration, nodes, options.zones).map_err(SimulateError::Genesis)?;
+    let cluster_file = cluster_file_of(declaration, nodes, options.zones).map_err(SimulateError::Genesis)?;
     let end_ms = (years * faults::YEAR.as_millis() as f64) as u64;
     let fleet = run::Fleet::new(&cluster_file, options, end_ms);
     fleet.run(progress, &mut |_| {}).map_err(|stuck| SimulateError::Stuck {
@@ -227,7 +227,11 @@ pub fn nodes_least(declaration: &ClusterDeclaration) -> usize {
 
 /// Creates the cluster file of so many machines, called `node-1` and so on. If a witness is declared, the last one is
 /// it.
-fn born(declaration: &ClusterDeclaration, nodes: usize, zones: usize) -> Result<ClusterFile, InitialMembersError> {
+fn cluster_file_of(
+    declaration: &ClusterDeclaration,
+    nodes: usize,
+    zones: usize,
+) -> Result<ClusterFile, InitialMembersError> {
     let named = |number: usize| format!("node-{}", number + 1);
     let stranger = |witness: &&str| (0..nodes).all(|number| named(number) != **witness);
     let witness = declaration.witness().filter(stranger);

@@ -131,7 +131,7 @@ pub(super) struct Fleet<'a> {
     tick_at_ms: Option<u64>,
     operator_called: bool,
     /// All initial members have joined.
-    formed: bool,
+    bootstrapped: bool,
     /// Something has happened since the last plan.
     news: bool,
     tally: FleetTally,
@@ -242,7 +242,7 @@ impl<'a> Fleet<'a> {
             blocks: 0,
             tick_at_ms: None,
             operator_called: false,
-            formed: false,
+            bootstrapped: false,
             news: false,
             tally: FleetTally::new(end_ms),
             stuck: None,
@@ -321,7 +321,7 @@ impl<'a> Fleet<'a> {
         self.observed.voters = self.cluster_file.first_voters();
         self.observed.learners.clear();
         self.observed.membership_change_in_flight = false;
-        (self.flight, self.formed, self.blocks) = (None, false, 0);
+        (self.flight, self.bootstrapped, self.blocks) = (None, false, 0);
         self.observed.chain_head = head(0);
         for machine in &mut self.machines {
             machine.emptied = false;
@@ -660,13 +660,13 @@ impl<'a> Fleet<'a> {
     fn act(&mut self) -> bool {
         let mut acted = false;
         for _ in 0..PLANS_PER_TICK_MAX {
-            if self.leader.is_none() || self.stuck.is_some() || (self.formed && !self.options.replacement) {
+            if self.leader.is_none() || self.stuck.is_some() || (self.bootstrapped && !self.options.replacement) {
                 break;
             }
             let plan = plan(&self.observed, &self.intent(), self.wall_ms());
             self.tally.plans += 1;
             let done = self.carry_out(plan);
-            self.formed |= self.observed.roles.nodes.len() == self.machines.len();
+            self.bootstrapped |= self.observed.roles.nodes.len() == self.machines.len();
             if !done {
                 break;
             }

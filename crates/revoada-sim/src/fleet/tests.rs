@@ -69,7 +69,7 @@ fn json(report: &Report) -> String {
 fn live(topology: &str, days: u64, options: &Options) -> (Report, Duration) {
     let nodes = options.nodes.expect("the tests say how many");
     let declaration = declared(topology, nodes);
-    let cluster_file = born(&declaration, nodes, options.zones).expect("they make a cluster");
+    let cluster_file = cluster_file_of(&declaration, nodes, options.zones).expect("they make a cluster");
     let end_ms = days * DAY_MS * 5 / 4;
     let mut fleet = Fleet::new(&cluster_file, options, end_ms);
     fleet.calm_from_ms = days * DAY_MS;
@@ -199,7 +199,7 @@ fn four_hundred_voters_of_a_thousand_nodes_keep_their_shape() {
         zones: 20,
         ..options(1_000, Faults::harsh())
     };
-    let cluster_file = born(&declared("phalanx", 1_000), 1_000, 20).expect("they make a cluster");
+    let cluster_file = cluster_file_of(&declared("phalanx", 1_000), 1_000, 20).expect("they make a cluster");
     let mut fleet = Fleet::new(&cluster_file, &options, DAY_MS / 12);
     fleet.calm_from_ms = DAY_MS / 24;
     let began = Instant::now();
@@ -223,7 +223,7 @@ fn four_hundred_voters_of_a_thousand_nodes_keep_their_shape() {
 #[test]
 fn what_cannot_be_ends_the_simulation_with_its_time() {
     let options = options(5, absurd());
-    let cluster_file = born(&declared("cluster-3m-nw", 5), 5, 0).expect("they make a cluster");
+    let cluster_file = cluster_file_of(&declared("cluster-3m-nw", 5), 5, 0).expect("they make a cluster");
     let mut fleet = Fleet::new(&cluster_file, &options, DAY_MS);
     let stranger = revoada_attest::Transition {
         node: super::key_of(99).id(),
@@ -245,7 +245,7 @@ fn a_plan_at_each_tick_would_find_nothing_more_to_do() {
             seed,
             ..options(6, absurd())
         };
-        let cluster_file = born(&declared(topology, 6), 6, 0).expect("they make a cluster");
+        let cluster_file = cluster_file_of(&declared(topology, 6), 6, 0).expect("they make a cluster");
         let run = |ticks_always| {
             let mut fleet = Fleet::new(&cluster_file, &options, DAY_MS / 4);
             fleet.ticks_always = ticks_always;

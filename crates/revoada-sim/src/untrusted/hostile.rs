@@ -140,7 +140,7 @@ impl HostileNode {
             name: name_of(victim),
             version: "\x1b[2J".to_owned(),
             address,
-            formed: true,
+            bootstrapped: true,
             term: position,
             last_index: position,
             shown: PresentedDisk { disk, confirmed: true },

@@ -105,7 +105,9 @@ impl Cluster {
             self.nodes,
         )?;
         let nodes = Arc::new(nodes);
-        nodes.formed(Duration::from_secs(START_SECONDS)).await?;
+        nodes
+            .wait_until_bootstrapped(Duration::from_secs(START_SECONDS))
+            .await?;
         nodes.backend_read().await;
         *self.running.lock() = ClusterRunState::Running(nodes);
         std::mem::forget(starting);

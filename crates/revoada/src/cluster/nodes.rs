@@ -163,8 +163,8 @@ impl EmbeddedNodes {
         Ok(started)
     }
 
-    /// Waits until a node reports that the cluster has formed and has a leader.
-    pub async fn formed(&self, limit: Duration) -> Result<(), ClusterRuntimeError> {
+    /// Waits until a node reports that the cluster is bootstrapped and has a leader.
+    pub async fn wait_until_bootstrapped(&self, limit: Duration) -> Result<(), ClusterRuntimeError> {
         let deadline = Instant::now() + limit;
         loop {
             let why = match self.call(|node| async move { Ok(node.admin.status().await?) }).await {

@@ -201,7 +201,7 @@ async fn a_single_call_with_an_unknown_key_is_logged() {
         name: "stranger".to_owned(),
         version: "0".to_owned(),
         address,
-        formed: false,
+        bootstrapped: false,
         term: 0,
         last_index: 0,
         shown: PresentedDisk::default(),

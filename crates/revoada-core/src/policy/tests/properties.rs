@@ -83,11 +83,11 @@ struct Watched {
 }
 
 impl Watched {
-    fn formed(shape: TestShape, initial_members: u8, standbys: usize) -> Self {
-        Self::formed_in(&[], shape, initial_members, standbys)
+    fn bootstrapped(shape: TestShape, initial_members: u8, standbys: usize) -> Self {
+        Self::bootstrapped_in(&[], shape, initial_members, standbys)
     }
 
-    fn formed_in(zones: &[&str], shape: TestShape, initial_members: u8, standbys: usize) -> Self {
+    fn bootstrapped_in(zones: &[&str], shape: TestShape, initial_members: u8, standbys: usize) -> Self {
         let cluster = TestCluster::bootstrapped(initial_members, shape, standbys, zones);
         let mut watched = Self {
             cluster,
@@ -370,7 +370,7 @@ impl Watched {
 
 #[test]
 fn a_promotion_is_repeated_after_its_partner_has_failed() {
-    let mut watched = Watched::formed(TestShape::Fixed(3), 1, 0);
+    let mut watched = Watched::bootstrapped(TestShape::Fixed(3), 1, 0);
     watched.happen(&Event::Join);
     watched.happen(&Event::Join);
     watched.run(3);
@@ -388,7 +388,7 @@ proptest! {
 
     #[test]
     fn invariant_any_history_ends_in_the_declared_shape((shape, initial_members, standbys, events) in history()) {
-        let mut watched = Watched::formed(shape, initial_members, standbys);
+        let mut watched = Watched::bootstrapped(shape, initial_members, standbys);
         for (event, steps) in &events {
             watched.happen(event);
             watched.run(*steps);
@@ -410,7 +410,7 @@ proptest! {
         (shape, initial_members, standbys) in (shape(), 1..9u8, 0..4usize),
         passed_ms in 0..10_000_000u64,
     ) {
-        let mut watched = Watched::formed(shape, initial_members, standbys);
+        let mut watched = Watched::bootstrapped(shape, initial_members, standbys);
         watched.check_shape();
         watched.cluster.now_ms += passed_ms;
         let plan = watched.cluster.plan();
@@ -423,7 +423,7 @@ proptest! {
         (first, initial_members, standbys) in (shape(), 1..9u8, 0..4usize),
         shapes in prop::collection::vec(shape(), 1..5),
     ) {
-        let mut watched = Watched::formed(first, initial_members, standbys);
+        let mut watched = Watched::bootstrapped(first, initial_members, standbys);
         let begun_ms = watched.cluster.now_ms;
         for shape in shapes {
             watched.cluster.declare(shape);
@@ -444,7 +444,7 @@ proptest! {
         (shape, initial_members, standbys) in (shape(), 1..9u8, 0..3usize),
         (emptied, more) in (1..9u8, 1..9u8),
     ) {
-        let mut watched = Watched::formed(shape, initial_members, standbys);
+        let mut watched = Watched::bootstrapped(shape, initial_members, standbys);
         let voters = watched.cluster.voters.len();
         watched.empty(id(emptied));
         watched.empty(id(more));
@@ -479,7 +479,7 @@ fn zones() -> impl Strategy<Value = Vec<&'static str>> {
 
 fn executed_whole_comes_to_the_same(zones: &[&str], shape: TestShape, initial_members: u8, events: &[Event]) {
     // All non-voters are standbys that have caught up: this test is not about the order in which they are ready.
-    let mut watched = Watched::formed_in(zones, shape, initial_members, 9);
+    let mut watched = Watched::bootstrapped_in(zones, shape, initial_members, 9);
     for event in events.iter().filter(|event| !matches!(event, Event::Join)) {
         watched.happen(event);
         watched.cluster.now_ms += 1_000;
@@ -551,7 +551,7 @@ fn who_is_merely_dead_is_not_let_go_for_an_exchange_of_others() {
         (Event::Empty(3), 2),
         (Event::Lose(1), 0),
     ];
-    let mut watched = Watched::formed(TestShape::Fixed(5), 4, 1);
+    let mut watched = Watched::bootstrapped(TestShape::Fixed(5), 4, 1);
     for (event, steps) in &events {
         watched.happen(event);
         watched.run(*steps);
@@ -583,7 +583,7 @@ fn who_takes_the_place_of_a_lost_voter_is_not_held() {
         (Event::Empty(1), 2),
         (Event::Ask(OperatorRequestKind::Restore, 5), 2),
     ];
-    let mut watched = Watched::formed(TestShape::AllOdd, 6, 0);
+    let mut watched = Watched::bootstrapped(TestShape::AllOdd, 6, 0);
     for (event, steps) in &events {
         watched.happen(event);
         watched.run(*steps);

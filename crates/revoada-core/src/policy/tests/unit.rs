@@ -170,7 +170,7 @@ fn a_node_that_lacks_programs_is_chosen_only_where_there_is_no_other() {
 }
 
 #[test]
-fn a_wish_before_the_formation_is_refused() {
+fn a_wish_before_the_bootstrap_is_refused() {
     let cluster = TestCluster::bootstrapped(3, TestShape::Fixed(3), 2, &[]);
     let refused = cluster
         .ask(OperatorRequestKind::Drain, id(3))

@@ -72,10 +72,10 @@ impl StartingMember {
         }
     }
 
-    async fn found(&self, group: &InitialCluster) -> Result<MemberIdentity, meet::FoundError> {
+    async fn found(&self, group: &InitialCluster) -> Result<MemberIdentity, meet::GroupBootstrapError> {
         let limit = Duration::from_secs(20);
-        let founded = meet::founders(self.folder.path(), group, &self.url, &self.key, &self.introductions);
-        tokio::time::timeout(limit, founded).await.unwrap()
+        let bootstrapped = meet::initial_members(self.folder.path(), group, &self.url, &self.key, &self.introductions);
+        tokio::time::timeout(limit, bootstrapped).await.unwrap()
     }
 }
 
@@ -156,7 +156,7 @@ async fn who_shows_no_certificate_of_a_peer_learns_nothing_and_tells_nothing() {
     let (members, group) = three(|| tls.clone()).await;
     let all = members.iter().map(|member| async {
         let folder = member.folder.path();
-        let found = meet::founders(folder, &group, &member.url, &member.key, &member.introductions);
+        let found = meet::initial_members(folder, &group, &member.url, &member.key, &member.introductions);
         tokio::time::timeout(Duration::from_millis(500), found).await.is_err()
     });
     assert_eq!(futures::future::join_all(all).await, [true; 3]);
@@ -211,7 +211,10 @@ async fn a_member_that_lost_its_key_is_told_so() {
         .for_each(|pins| drop(pins.unwrap()));
     members[2].key = NodeKey::from_seed([9; 32]);
     let error = members[2].found(&group).await.unwrap_err();
-    assert!(matches!(error, meet::FoundError::Bootstrapped { .. }), "{error}");
+    assert!(
+        matches!(error, meet::GroupBootstrapError::Bootstrapped { .. }),
+        "{error}"
+    );
     // One that was only late is admitted.
     members[2].key = NodeKey::from_seed([3; 32]);
     members[2].found(&group).await.unwrap();
@@ -225,7 +228,7 @@ async fn a_member_of_another_group_is_waited_for() {
         ..group.clone()
     };
     let folder = members[0].folder.path();
-    let waits = meet::founders(
+    let waits = meet::initial_members(
         folder,
         &group,
         &members[0].url,

@@ -6,7 +6,7 @@ use super::*;
 #[tokio::test]
 async fn a_write_on_any_node_is_read_on_any_node() {
     let nodes = Nodes::new(3);
-    let running = nodes.form(1..=3).await;
+    let running = nodes.bootstrap(1..=3).await;
     let mut last = 0;
     for (n, writer) in running.iter().chain(&running).enumerate() {
         let value = n.to_string();
@@ -25,7 +25,7 @@ async fn a_write_on_any_node_is_read_on_any_node() {
 #[tokio::test]
 async fn the_death_of_the_leader_loses_nothing_and_it_comes_back_from_its_folder() {
     let nodes = Nodes::new(3);
-    let mut running = nodes.form(1..=3).await;
+    let mut running = nodes.bootstrap(1..=3).await;
     let dead = running.remove(leader(&running).await);
     dead.put("before", b"1").await;
     let (n, voters, term) = (dead.n, dead.view().voters, dead.view().term);
@@ -45,7 +45,7 @@ async fn the_death_of_the_leader_loses_nothing_and_it_comes_back_from_its_folder
 #[tokio::test]
 async fn all_nodes_at_once_come_back_with_what_was_acknowledged() {
     let nodes = Nodes::new(3);
-    let running = nodes.form(1..=3).await;
+    let running = nodes.bootstrap(1..=3).await;
     for n in 0..20 {
         running[n % 3].put(&format!("key-{n}"), b"1").await;
     }
@@ -67,7 +67,7 @@ async fn all_nodes_at_once_come_back_with_what_was_acknowledged() {
 #[tokio::test]
 async fn a_dead_voter_is_replaced_by_a_learner_in_one_change() {
     let nodes = Nodes::new(4);
-    let mut running = nodes.form(1..=3).await;
+    let mut running = nodes.bootstrap(1..=3).await;
     let standby = nodes.start(4).await;
     let at = leader(&running).await;
     running[at].put("key", b"1").await;
@@ -100,7 +100,7 @@ async fn a_dead_voter_is_replaced_by_a_learner_in_one_change() {
 #[tokio::test]
 async fn a_joint_membership_that_was_left_behind_is_ended() {
     let nodes = Nodes::new(4);
-    let running = nodes.form(1..=3).await;
+    let running = nodes.bootstrap(1..=3).await;
     let standby = nodes.start(4).await;
     let leads = &running[leader(&running).await];
     leads.set_membership(&ids(1..=3), &ids([4])).await.unwrap();
@@ -137,7 +137,7 @@ async fn a_joint_membership_that_was_left_behind_is_ended() {
 #[tokio::test]
 async fn a_node_that_is_far_behind_gets_the_checkpoint() {
     let nodes = Nodes::new(3);
-    let mut running = nodes.form(1..=3).await;
+    let mut running = nodes.bootstrap(1..=3).await;
     let at = (leader(&running).await + 1) % 3;
     let behind = running.remove(at);
     let n = behind.n;
@@ -177,7 +177,7 @@ async fn a_node_that_is_far_behind_gets_the_checkpoint() {
 #[tokio::test]
 async fn a_write_that_a_stopping_leader_never_read_goes_to_its_successor() {
     let nodes = Nodes::new(3);
-    let mut running = nodes.form(1..=3).await;
+    let mut running = nodes.bootstrap(1..=3).await;
     let stopping = running.remove(leader(&running).await);
     running[0].put("key", b"1").await;
     // On one thread, the follower sends its write before it sees that the connection ends.
@@ -193,7 +193,7 @@ async fn a_write_that_a_stopping_leader_never_read_goes_to_its_successor() {
 #[tokio::test]
 async fn a_minority_neither_writes_nor_reads_the_newest() {
     let nodes = Nodes::new(3);
-    let mut running = nodes.form(1..=3).await;
+    let mut running = nodes.bootstrap(1..=3).await;
     let at = leader(&running).await;
     let left = running.remove(at);
     left.put("key", b"1").await;
@@ -214,7 +214,7 @@ async fn a_minority_neither_writes_nor_reads_the_newest() {
 #[tokio::test]
 async fn what_cannot_be_read_as_commands_never_reaches_the_log() {
     let nodes = Nodes::new(3);
-    let running = nodes.form(1..=3).await;
+    let running = nodes.bootstrap(1..=3).await;
     let at = leader(&running).await;
     let (leads, other) = (&running[at], &running[(at + 1) % 3]);
     let last = leads.view().last_index;
@@ -238,7 +238,7 @@ async fn what_cannot_be_read_as_commands_never_reaches_the_log() {
 #[tokio::test]
 async fn the_leader_hands_over_when_it_is_asked_to() {
     let nodes = Nodes::new(3);
-    let running = nodes.form(1..=3).await;
+    let running = nodes.bootstrap(1..=3).await;
     let at = leader(&running).await;
     let heir = &running[(at + 1) % 3];
     heir.newest().await.unwrap();
@@ -253,7 +253,7 @@ async fn the_leader_hands_over_when_it_is_asked_to() {
 #[tokio::test]
 async fn a_question_that_is_not_consensus_s_own_reaches_the_leader() {
     let nodes = Nodes::new(3);
-    let running = nodes.form(1..=3).await;
+    let running = nodes.bootstrap(1..=3).await;
     let at = leader(&running).await;
     for node in &running {
         node.sees(|view| view.leader == Some(id(running[at].n))).await;

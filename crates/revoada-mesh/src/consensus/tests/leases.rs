@@ -83,7 +83,7 @@ async fn a_lease_does_not_expire_between_its_renewal_and_the_commit() {
 #[tokio::test]
 async fn a_leader_without_a_quorum_renews_leases_only_for_a_moment() {
     let nodes = Nodes::new(3);
-    let mut running = nodes.form(1..=2).await;
+    let mut running = nodes.bootstrap(1..=2).await;
     let leader = running[0].sees(|view| view.leader.is_some()).await.leader;
     let node = running.swap_remove(usize::from(leader == Some(id(2))));
     node.restarted_leases(node.term());
@@ -122,7 +122,7 @@ async fn a_lease_outlives_its_ttl_by_the_time_in_which_a_former_leader_may_have_
 #[tokio::test]
 async fn a_node_measures_the_round_trip_to_each_other_one() {
     let nodes = Nodes::new(3);
-    let running = nodes.form(1..=2).await;
+    let running = nodes.bootstrap(1..=2).await;
     let (node, other) = (&running[0], id(2));
     let before = node.traffic(&other);
     assert!(node.round_trip(other, SOON).await.unwrap() < SOON);

@@ -91,7 +91,7 @@ impl ConnectionGate for OpenGate {
             name: "node".to_owned(),
             version: "0".to_owned(),
             address: self.2,
-            formed: last_index > 0,
+            bootstrapped: last_index > 0,
             term,
             last_index,
             shown: self.0.lock().as_ref().map(Consensus::shown).unwrap_or_default(),
@@ -270,13 +270,13 @@ impl Nodes {
     }
 
     /// Starts and bootstraps the nodes `voters`, and returns them in their order.
-    async fn form(&self, voters: std::ops::RangeInclusive<u8>) -> Vec<Running> {
+    async fn bootstrap(&self, voters: std::ops::RangeInclusive<u8>) -> Vec<Running> {
         let mut running = Vec::new();
         for n in voters.clone() {
             running.push(self.start(n).await);
         }
         for node in &running {
-            node.form(&ids(voters.clone())).await.unwrap();
+            node.bootstrap(&ids(voters.clone())).await.unwrap();
         }
         leader(&running).await;
         running

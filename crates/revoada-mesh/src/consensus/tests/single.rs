@@ -12,7 +12,7 @@ const FIRST: u64 = 2;
 
 pub(super) async fn alone(nodes: &Nodes) -> Running {
     let node = nodes.start(1).await;
-    node.form(&ids([1])).await.unwrap();
+    node.bootstrap(&ids([1])).await.unwrap();
     node.sees(|view| view.leads && view.applied > 0).await;
     node
 }
@@ -132,7 +132,7 @@ async fn a_large_command_and_many_small_ones_all_arrive() {
 async fn without_a_leader_writes_and_reads_are_unavailable_after_a_while() {
     let nodes = Nodes::new(3);
     let node = nodes.start(1).await;
-    // Nothing is formed, so nothing but clocks runs here.
+    // Nothing is bootstrapped, so nothing but clocks runs here.
     tokio::time::pause();
     let refused = node.propose(put("a", b"1")).await.unwrap_err();
     assert!(
@@ -174,7 +174,7 @@ async fn everything_is_there_after_a_restart_with_and_without_a_checkpoint() {
     let (position, voters) = (node.position(), node.view().voters);
     node.stop().await;
     let node = nodes.start(1).await;
-    // Who votes comes from log and checkpoint; nobody formed anything here.
+    // Who votes comes from log and checkpoint; nobody bootstrapped anything here.
     let view = node.sees(|view| view.leads && view.applied > index + 1).await;
     assert_eq!(view.voters, voters);
     assert!(node.position() >= position);
@@ -203,7 +203,7 @@ async fn a_stopped_consensus_lets_go_of_its_state() {
 #[tokio::test]
 async fn a_sole_voter_is_made_where_a_majority_was_lost() {
     let nodes = Nodes::new(3);
-    let mut running = nodes.form(1..=3).await;
+    let mut running = nodes.bootstrap(1..=3).await;
     running[0].put("a", b"1").await;
     for node in &running {
         assert_eq!(node.newest_value("a").await.unwrap(), "1");
@@ -226,7 +226,7 @@ async fn a_sole_voter_is_made_where_a_majority_was_lost() {
 #[tokio::test]
 async fn the_sole_voter_of_an_earlier_recovery_does_not_lead_in_a_later_epoch() {
     let nodes = Nodes::new(3);
-    for node in nodes.form(1..=3).await {
+    for node in nodes.bootstrap(1..=3).await {
         node.stop().await;
     }
     let recover = async |n: u8| {

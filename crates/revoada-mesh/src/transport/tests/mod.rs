@@ -65,7 +65,7 @@ fn gated(n: u8, cluster: u8) -> (Arc<TestGate>, Arc<NodeTransport>) {
         name: format!("node-{n}"),
         version: "0".to_owned(),
         address: SocketAddr::from(([127, 0, 0, 1], u16::from(n))),
-        formed: true,
+        bootstrapped: true,
         term: 5,
         last_index: 7,
         shown: PresentedDisk::default(),

@@ -30,7 +30,7 @@ fn the_beginning_of_a_connection_is_pinned() {
         name: "node-1".to_owned(),
         version: "0.1.0".to_owned(),
         address: "10.0.0.1:7400".parse().unwrap(),
-        formed: true,
+        bootstrapped: true,
         term: 3,
         last_index: 300,
         shown: PresentedDisk {

@@ -109,7 +109,7 @@ impl<'a> Fleet<'a> {
     fn resume(cluster: RunningCluster<'a>, options: &'a Options) -> Self {
         let (machines, observed) = (machines_of(cluster), observations_of(cluster));
         let mut fleet = Self::of(cluster.cluster_file, options, FORECAST_MS, machines, observed);
-        (fleet.now_ms, fleet.formed, fleet.news) = (cluster.now_ms.saturating_sub(BEGINNING_MS), true, true);
+        (fleet.now_ms, fleet.bootstrapped, fleet.news) = (cluster.now_ms.saturating_sub(BEGINNING_MS), true, true);
         fleet.leader = cluster.nodes.iter().position(|node| node.leader);
         fleet.replicate();
         for (number, node) in cluster.nodes.iter().enumerate() {

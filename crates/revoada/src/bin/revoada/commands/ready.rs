@@ -21,7 +21,7 @@ use crate::node_client::{NodeProbeFailure, on_one_line, options};
 
 /// Time limit for a node to report why it could not start.
 const EXCUSE_LIMIT: Duration = Duration::from_secs(2);
-/// Time limit for reaching a backend that is another system, once the cluster has formed.
+/// Time limit for reaching a backend that is another system, once the cluster is bootstrapped.
 const BACKEND_LIMIT: Duration = Duration::from_secs(10);
 /// Polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -36,14 +36,14 @@ pub async fn wait(
     let deadline = Instant::now() + limit;
     let candidates = context.candidates()?;
     let serves_kubernetes = record.nodes.iter().any(|node| node.kubernetes.is_some());
-    let mut formed = None;
+    let mut bootstrapped = None;
     loop {
         let why = match probe(&candidates).await {
             Ok(RespondingNode { client, status }) => match is_ready(&client, &status).await {
                 // With a Kubernetes, one of its API servers has to be ready too.
                 Ok(true) if serves_kubernetes && !has_api(&status) => unready_components(&status),
                 Ok(true) => {
-                    let since = *formed.get_or_insert_with(Instant::now);
+                    let since = *bootstrapped.get_or_insert_with(Instant::now);
                     let is_reached = status.backend.as_ref().is_none_or(|backend| backend.ok);
                     if is_reached || since.elapsed() >= BACKEND_LIMIT {
                         return Ok(status);
@@ -94,7 +94,7 @@ async fn excuses(folder: &LocalClusterFolder, candidates: &[CandidateNode]) -> V
 }
 
 /// Returns true if a write can be committed: there is a leader, and a majority confirms it for a linearizable read.
-/// With resources in another system, a formed cluster is enough: its status reports the state of that system.
+/// With resources in another system, a bootstrapped cluster is enough: its status reports the state of that system.
 async fn is_ready(client: &Client, status: &ClusterStatus) -> Result<bool, ClientError> {
     if status.cluster.state != QuorumState::Formed || status.cluster.leader.is_none() {
         return Ok(false);

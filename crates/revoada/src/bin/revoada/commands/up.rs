@@ -125,7 +125,7 @@ pub async fn run(context: &CommandContext, arguments: UpArguments) -> CommandOut
     let _registry_port = registry::claim_port(&folder, &mut record)?;
     let mut children = start_all(&folder, &record).await?;
     if arguments.detach {
-        let status = formed(context, &folder, &mut record, &mut children, &arguments).await?;
+        let status = wait_until_bootstrapped(context, &folder, &mut record, &mut children, &arguments).await?;
         let nomad = environment::when_ready(context, &folder, &mut record).await?;
         let registry = registry::when_served(&folder, &record, &status).await;
         drop(lock);
@@ -146,7 +146,7 @@ pub async fn run(context: &CommandContext, arguments: UpArguments) -> CommandOut
 }
 
 /// Waits until the cluster accepts writes, and changes it as the arguments say.
-async fn formed(
+async fn wait_until_bootstrapped(
     context: &CommandContext,
     folder: &LocalClusterFolder,
     record: &mut LocalClusterRecord,
@@ -526,7 +526,7 @@ async fn foreground(
     let mut interruption = Interruption::listen()?;
     let mut live = LiveStatus::new(context);
     let shown = async {
-        let status = formed(context, folder, &mut record, children, arguments).await?;
+        let status = wait_until_bootstrapped(context, folder, &mut record, children, arguments).await?;
         let nomad = environment::when_ready(context, folder, &mut record).await?;
         let registry = registry::when_served(folder, &record, &status).await;
         let next_steps = next_steps(context, &record, &status, registry.as_deref(), false);

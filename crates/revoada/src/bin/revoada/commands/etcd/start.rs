@@ -8,8 +8,8 @@ use std::time::Duration;
 use revoada::node::config::{NodeConfig, SeedNodes};
 use revoada::node::introduction::meet;
 use revoada::node::introduction::{
-    FoundError, IntroductionServer, JoinError, MemberIdentity, MemberIdentityError, MembershipStatus, PeerPort,
-    PeerTls, node_name,
+    GroupBootstrapError, IntroductionServer, JoinError, MemberIdentity, MemberIdentityError, MembershipStatus,
+    PeerPort, PeerTls, node_name,
 };
 use revoada::node::{self, BootError, EtcdListen, EtcdMemberSettings, EtcdServes, NodeOptions, NodeOutcome};
 use revoada::{Bridges, NativeFaces, system};
@@ -73,7 +73,7 @@ pub enum MemberStartError {
     Pins(#[from] MemberIdentityError),
     /// The initial members could not be introduced to each other.
     #[error("discovery failed")]
-    Found(#[from] FoundError),
+    Found(#[from] GroupBootstrapError),
     /// The existing members did not accept this one.
     #[error("cannot join")]
     Join(#[from] JoinError),
@@ -201,7 +201,7 @@ async fn introduced(
         initial_members = group.members.len(),
         "waiting until all initial members have exchanged their keys"
     );
-    Ok(meet::founders(folder, group, &urls, key, us).await?)
+    Ok(meet::initial_members(folder, group, &urls, key, us).await?)
 }
 
 /// Asks the other members if this one was removed while it was down.
