@@ -306,10 +306,10 @@ impl Client {
     pub async fn role_wish(
         &self,
         node: &str,
-        wish: RoleRequest,
+        role_request: RoleRequest,
         wait: bool,
     ) -> Result<GrantedRoleRequest, ClientError> {
-        self.request_role(node, wish, wait).await
+        self.request_role(node, role_request, wait).await
     }
 
     /// Records that an operator ended the node's current failure.

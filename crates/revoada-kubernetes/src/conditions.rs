@@ -98,11 +98,11 @@ impl ComponentConditions {
             }
             lasts
         });
-        let runs = |remark: &&ProgramSeen| programs.iter().any(|seen| seen.name == remark.name);
+        let runs = |component: &&ProgramSeen| programs.iter().any(|seen| seen.name == component.name);
         self.reported
             .lock()
             .values()
-            .filter(|remark| !runs(remark))
+            .filter(|component| !runs(component))
             .cloned()
             .collect()
     }

@@ -82,7 +82,7 @@ impl KubernetesHost {
     /// Starts a component, if its files exist or can be written.
     pub(super) fn start(&self, runs: &mut RunningComponents, name: &'static str) {
         if let Some(tls) = self.supply(&mut runs.component_files) {
-            tracing::info!(program = name, "starting a control-plane component");
+            tracing::info!(component = name, "starting a control-plane component");
             runs.programs
                 .insert(name, SupervisedComponent::start(self.launch(name, tls)));
         }
@@ -298,7 +298,7 @@ impl KubernetesHost {
                     Err(why) => {
                         let why = format!("this node could not join the control plane: {why}");
                         if host.conditions.set_state(payload.program, ProgramState::Missing, &why) {
-                            tracing::warn!(program = payload.program, why);
+                            tracing::warn!(component = payload.program, why);
                         }
                     }
                 }

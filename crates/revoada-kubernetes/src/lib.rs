@@ -457,7 +457,7 @@ impl KubernetesHost {
                 (ComponentAction::Runs, None) => self.start(runs, name),
                 (ComponentAction::Stops, Some(program)) => program.stop(),
                 (ComponentAction::Restarts, Some(program)) if program.may_restart() && !program.is_stopping() => {
-                    tracing::info!(program = name, "restarting an outdated component");
+                    tracing::info!(component = name, "restarting an outdated component");
                     program.stop();
                 }
                 (ComponentAction::Runs | ComponentAction::Restarts, Some(_))

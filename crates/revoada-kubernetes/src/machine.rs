@@ -94,7 +94,7 @@ impl PodComponents {
             let seen = program.seen();
             if program.may_restart() && !program.is_stopping() && sight.is_next(&seen.name, &control_plane) {
                 tracing::info!(
-                    program = seen.name,
+                    component = seen.name,
                     next = seen.next,
                     "restarting an outdated component"
                 );

@@ -94,7 +94,8 @@ pub(crate) struct NodeAdmin<R: Runtime = Tokio> {
 #[derive(Serialize, Deserialize)]
 struct ForwardedRoleRequest {
     node: NodeId,
-    wish: RoleRequest,
+    #[serde(rename = "wish")]
+    role_request: RoleRequest,
     /// The user who requested it. An older leader ignores this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<String>,
@@ -156,7 +157,7 @@ pub(crate) fn extra<R: Runtime>(admin: Arc<NodeAdmin<R>>) -> ExtraRequestHandler
                     .into();
             }
             let answer = match serde_json::from_slice::<ForwardedRoleRequest>(&body) {
-                Ok(asked) if verb == ROLE_REQUEST => grant(&driver, asked.node, asked.wish, asked.user).await,
+                Ok(asked) if verb == ROLE_REQUEST => grant(&driver, asked.node, asked.role_request, asked.user).await,
                 _ => RoleRequestAnswer::Refused {
                     kind: RefusalKind::Refused,
                     why: "the leader does not support this request".into(),
@@ -472,18 +473,23 @@ impl<R: Runtime> ClusterAdmin for NodeAdmin<R> {
         Ok(self.trusted_keys().to_string())
     }
 
-    async fn role_wish(&self, node: &str, wish: RoleRequest, wait: bool) -> Result<GrantedRoleRequest, AdminError> {
-        self.request_role(None, node, wish, wait).await
+    async fn role_wish(
+        &self,
+        node: &str,
+        role_request: RoleRequest,
+        wait: bool,
+    ) -> Result<GrantedRoleRequest, AdminError> {
+        self.request_role(None, node, role_request, wait).await
     }
 
     async fn role_wish_as(
         &self,
         user: &str,
         node: &str,
-        wish: RoleRequest,
+        role_request: RoleRequest,
         wait: bool,
     ) -> Result<GrantedRoleRequest, AdminError> {
-        self.request_role(Some(user.to_owned()), node, wish, wait).await
+        self.request_role(Some(user.to_owned()), node, role_request, wait).await
     }
 
     async fn audit_page(&self, node: &str, query: AuditQuery) -> Result<AuditPage, AdminError> {

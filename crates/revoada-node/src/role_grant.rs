@@ -47,10 +47,10 @@ impl From<&ProposeError> for RefusalKind {
 pub(crate) async fn grant<R: Runtime>(
     driver: &Driver<R>,
     node: NodeId,
-    wish: RoleRequest,
+    role_request: RoleRequest,
     user: Option<String>,
 ) -> RoleRequestAnswer {
-    let kind = match wish {
+    let kind = match role_request {
         RoleRequest::Promote => OperatorRequestKind::Promote,
         RoleRequest::Demote => OperatorRequestKind::Demote,
         RoleRequest::Drain | RoleRequest::MayDrain => OperatorRequestKind::Drain,
@@ -66,11 +66,11 @@ pub(crate) async fn grant<R: Runtime>(
     }
     let refused = |kind, why| RoleRequestAnswer::Refused { kind, why };
     let level = driver.consensus.read(|state| state.feature_level());
-    if wish == RoleRequest::Remove && level < FeatureLevel::JOINS {
+    if role_request == RoleRequest::Remove && level < FeatureLevel::JOINS {
         let why = "older nodes do not support removing a node: run `revoada upgrade finish` first";
         return refused(RefusalKind::Refused, why.to_owned());
     }
-    if wish == RoleRequest::Remove
+    if role_request == RoleRequest::Remove
         && let Some(why) = lacks_quorum(driver).await
     {
         return refused(RefusalKind::Unavailable, why);
@@ -78,7 +78,7 @@ pub(crate) async fn grant<R: Runtime>(
     let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::ROLE_REQUEST_SETTLE_MS_MAX);
     let granted = loop {
         let asked = OperatorRequest { node, kind };
-        let granted = match wish {
+        let granted = match role_request {
             RoleRequest::MayDrain => driver.judge(&asked),
             _ => driver.grant(asked, user.clone()).await,
         };

@@ -504,17 +504,22 @@ pub trait ClusterAdmin: Send + Sync {
     /// Requests a change of a node's role. Returns when the change is committed; with `wait` when it is done and the
     /// cluster has its declared topology again, or cannot reach it. A request for the present state is granted, and
     /// nothing is committed for it. Dropping the future after the request was sent leaves the outcome unknown.
-    async fn role_wish(&self, node: &str, wish: RoleRequest, wait: bool) -> Result<GrantedRoleRequest, AdminError>;
+    async fn role_wish(
+        &self,
+        node: &str,
+        role_request: RoleRequest,
+        wait: bool,
+    ) -> Result<GrantedRoleRequest, AdminError>;
 
     /// As [`Self::role_wish`], and names `user` in the blocks that the request causes.
     async fn role_wish_as(
         &self,
         _user: &str,
         node: &str,
-        wish: RoleRequest,
+        role_request: RoleRequest,
         wait: bool,
     ) -> Result<GrantedRoleRequest, AdminError> {
-        self.role_wish(node, wish, wait).await
+        self.role_wish(node, role_request, wait).await
     }
 
     /// Returns a page of a node's audit log.

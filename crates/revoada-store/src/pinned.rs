@@ -160,7 +160,7 @@ fn requests_to_change_a_cluster_are_pinned() {
     let why = || "why".to_owned();
     let peer_urls = vec!["http://10.0.0.1:2380".to_owned()];
     compare_pinned("requests.txt", |file| {
-        let wishes = vec![
+        let role_requests = vec![
             RoleRequest::Promote,
             RoleRequest::Demote,
             RoleRequest::Drain,
@@ -168,7 +168,7 @@ fn requests_to_change_a_cluster_are_pinned() {
             RoleRequest::Quarantine,
             RoleRequest::Restore,
         ];
-        pin(file, "wishes", &wishes);
+        pin(file, "wishes", &role_requests);
         let granted = GrantedRoleRequest {
             node: "node-1".to_owned(),
             index: Some(7),

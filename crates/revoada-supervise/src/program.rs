@@ -176,7 +176,7 @@ impl ComponentSupervisor {
                 retry.reset();
             }
             let pause = retry.failed();
-            tracing::warn!(program = self.launch.name, why, "a component is not running");
+            tracing::warn!(component = self.launch.name, why, "a component is not running");
             let again = humantime::format_duration(pause);
             self.report(ProgramState::Failing, &format!("{why}; next attempt in {again}"));
             tokio::select! {
@@ -335,7 +335,7 @@ impl ComponentSupervisor {
             };
             if timeout(limits::PROGRAM_STOP_MAX, end).await.is_err() {
                 tracing::warn!(
-                    program = self.launch.name,
+                    component = self.launch.name,
                     "a component did not stop in time: killing it"
                 );
                 group.signal(Signal::KILL);
@@ -426,7 +426,7 @@ impl ComponentSupervisor {
             if matches!(self.launch.lifetime, ComponentLifetime::OfMachine)
                 && let Err(error) = detached::cut(&self.launch.log)
             {
-                tracing::debug!(program = self.launch.name, %error, "cannot truncate the log of a component");
+                tracing::debug!(component = self.launch.name, %error, "cannot truncate the log of a component");
             }
         }
     }
@@ -435,7 +435,7 @@ impl ComponentSupervisor {
     async fn keep_log(&self, mut output: pipe::Receiver) {
         let mut log = RotatedLog::open(&self.launch.log)
             .inspect_err(
-                |error| tracing::warn!(program = self.launch.name, %error, "cannot open the log of a component"),
+                |error| tracing::warn!(component = self.launch.name, %error, "cannot open the log of a component"),
             )
             .ok();
         let mut chunk = vec![0; CHUNK];
@@ -449,7 +449,7 @@ impl ComponentSupervisor {
                 *self.last_line.lock() = String::from_utf8_lossy(line.trim_ascii()).into_owned();
             }
             if let Some(Err(error)) = log.as_mut().map(|log| log.write(written)) {
-                tracing::debug!(program = self.launch.name, %error, "cannot log the output of a component");
+                tracing::debug!(component = self.launch.name, %error, "cannot log the output of a component");
             }
         }
     }

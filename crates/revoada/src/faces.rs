@@ -24,9 +24,9 @@ pub struct NativeFaces {
 
 impl NodeApis for NativeFaces {
     fn serve(&self, parts: ApiContext) -> Router {
-        let figures = parts.metrics;
+        let metrics = parts.metrics;
         NativeFace::new(parts.backends, parts.admin, parts.spool)
-            .with_metrics(move || figures())
+            .with_metrics(move || metrics())
             .with_stopping(parts.stopping)
             .with_finish_precondition(parts.may_finish_upgrade)
             .router_with(parts.routes)
@@ -54,10 +54,10 @@ impl NodeApis for NativeFaces {
     }
 
     fn serve_etcd(&self, parts: EtcdApiContext) -> EtcdRequestHandler {
-        let figures = parts.metrics;
+        let metrics = parts.metrics;
         let options = within(self.etcd.clone(), &parts.bounds);
         let face = EtcdFace::new(parts.keyspace, parts.group, parts.clock_ms, parts.entropy)
-            .with_metrics(move || figures())
+            .with_metrics(move || metrics())
             .with_stopping(parts.stopping)
             .with_options(options)
             .with_callers(if self.etcd.certificate_names {

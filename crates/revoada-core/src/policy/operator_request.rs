@@ -162,7 +162,7 @@ impl OperatorRequestRefused {
 /// # Errors
 /// [`OperatorRequestRefused`], with the reason.
 pub fn admissible(
-    wish: &OperatorRequest,
+    request: &OperatorRequest,
     observed: &PolicyObservations,
     intent: &RoleIntent<'_>,
     now_ms: u64,
@@ -181,12 +181,12 @@ pub fn admissible(
     {
         return Err(OperatorRequestRefused::Forming);
     }
-    let node = wish.node;
+    let node = request.node;
     let record = observed.roles.get(&node).filter(|record| record.is_member());
     let record = record.ok_or(OperatorRequestRefused::UnknownNode { node })?;
     if record.leaving {
         let name = record.name.clone();
-        return Err(match wish.kind {
+        return Err(match request.kind {
             OperatorRequestKind::Remove => OperatorRequestRefused::AlreadySo {
                 name,
                 what: "being removed",
@@ -194,7 +194,7 @@ pub fn admissible(
             _ => OperatorRequestRefused::Leaving { name },
         });
     }
-    let first = match wish.kind {
+    let first = match request.kind {
         OperatorRequestKind::Promote => promote(&draft, record)?,
         OperatorRequestKind::Demote => demote(&draft, record)?,
         OperatorRequestKind::Drain => drain(&draft, record)?,

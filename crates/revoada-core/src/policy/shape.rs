@@ -292,12 +292,12 @@ impl<'a> VoterChoice<'a> {
             open.retain(|record| place < exempt || !draft.is_damped(record));
             let sites = sites_of(draft, self.stay.iter().chain(&self.fill).copied());
             let best = open.into_iter().min_by_key(|record| {
-                let wish = (!wants_in(record), wants_out(record));
+                let preference = (!wants_in(record), wants_out(record));
                 let damped = draft.is_damped(record);
                 let ready = draft.is_ready(&record.id);
                 (
                     !ready,
-                    wish,
+                    preference,
                     draft.lacks_programs(&record.id),
                     sites.crowding(site(record)),
                     Reverse(WitnessClaim::of(draft, record, self.declared)),
@@ -598,7 +598,7 @@ impl<'a> VoterChoice<'a> {
         outgoing_voters.sort_by_key(|(record, _)| (!draft.is_lost(&record.id), name_order(record)));
         outgoing_voters.extend(self.dropped.iter().map(|(record, reason)| (*record, reason.clone())));
         let demotion = |(record, reason): &(&NodeRecord, String)| {
-            let to = record.wish.filter(|wish| *wish != Role::ControlPlane).unwrap_or(role);
+            let to = record.wish.filter(|role| *role != Role::ControlPlane).unwrap_or(role);
             RoleChange {
                 node: record.id,
                 kind: TransitionKind::Demote,
@@ -651,7 +651,7 @@ impl<'a> VoterChoice<'a> {
             .filter(move |record| !record.is_voter() && record.is_fit());
         let open = non_voters.filter(move |record| !enters(record) && !draft.is_damped(record));
         open.filter_map(move |record| {
-            let asked = record.wish.filter(|wish| *wish != Role::ControlPlane);
+            let asked = record.wish.filter(|role| *role != Role::ControlPlane);
             let to = asked.unwrap_or(role);
             let reason = match asked {
                 Some(_) => record.as_requested("an operator asked for it"),

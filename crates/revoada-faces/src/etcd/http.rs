@@ -50,5 +50,5 @@ async fn version() -> Json<serde_json::Value> {
 async fn metrics(State(face): State<Arc<EtcdFace>>) -> Response {
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4")];
     // The native metrics come last, because they end with an end marker.
-    (kind, face.figures() + &(face.metrics)()).into_response()
+    (kind, face.render_metrics() + &(face.metrics)()).into_response()
 }

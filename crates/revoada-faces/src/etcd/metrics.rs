@@ -317,10 +317,10 @@ impl PrometheusText {
 
 impl EtcdFace {
     /// Returns all metrics with etcd's names.
-    pub(super) fn figures(&self) -> String {
+    pub(super) fn render_metrics(&self) -> String {
         let mut text = PrometheusText::default();
         let standing = self.group.standing();
-        let figures = self.group.figures();
+        let metrics = self.group.figures();
         let flag = u64::from;
         text.gauge(
             "etcd_server_has_leader",
@@ -356,12 +356,12 @@ impl EtcdFace {
         text.counter(
             "etcd_server_leader_changes_seen_total",
             "The number of leader changes seen",
-            figures.leader_changes,
+            metrics.leader_changes,
         );
         text.gauge(
             "etcd_server_proposals_committed_total",
             "The index of the last committed entry",
-            figures.committed_index,
+            metrics.committed_index,
         );
         text.gauge(
             "etcd_server_proposals_applied_total",
@@ -384,9 +384,9 @@ impl EtcdFace {
             quota,
         );
         self.keyspace_metrics(&mut text);
-        disk_metrics(&mut text, &figures);
-        network_metrics(&mut text, &figures);
-        self.calls.figures(&mut text);
+        disk_metrics(&mut text, &metrics);
+        network_metrics(&mut text, &metrics);
+        self.calls.write_metrics(&mut text);
         text.0
     }
 
@@ -414,14 +414,14 @@ impl EtcdFace {
 }
 
 /// Writes the histograms of the log's sync times.
-fn disk_metrics(text: &mut PrometheusText, figures: &GroupMetrics) {
+fn disk_metrics(text: &mut PrometheusText, metrics: &GroupMetrics) {
     let name = "etcd_disk_wal_fsync_duration_seconds";
     text.family(
         name,
         "histogram",
         "The time until a write of the log is durable, in seconds",
     );
-    text.doubling(name, "", &figures.syncs);
+    text.doubling(name, "", &metrics.syncs);
     // etcd commits changes to its log, and later to its database. Here the log is the only place.
     let name = "etcd_disk_backend_commit_duration_seconds";
     text.family(
@@ -429,14 +429,14 @@ fn disk_metrics(text: &mut PrometheusText, figures: &GroupMetrics) {
         "histogram",
         "The time until changes are committed to disk, in seconds: that of the log",
     );
-    text.doubling(name, "", &figures.syncs);
+    text.doubling(name, "", &metrics.syncs);
 }
 
 /// Writes the metrics of the connections to other members and to clients.
-fn network_metrics(text: &mut PrometheusText, figures: &GroupMetrics) {
+fn network_metrics(text: &mut PrometheusText, metrics: &GroupMetrics) {
     let mut counters = |name: &str, help: &str, label: &str, count: fn(&PeerMetrics) -> u64| {
         text.family(name, "counter", help);
-        for peer in &figures.peers {
+        for peer in &metrics.peers {
             text.line(format_args!("{name}{{{label}=\"{:x}\"}} {}", peer.member, count(peer)));
         }
     };
@@ -464,10 +464,10 @@ fn network_metrics(text: &mut PrometheusText, figures: &GroupMetrics) {
         "histogram",
         "The time until another member answers a probe, in seconds",
     );
-    for peer in &figures.peers {
+    for peer in &metrics.peers {
         text.doubling(name, &format!("To=\"{:x}\"", peer.member), &peer.round_trips);
     }
-    let clients = figures.client_bytes;
+    let clients = metrics.client_bytes;
     text.counter(
         "etcd_network_client_grpc_received_bytes_total",
         "The number of bytes received from clients",
@@ -481,7 +481,7 @@ fn network_metrics(text: &mut PrometheusText, figures: &GroupMetrics) {
 }
 
 impl CallCounters {
-    fn figures(&self, text: &mut PrometheusText) {
+    fn write_metrics(&self, text: &mut PrometheusText) {
         let labels = |(path, kind): (&'static str, MethodKind)| {
             let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
             let kind = match kind {

@@ -47,7 +47,7 @@ async fn page(
 
 /// A fact for the line of a request, which its handler puts into the extensions of the response.
 #[derive(Debug, Clone)]
-pub enum AuditRemark {
+pub enum AuditDetail {
     /// The request only asked what would change.
     DryRun,
     /// The request created something of this name.
@@ -219,9 +219,9 @@ pub(super) async fn record(
 
     let error = error_of(&response);
     let mut records = records_success || error.is_some() && matches!(when, RecordedWhen::Failed | RecordedWhen::Before);
-    match response.extensions().get::<AuditRemark>() {
-        Some(AuditRemark::DryRun) => records = false,
-        Some(AuditRemark::Created(name)) => reference = format!("{reference} {name}"),
+    match response.extensions().get::<AuditDetail>() {
+        Some(AuditDetail::DryRun) => records = false,
+        Some(AuditDetail::Created(name)) => reference = format!("{reference} {name}"),
         None => {}
     }
     if records || matches!(error, Some(ErrorKind::Denied | ErrorKind::Unauthenticated)) {

@@ -11,7 +11,7 @@ use revoada_store::admin::declaring::DeclarationRequest;
 use revoada_store::admin::{RoleRequest, UpgradeFinished};
 use serde::Deserialize;
 
-use super::audit::AuditRemark;
+use super::audit::AuditDetail;
 use super::extract::{PathSegments, QueryFlag, QueryParameters, json_body};
 use super::message::{Done, RecoverRequest};
 use super::{Failure, NativeCaller, NativeFace};
@@ -29,7 +29,7 @@ pub async fn request_role(
     PathSegments((node, action)): PathSegments<(String, String)>,
     QueryParameters(RoleRequestParameters { wait: QueryFlag(wait) }): QueryParameters<RoleRequestParameters>,
 ) -> Result<Response, Failure> {
-    let wish = match action.as_str() {
+    let role_request = match action.as_str() {
         "promote" => RoleRequest::Promote,
         "demote" => RoleRequest::Demote,
         "drain" => RoleRequest::Drain,
@@ -57,10 +57,15 @@ pub async fn request_role(
     tracing::info!(
         ?caller,
         node,
-        request = wish.name(),
+        request = role_request.name(),
         "an operator requested a role change"
     );
-    Ok(Json(face.cluster.role_wish_as(caller.user(), &node, wish, wait).await?).into_response())
+    Ok(Json(
+        face.cluster
+            .role_wish_as(caller.user(), &node, role_request, wait)
+            .await?,
+    )
+    .into_response())
 }
 
 pub async fn shutdown(
@@ -82,9 +87,9 @@ pub async fn declare(
     if !request.dry_run {
         tracing::info!(?caller, "an operator requested to change the declaration");
     }
-    let remark = request.dry_run.then_some(Extension(AuditRemark::DryRun));
+    let detail = request.dry_run.then_some(Extension(AuditDetail::DryRun));
     let planned = face.cluster.change_declaration(request).await;
-    Ok((remark, planned.map(Json).map_err(Failure::from)).into_response())
+    Ok((detail, planned.map(Json).map_err(Failure::from)).into_response())
 }
 
 pub async fn finish_upgrade(

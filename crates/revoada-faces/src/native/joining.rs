@@ -8,7 +8,7 @@ use revoada_store::admin::joining::{JoinPermitList, PermittedJoin};
 use revoada_store::admin::untrusted::RevokedWithNodes;
 use revoada_store::admin::{ApiTokenRenewal, ContactRequest, ContactedNode};
 
-use super::audit::AuditRemark;
+use super::audit::AuditDetail;
 use super::extract::{PathSegments, json_body};
 use super::message::Done;
 use super::{Failure, NativeCaller, NativeFace};
@@ -22,12 +22,12 @@ pub async fn permit(
     NativeCaller(caller): NativeCaller,
     headers: HeaderMap,
     body: Body,
-) -> Result<(Extension<AuditRemark>, Json<PermittedJoin>), Failure> {
+) -> Result<(Extension<AuditDetail>, Json<PermittedJoin>), Failure> {
     let request = json_body(&headers, body, "the body is not a valid request for a join token").await?;
     tracing::info!(?caller, "an operator allowed a machine to join");
     let permitted = face.cluster.permit_join_as(caller.user(), request).await?;
-    let remark = AuditRemark::Created(permitted.permit.id.clone());
-    Ok((Extension(remark), Json(permitted)))
+    let detail = AuditDetail::Created(permitted.permit.id.clone());
+    Ok((Extension(detail), Json(permitted)))
 }
 
 pub async fn renew_api_token(

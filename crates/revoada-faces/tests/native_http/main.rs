@@ -489,9 +489,9 @@ async fn an_operator_steers_the_cluster() {
     let bench = bench();
     let granted = bench.call(Method::POST, "/v1/nodes/node-1/drain?wait=true").await;
     assert_eq!(granted.json(), json!({"node": "node-1", "index": 3, "done": true}));
-    for wish in ["promote", "demote", "quarantine", "restore", "excuse"] {
-        let granted = bench.call(Method::POST, &format!("/v1/nodes/node-1/{wish}")).await;
-        assert_eq!(granted.status, StatusCode::OK, "{wish}");
+    for action in ["promote", "demote", "quarantine", "restore", "excuse"] {
+        let granted = bench.call(Method::POST, &format!("/v1/nodes/node-1/{action}")).await;
+        assert_eq!(granted.status, StatusCode::OK, "{action}");
     }
     assert_eq!(bench.call(Method::POST, "/v1/shutdown").await.status, StatusCode::OK);
     let recover = bench

@@ -108,11 +108,16 @@ impl ClusterAdmin for MadeUpCluster {
         Ok("a key\n".to_owned())
     }
 
-    async fn role_wish(&self, node: &str, wish: RoleRequest, wait: bool) -> Result<GrantedRoleRequest, AdminError> {
+    async fn role_wish(
+        &self,
+        node: &str,
+        role_request: RoleRequest,
+        wait: bool,
+    ) -> Result<GrantedRoleRequest, AdminError> {
         if node != "node-1" {
             return Err(AdminError::UnknownNode { node: node.to_owned() });
         }
-        self.note(format!("{} {node} wait={wait}", wish.name()));
+        self.note(format!("{} {node} wait={wait}", role_request.name()));
         Ok(GrantedRoleRequest {
             node: node.to_owned(),
             index: Some(3),

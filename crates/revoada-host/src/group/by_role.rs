@@ -16,23 +16,23 @@ impl<R: Runtime> NodeRaftGroup<R> {
     /// Makes the operator's request for a change. Returns when the request is committed, which is before the membership
     /// has changed.
     pub(super) async fn request_role(&self, change: GroupChange) -> Result<GroupChanged, GroupChangeError> {
-        let (node, wish) = match change {
+        let (node, role_request) = match change {
             GroupChange::Promote { id } => (self.node(id)?, RoleRequest::Promote),
             GroupChange::Remove { id } => (self.node(id)?, RoleRequest::Drain),
             GroupChange::Add { peer_urls, .. } => (self.removed_at(&peer_urls)?, RoleRequest::Restore),
             GroupChange::Update { .. } => return Err(GroupChangeError::NotByClients),
         };
-        if wish == RoleRequest::Promote && self.consensus.view().voters.contains(&node) {
+        if role_request == RoleRequest::Promote && self.consensus.view().voters.contains(&node) {
             return Err(GroupChangeError::NoLearner);
         }
-        let granted = self.admin.role_wish(&node.to_string(), wish, false).await;
+        let granted = self.admin.role_wish(&node.to_string(), role_request, false).await;
         let granted = granted.map_err(refused)?;
-        if wish == RoleRequest::Drain && granted.already.is_some() {
+        if role_request == RoleRequest::Drain && granted.already.is_some() {
             return Err(GroupChangeError::Removed);
         }
         let id = number(node.as_bytes());
         let mut members = self.nodes();
-        match wish {
+        match role_request {
             RoleRequest::Drain => members.retain(|member| member.id != id),
             // It replicates as soon as the leader has planned again.
             RoleRequest::Restore if members.iter().all(|member| member.id != id) => members.push(self.member(&node)),

@@ -32,12 +32,12 @@ fn requests_to_the_leader_are_pinned() {
         for (name, verb) in verbs {
             file.written(&format!("number of {name}"), &[verb]);
         }
-        let wish = ForwardedRoleRequest {
+        let role_request = ForwardedRoleRequest {
             node: NODE,
-            wish: RoleRequest::Promote,
+            role_request: RoleRequest::Promote,
             user: None,
         };
-        pin(file, "wish", &wish);
+        pin(file, "wish", &role_request);
         pin(file, "wish granted", &RoleRequestAnswer::Granted(Some(7)));
         pin(file, "wish granted without a block", &RoleRequestAnswer::Granted(None));
         pin(file, "wish already so", &RoleRequestAnswer::Already(why()));

@@ -31,7 +31,7 @@ pub(super) struct TopologyProgress {
 
 impl<R: Runtime> NodeAdmin<R> {
     /// Returns true if the node has the requested state and no change is in progress.
-    pub(super) async fn is_done(&self, node: &NodeId, wish: RoleRequest) -> bool {
+    pub(super) async fn is_done(&self, node: &NodeId, role_request: RoleRequest) -> bool {
         let consensus = &self.driver.consensus;
         let mut of_leader = None;
         if self.is_out_of_contact() {
@@ -54,7 +54,7 @@ impl<R: Runtime> NodeAdmin<R> {
         };
         let settled = !is_changing && !matches!(state, None | Some(NodeState::Promoting | NodeState::Demoting));
         settled
-            && match wish {
+            && match role_request {
                 RoleRequest::Promote => votes,
                 RoleRequest::Demote | RoleRequest::Drain => !votes && !self.runs_payloads(node),
                 RoleRequest::Quarantine => state == Some(NodeState::Quarantined),
@@ -84,13 +84,13 @@ impl<R: Runtime> NodeAdmin<R> {
         &self,
         id: &NodeId,
         name: &str,
-        wish: RoleRequest,
+        role_request: RoleRequest,
     ) -> Result<Vec<String>, AdminError> {
         let deadline = InstantOf::<R>::now() + Duration::from_millis(limits::ROLE_REQUEST_WAIT_MS_MAX);
         let mut stuck_since = None;
         loop {
             let now = InstantOf::<R>::now();
-            let done = self.is_done(id, wish).await;
+            let done = self.is_done(id, role_request).await;
             let shape = self.shape().await;
             if done && shape.whole {
                 return Ok(Vec::new());
@@ -103,7 +103,7 @@ impl<R: Runtime> NodeAdmin<R> {
             if now >= deadline {
                 let mut what = format!(
                     "the request to have {name} {} is committed, but not complete yet",
-                    wish.participle()
+                    role_request.participle()
                 );
                 for why in shape.why {
                     what = format!("{what}; {why}");

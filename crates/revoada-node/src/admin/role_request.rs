@@ -14,29 +14,33 @@ impl<R: Runtime> NodeAdmin<R> {
         &self,
         user: Option<String>,
         node: &str,
-        wish: RoleRequest,
+        role_request: RoleRequest,
         wait: bool,
     ) -> Result<GrantedRoleRequest, AdminError> {
         let NamedMember { id, name } = match self.find(node) {
-            Err(_) if self.may_have_untrusted() => return self.request_for_untrusted(user, node, wish).await,
+            Err(_) if self.may_have_untrusted() => return self.request_for_untrusted(user, node, role_request).await,
             found => found?,
         };
-        let asked = ForwardedRoleRequest { node: id, wish, user };
+        let asked = ForwardedRoleRequest {
+            node: id,
+            role_request,
+            user,
+        };
         let answer = match self.ask_other_leader(ROLE_REQUEST, forwarding::encode(&asked)?).await? {
             Some(answer) => answer,
-            None => grant(&self.driver, id, wish, asked.user).await,
+            None => grant(&self.driver, id, role_request, asked.user).await,
         };
         let (index, already) = match answer {
             RoleRequestAnswer::Granted(index) => (index, None),
             RoleRequestAnswer::Already(message) => (None, Some(message)),
             RoleRequestAnswer::Refused { kind, why } => {
-                return Err(refused(kind, (node, name), wish.participle(), why));
+                return Err(refused(kind, (node, name), role_request.participle(), why));
             }
         };
         let (done, why) = if wait {
-            (true, self.wait_until_done(&id, &name, wish).await?)
+            (true, self.wait_until_done(&id, &name, role_request).await?)
         } else {
-            (self.is_done(&id, wish).await, Vec::new())
+            (self.is_done(&id, role_request).await, Vec::new())
         };
         Ok(GrantedRoleRequest {
             node: name,

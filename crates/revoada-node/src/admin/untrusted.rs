@@ -61,11 +61,15 @@ impl<R: Runtime> NodeAdmin<R> {
         &self,
         user: Option<String>,
         node: &str,
-        wish: RoleRequest,
+        role_request: RoleRequest,
     ) -> Result<GrantedRoleRequest, AdminError> {
         let node = node.to_owned();
         match self
-            .ask_about_untrusted(UntrustedQuery::Role { node, wish, user })
+            .ask_about_untrusted(UntrustedQuery::Role {
+                node,
+                role_request,
+                user,
+            })
             .await?
         {
             UntrustedAnswer::Granted(granted) => Ok(granted),

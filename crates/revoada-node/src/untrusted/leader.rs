@@ -31,7 +31,8 @@ pub(crate) enum UntrustedQuery {
     },
     Role {
         node: String,
-        wish: RoleRequest,
+        #[serde(rename = "wish")]
+        role_request: RoleRequest,
         user: Option<String>,
     },
     RevokeWithNodes {
@@ -92,9 +93,11 @@ async fn decide<R: Runtime>(driver: &Driver<R>, query: UntrustedQuery) -> Result
     newest.map_err(|error| unavailable(error.to_string()))?;
     Ok(match query {
         UntrustedQuery::Trust { node, user } => UntrustedAnswer::Trusted(trust(driver, &node, &user).await?),
-        UntrustedQuery::Role { node, wish, user } => {
-            UntrustedAnswer::Granted(grant(driver, &node, wish, user.as_deref()).await?)
-        }
+        UntrustedQuery::Role {
+            node,
+            role_request,
+            user,
+        } => UntrustedAnswer::Granted(grant(driver, &node, role_request, user.as_deref()).await?),
         UntrustedQuery::RevokeWithNodes { id, user } => {
             UntrustedAnswer::Revoked(revoke_with_nodes(driver, &id, &user).await?)
         }
@@ -150,11 +153,11 @@ async fn trust<R: Runtime>(driver: &Driver<R>, node: &str, user: &str) -> Result
 async fn grant<R: Runtime>(
     driver: &Driver<R>,
     node: &str,
-    wish: RoleRequest,
+    role_request: RoleRequest,
     user: Option<&str>,
 ) -> Result<GrantedRoleRequest, LeaderRefusal> {
     let UntrustedRecord { id: node, name, .. } = find(driver, node)?;
-    let change = match wish {
+    let change = match role_request {
         RoleRequest::MayDrain => None,
         RoleRequest::Drain => Some(UntrustedChange::Drain { node, on: true }),
         RoleRequest::Restore => Some(UntrustedChange::Drain { node, on: false }),
@@ -163,7 +166,7 @@ async fn grant<R: Runtime>(
             Some(UntrustedChange::Remove { node, removal })
         }
         RoleRequest::Promote | RoleRequest::Demote | RoleRequest::Quarantine => {
-            let wanted = wish.participle();
+            let wanted = role_request.participle();
             let why =
                 format!("{name} cannot be {wanted}: it is untrusted, and has no role before `revoada trust {name}`");
             return Err(LeaderRefusal::new(ErrorKind::Conflict, why));

@@ -208,8 +208,8 @@ impl HostileNode {
                 .map(|verb| message(verb, ""))
                 .into(),
             2 => {
-                let wish = json!({"node": self.cluster().ids[victim], "wish": "remove"});
-                vec![message(EXTRA_VERBS, wish.to_string())]
+                let role_request = json!({"node": self.cluster().ids[victim], "wish": "remove"});
+                vec![message(EXTRA_VERBS, role_request.to_string())]
             }
             3 => {
                 let permit = json!({"Create": {"key": key_of(self.cluster().seed, "another key").id()}});

@@ -18,7 +18,7 @@ use crate::wire::MachineIndex;
 
 /// The requests of operators. The one that undoes the others is drawn twice as often, or no node would be left for the
 /// policy to choose.
-const WISHES: [RoleRequest; 6] = [
+const ROLE_REQUESTS: [RoleRequest; 6] = [
     RoleRequest::Promote,
     RoleRequest::Demote,
     RoleRequest::Drain,
@@ -35,7 +35,7 @@ impl Clients {
             if self.hands_off.load(Ordering::Relaxed) {
                 return;
             }
-            self.wish(&mut chance).await;
+            self.request_role(&mut chance).await;
         }
     }
 
@@ -44,26 +44,26 @@ impl Clients {
         let until = SimInstant::now() + lasts;
         while SimInstant::now() < until {
             let (clients, mut theirs) = (self.clone(), chance.fork());
-            SimNodeRuntime::detach(async move { clients.wish(&mut theirs).await });
+            SimNodeRuntime::detach(async move { clients.request_role(&mut theirs).await });
             SimRuntime::sleep(chance.ms(20, 700)).await;
         }
     }
 
     /// Requests any role for any node, from any node.
-    async fn wish(&self, chance: &mut SeededRng) {
+    async fn request_role(&self, chance: &mut SeededRng) {
         let Some((_, running)) = self.somebody(chance) else {
             return;
         };
         let node = name_of(chance.below(self.cluster.size() as u64) as MachineIndex);
-        let wish = *chance.pick(&WISHES);
+        let role_request = *chance.pick(&ROLE_REQUESTS);
         self.cluster
             .trace
-            .say(format_args!("an operator wants {} of {node}", wish.name()));
+            .say(format_args!("an operator wants {} of {node}", role_request.name()));
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        let answer = SimRuntime::timeout(PATIENCE, running.admin.role_wish(&node, wish, false)).await;
+        let answer = SimRuntime::timeout(PATIENCE, running.admin.role_wish(&node, role_request, false)).await;
         self.waiting.fetch_sub(1, Ordering::Relaxed);
         let refused = if matches!(answer, Ok(Ok(_))) { "" } else { "-refused" };
-        self.history.count(&format!("{}{refused}", wish.name()));
+        self.history.count(&format!("{}{refused}", role_request.name()));
     }
 
     /// Reverses the effects of operators and of flapping, so that the policy may choose every node again.

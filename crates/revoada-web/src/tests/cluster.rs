@@ -102,8 +102,13 @@ impl ClusterAdmin for StagedCluster {
         std::future::pending().await
     }
 
-    async fn role_wish(&self, node: &str, wish: RoleRequest, _: bool) -> Result<GrantedRoleRequest, AdminError> {
-        self.requests.lock().push(format!("{} {node}", wish.name()));
+    async fn role_wish(
+        &self,
+        node: &str,
+        role_request: RoleRequest,
+        _: bool,
+    ) -> Result<GrantedRoleRequest, AdminError> {
+        self.requests.lock().push(format!("{} {node}", role_request.name()));
         Ok(serde_json::from_value(json!({"node": node, "done": true})).unwrap())
     }
 

@@ -258,8 +258,8 @@ impl Cluster {
 
     /// The former name of [`Self::request_role`].
     #[deprecated(since = "0.4.0", note = "use `request_role`")]
-    pub async fn role_wish(&self, node: &str, wish: RoleRequest, wait: bool) -> Result<GrantedRoleRequest> {
-        self.request_role(node, wish, wait).await
+    pub async fn role_wish(&self, node: &str, role_request: RoleRequest, wait: bool) -> Result<GrantedRoleRequest> {
+        self.request_role(node, role_request, wait).await
     }
 }
 

@@ -270,19 +270,19 @@ fn a_change_that_is_waited_for_leaves_the_declared_shape_and_one_that_is_so_alre
     assert_eq!(node(&status, &quarantined)["voter"], false, "{status}");
 
     let voter = voter(&status);
-    for (wish, name, message) in [
+    for (action, name, message) in [
         ("quarantine", &quarantined, "is already quarantined"),
         ("promote", &voter, "is already a voter"),
         ("restore", &voter, "is neither quarantined nor drained"),
     ] {
-        let again = cluster.run(&[wish, name]);
+        let again = cluster.run(&[action, name]);
         assert_eq!(
             (again.code, again.stdout),
             (0, format!("{name} {message}\n")),
             "{}",
             again.stderr
         );
-        let again = cluster.json(&[wish, name, "--wait"]);
+        let again = cluster.json(&[action, name, "--wait"]);
         assert_eq!(again["done"], true, "{again}");
         assert_eq!(again["index"], Value::Null, "{again}");
     }

@@ -222,16 +222,16 @@ async fn a_leader_that_dies_in_the_middle_of_a_change_of_roles_leaves_nothing_ha
         arm_running(&cluster, leader, point).await;
         // An operator's request, and not a failure: two voters that are down at once would leave no quorum of three.
         let name = cluster.nodes[followers[0]].name().to_owned();
-        let wish = tokio::spawn(async move { client.request_role(&name, RoleRequest::Quarantine, false).await });
+        let action = tokio::spawn(async move { client.request_role(&name, RoleRequest::Quarantine, false).await });
         dies_at(&mut cluster, leader, point).await;
         // The answer does not matter: the leader died before or after it committed the request.
-        drop(wish.await.unwrap());
+        drop(action.await.unwrap());
         cluster.nodes[leader].start();
         let name = cluster.nodes[followers[0]].name().to_owned();
         // What the dead leader had begun is committed by the next one before this is, or never.
         cluster.apply_patiently(leader, "since", point.name()).await;
         until(
-            "the wish is taken back, and the shape is back",
+            "the request is withdrawn, and the topology is restored",
             RESTORED_WITHIN,
             async || {
                 let (leader, status) = cluster.look_from_leader().await?;

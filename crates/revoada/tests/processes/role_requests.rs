@@ -12,13 +12,13 @@ async fn a_change_that_is_waited_for_is_over_when_it_is_answered() {
     let (followers, workers) = cluster.followers_and_workers().await;
     let leader = cluster.leader().await;
     // One asks the leader and the other a node that has to ask it; either is answered to the question after it at once.
-    for (wish, victim, asked) in [
+    for (action, victim, asked) in [
         (RoleRequest::Quarantine, followers[0], leader),
         (RoleRequest::Drain, followers[1], workers[0]),
     ] {
         let name = cluster.nodes[victim].name();
         let client = cluster.nodes[asked].client();
-        let granted = client.request_role(name, wish, true).await.unwrap();
+        let granted = client.request_role(name, action, true).await.unwrap();
         let status = client.status().await.unwrap();
         assert!(granted.done && granted.why.is_empty(), "{granted:?}");
         let redundancy = &status.cluster.redundancy;

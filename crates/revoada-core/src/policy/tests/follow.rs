@@ -231,9 +231,9 @@ fn while_the_membership_changes_no_other_change_is_planned() {
 fn an_operators_wish_is_refused() {
     let group = Group::of(3);
     let kind = OperatorRequestKind::Demote;
-    let wish = OperatorRequest { node: id(2), kind };
+    let request = OperatorRequest { node: id(2), kind };
     assert_eq!(
-        admissible(&wish, &group.observe(), &INTENT, 1_000),
+        admissible(&request, &group.observe(), &INTENT, 1_000),
         Err(OperatorRequestRefused::RosterDecides)
     );
 }

@@ -59,7 +59,7 @@ fn shape(word: &str) -> TestShape {
     }
 }
 
-fn wish(word: &str) -> Option<OperatorRequestKind> {
+fn request_kind(word: &str) -> Option<OperatorRequestKind> {
     Some(match word {
         "promote" => OperatorRequestKind::Promote,
         "demote" => OperatorRequestKind::Demote,
@@ -161,7 +161,7 @@ impl Story {
             }
             "settle" => self.settle(),
             "status" => self.status(),
-            word => match wish(word) {
+            word => match request_kind(word) {
                 Some(kind) => self.ask(kind, number(words[1])),
                 None => panic!("unknown command {command:?}"),
             },

@@ -85,7 +85,7 @@ fn a_clock_that_goes_back_delays_a_change_by_a_minute_at_most() {
 }
 
 #[test]
-fn a_granted_wish_comes_with_the_transitions_that_can_be_committed_at_once() {
+fn a_granted_request_comes_with_the_transitions_that_can_be_committed_at_once() {
     let cluster = settled(5, TestShape::Fixed(3));
     let granted = cluster
         .ask(OperatorRequestKind::Drain, id(3))
@@ -170,7 +170,7 @@ fn a_node_that_lacks_programs_is_chosen_only_where_there_is_no_other() {
 }
 
 #[test]
-fn a_wish_before_the_bootstrap_is_refused() {
+fn a_request_before_the_bootstrap_is_refused() {
     let cluster = TestCluster::bootstrapped(3, TestShape::Fixed(3), 2, &[]);
     let refused = cluster
         .ask(OperatorRequestKind::Drain, id(3))

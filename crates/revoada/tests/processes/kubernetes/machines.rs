@@ -418,13 +418,13 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
     );
     assert_eq!(is_open().await, Ok(true), "after a refusal");
     api.delete("/api/v1/namespaces/load/pods/alone").await.unwrap();
-    for (wish, is_open_then) in [("drain", false), ("restore", true)] {
+    for (action, is_open_then) in [("drain", false), ("restore", true)] {
         let mut command = tokio::process::Command::new(program());
-        let done = command.args(["--endpoint", &socket, wish, successor]).output();
-        let done = tokio::time::timeout(PATIENCE, done).await.expect(wish).unwrap();
-        assert!(done.status.success(), "{wish}: {done:?}");
-        assert_eq!(is_open().await, Ok(is_open_then), "after {wish}");
-        if wish == "drain" {
+        let done = command.args(["--endpoint", &socket, action, successor]).output();
+        let done = tokio::time::timeout(PATIENCE, done).await.expect(action).unwrap();
+        assert!(done.status.success(), "{action}: {done:?}");
+        assert_eq!(is_open().await, Ok(is_open_then), "after {action}");
+        if action == "drain" {
             // Kubernetes deletes the object of a Pod a moment after the Pod has ended.
             until("a drained node has no Pods", PATIENCE, async || {
                 let left = containers(&api, successor).await?;
