@@ -272,7 +272,7 @@ impl DeclarationReader {
         let of_programs = self.optional_object(object, key, "the flags of components");
         let mut flags = BTreeMap::new();
         for (program, tree) in of_programs.fields.unwrap_or_default() {
-            let of_program = self.object(of_programs.at(program), tree, "the flags of a program");
+            let of_program = self.object(of_programs.at(program), tree, "the flags of a component");
             let values = of_program.fields.unwrap_or_default().iter();
             let values = values.filter_map(|(flag, value)| {
                 let text = match value {

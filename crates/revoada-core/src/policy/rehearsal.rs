@@ -18,7 +18,7 @@ const PLANS_MAX: usize = 8 * PLANS_PER_TICK_MAX;
 /// One step on the way to a declaration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RehearsedStep {
-    /// The node that takes over the lead, if that is the step.
+    /// The node that becomes the leader, if that is the step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
     /// The nodes that begin to vote.
@@ -190,7 +190,7 @@ const CAUGHT_UP: ReplicationStatus = ReplicationStatus {
 impl fmt::Display for RehearsedStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(leader) = &self.leader {
-            return write!(f, "{leader} takes over the lead");
+            return write!(f, "{leader} becomes the leader");
         }
         let vote = |nodes: &[String]| if nodes.len() == 1 { "votes" } else { "vote" };
         if !self.enter.is_empty() {
