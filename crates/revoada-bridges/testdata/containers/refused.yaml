@@ -78,6 +78,10 @@ spec:
     env: [{name: A, value: b, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]
     securityContext: {capabilities: {ad: [NET_ADMIN]}, seccompProfile: {type: Localhost, profile: /a}}
     livenessProbe: {httpGet: {port: 80, paht: /}}
+    startupProbe:
+      httpGet:
+        port: 80
+        httpHeaders: [{name: "X-Probe:", value: a}, {name: X-Place, value: São Paulo}, {name: X-Key, value: "a\n"}]
     readinessProbe: {tcpSocket: {port: 80}, terminationGracePeriodSeconds: 5}
     lifecycle: {preStop: {exec: {command: ["true"]}, sleep: {seconds: 1}}}
   volumes:

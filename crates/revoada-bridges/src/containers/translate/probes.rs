@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hyper::header::{HeaderName, HeaderValue};
 use serde_json::Value;
 
 use super::problems::ManifestProblems;
@@ -135,17 +136,23 @@ fn action(
                     "must be HTTP; for HTTPS use tcpSocket or exec",
                 );
             }
+            let mut headers = Vec::new();
+            for (nth, header) in http.http_headers.iter().enumerate() {
+                match header_fault(&header.name, &header.value) {
+                    None => headers.push((header.name.clone(), header.value.clone())),
+                    // No refusal: earlier versions stored such Pods, and a refused Pod would no longer start.
+                    Some(why) => findings
+                        .warnings
+                        .push(format!("{path}.httpGet.httpHeaders[{nth}] has no effect: {why}")),
+                }
+            }
             let request = http.path.as_deref().unwrap_or("/");
             let slash = if request.starts_with('/') { "" } else { "/" };
             Some(ProbeAction::Http {
                 host: http.host.clone(),
                 port,
                 path: format!("{slash}{request}"),
-                headers: http
-                    .http_headers
-                    .iter()
-                    .map(|header| (header.name.clone(), header.value.clone()))
-                    .collect(),
+                headers,
             })
         }
         (None, None, Some(tcp)) => Some(ProbeAction::Tcp {
@@ -157,6 +164,15 @@ fn action(
             None
         }
     }
+}
+
+/// Returns the reason why no request can have this header.
+fn header_fault(name: &str, value: &str) -> Option<&'static str> {
+    if HeaderName::try_from(name).is_err() {
+        return Some("its name is not valid; use letters, digits and dashes");
+    }
+    let is_invalid = HeaderValue::try_from(value).is_err();
+    is_invalid.then_some("its value has a control character, such as a line break")
 }
 
 fn number_of(port: &Value, container: &ContainerSpec) -> Option<u16> {

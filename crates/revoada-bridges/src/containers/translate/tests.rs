@@ -207,6 +207,20 @@ fn a_probe_may_give_its_container_another_period_to_end() {
 }
 
 #[test]
+fn a_probe_sends_only_its_valid_headers() {
+    let headers = "[{name: 'X-Probe:', value: a}, {name: X-Place, value: São Paulo}]";
+    let container = format!("name: a, image: 'a:1', livenessProbe: {{httpGet: {{port: 1, httpHeaders: {headers}}}}}");
+    let pod = format!("kind: Pod\nmetadata: {{name: p}}\nspec: {{containers: [{{{container}}}]}}\n");
+    let pod = parse_documents(pod.as_bytes(), None, "the story").unwrap().remove(0);
+    let plan = translate(&pod, "", &PodSources::default(), &setting(ContainerRuntime::Podman)).plan;
+    let probe = plan.units[1].checks.liveness.as_ref().unwrap();
+    let ProbeAction::Http { headers, .. } = &probe.action else {
+        panic!("{probe:?}")
+    };
+    assert_eq!(headers, &[("X-Place".to_owned(), "São Paulo".to_owned())]);
+}
+
+#[test]
 fn a_container_is_another_only_if_something_of_its_own_changed() {
     let digests = |manifest: &str| -> Vec<String> {
         let pod = parse_documents(manifest.as_bytes(), None, "the story")
