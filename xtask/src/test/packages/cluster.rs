@@ -14,6 +14,8 @@ use crate::docs;
 const INSTALL_GOAL: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
+/// A copy of the program that no package owns.
+const LOOSE_PROGRAM: &str = "/srv/revoada";
 
 /// Runs the whole life of the package, with a summary: an error where something is not as it should be.
 pub fn check(deb: &Path, target: &Path) -> Result<Result<String, String>> {
@@ -104,6 +106,7 @@ fn upgrade(machine: &BareMachine, package: &str, restart: &[String]) -> Result<(
 
 /// The data stays when the package is removed, and the next installation continues with it.
 fn remove(machine: &BareMachine, package: &str) -> Result<()> {
+    machine.does(&["cp", "/usr/bin/revoada", LOOSE_PROGRAM], "")?;
     let reported = machine.does(&["dpkg", "--purge", "revoada"], "")?;
     ensure!(
         reported.contains("stay in /var/lib/revoada"),
@@ -111,7 +114,38 @@ fn remove(machine: &BareMachine, package: &str) -> Result<()> {
     );
     ensure!(!is_active(machine)?, "the node runs without its package");
     machine.does(&["test", "-e", "/var/lib/revoada/node.key"], "")?;
+    install_without_package(machine)?;
     machine.does(&["dpkg", "-i", package], "")?;
+    rejoin(machine)
+}
+
+/// `install` runs the node that the package has left, and `install --remove` stops it and leaves only its
+/// configuration and data.
+fn install_without_package(machine: &BareMachine) -> Result<()> {
+    let find = "find /usr/local /etc -not -type d -name '*revoada*' -o -name hosts.toml";
+    let installed = || typed(machine, &[find.to_owned()], "");
+    let before = installed()?;
+    machine.does(&[LOOSE_PROGRAM, "install"], "")?;
+    rejoin(machine)?;
+    let reported = machine.does(&["revoada", "install", "--remove"], "")?;
+    ensure!(
+        reported.contains("stay in /etc/revoada and /var/lib/revoada"),
+        "`install --remove` did not print the node's folders: {reported}"
+    );
+    ensure!(!is_active(machine)?, "the node runs after `install --remove`");
+    let after = installed()?;
+    ensure!(before == after, "`install --remove` left files: {after}");
+    let again = machine.run(&[LOOSE_PROGRAM, "install", "--remove"], "")?;
+    ensure!(
+        !again.is_success && again.reported.contains("not installed"),
+        "a second `install --remove` did not refuse: {}",
+        again.reported
+    );
+    Ok(())
+}
+
+/// Starts the second machine's node with the data that it has.
+fn rejoin(machine: &BareMachine) -> Result<()> {
     let reported = machine.does(&["revoada", "join"], "")?;
     ensure!(
         reported.contains("joined as node-2"),
