@@ -237,7 +237,7 @@ mod tests {
 
     /// Written out by hand from the layout, so that the layout and the code can only change together.
     #[test]
-    fn the_bytes_are_those_of_the_layout() {
+    fn the_encoding_matches_the_documented_layout() {
         let expected = [
             [0x88, 0x01].as_slice(),
             &[0x58, 0x20],
@@ -291,12 +291,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_encoded_is_decoded(body in bodies()) {
+        fn a_block_body_round_trips(body in bodies()) {
             prop_assert_eq!(decode(&encode(&body)).unwrap(), body);
         }
 
         #[test]
-        fn whatever_decodes_is_canonical(body in bodies(), at: prop::sample::Index, byte: u8) {
+        fn a_changed_body_that_decodes_is_canonical(body in bodies(), at: prop::sample::Index, byte: u8) {
             let mut bytes = encode(&body);
             let at = at.index(bytes.len());
             bytes[at] = byte;
@@ -306,7 +306,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_are_answered(bytes: Vec<u8>) {
+        fn decoding_refuses_arbitrary_bytes(bytes: Vec<u8>) {
             prop_assert!(decode(&bytes).is_err());
         }
     }

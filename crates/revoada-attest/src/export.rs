@@ -12,7 +12,7 @@
 //!
 //! `body` is the canonical form of a block body (module `canonical`). Each digest is BLAKE3 in a domain of its own: in
 //! the header and in a record it covers the bytes before it in that part, in the trailer the whole file before it.
-//! These digests only locate accidental damage: whoever changes a file on purpose recomputes them, and is caught by
+//! These digests only locate accidental damage: an attacker who changes a file recomputes them, and is caught by
 //! signatures, parents and heads.
 //!
 //! Rejected: one digest at the end. It shows that a file of a thousand blocks is damaged, and not which block. Also

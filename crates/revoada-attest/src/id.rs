@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn only_hex_digits_of_the_right_number_are_an_id() {
+    fn an_id_parses_only_from_64_hex_digits() {
         let id = NodeId::from_bytes(std::array::from_fn(|index| index as u8 * 8 + 3));
         let text = id.to_string();
         assert!(text.starts_with("030b131b") && text.ends_with("f3fb"), "{text}");

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_small_order_is_no_key() {
+    fn a_key_of_small_order_is_invalid() {
         // The neutral element (y = 1), and the point of order two (y = -1).
         for weak in [
             "0100000000000000000000000000000000000000000000000000000000000000",
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_encoding_of_a_key_is_no_key() {
+    fn a_non_canonical_key_encoding_is_invalid() {
         // y = p + 3 encodes the point with y = 3, which is on the curve and not of small order.
         let mut canonical = [0; 32];
         canonical[0] = 3;
@@ -163,7 +163,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_signature_holds_for_its_own_message_and_key_only(
+        fn a_signature_verifies_only_with_its_own_message_and_key(
             seed: [u8; 32], other: [u8; 32], message: Vec<u8>, changed: Vec<u8>,
         ) {
             let (key, stranger) = (NodeKey::from_seed(seed), NodeKey::from_seed(other));
@@ -174,7 +174,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_as_key_and_signature_are_answered(id: [u8; 32], signature: [[u8; 32]; 2], message: Vec<u8>) {
+        fn an_arbitrary_key_and_signature_do_not_verify(id: [u8; 32], signature: [[u8; 32]; 2], message: Vec<u8>) {
             let signature = Signature::from_bytes(signature.concat().try_into().unwrap());
             prop_assert!(!NodeId::from_bytes(id).verify(&message, &signature));
         }

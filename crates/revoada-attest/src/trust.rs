@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_cannot_be_used_is_named_by_its_number() {
+    fn an_invalid_line_is_reported_with_its_number() {
         let (one, pin) = (key(1).id(), cluster());
         let weak = "0100000000000000000000000000000000000000000000000000000000000000";
         let long = format!("{one}00 name");
@@ -208,14 +208,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_is_read_again(seeds in prop::collection::vec((1_u8.., any::<String>()), 0..8), pin: bool) {
+        fn trusted_keys_round_trip_through_their_text_form(
+            seeds in prop::collection::vec((1_u8.., any::<String>()), 0..8), pin: bool,
+        ) {
             let mut keys = if pin { TrustedKeys::of_cluster(cluster()) } else { TrustedKeys::default() };
             seeds.iter().for_each(|(number, name)| keys.insert(key(*number).id(), name));
             prop_assert_eq!(keys.to_string().parse::<TrustedKeys>().unwrap(), keys);
         }
 
         #[test]
-        fn any_text_is_answered(text: String) {
+        fn arbitrary_text_yields_no_trusted_keys(text: String) {
             if let Ok(keys) = text.parse::<TrustedKeys>() {
                 prop_assert!(keys.is_empty());
             }

@@ -77,7 +77,7 @@ mod tests {
     use crate::NodeKey;
 
     #[test]
-    fn a_verdict_is_of_one_key_one_message_and_one_signature() {
+    fn a_cached_verdict_applies_only_to_the_same_key_message_and_signature() {
         remember(true);
         let (key, other) = (NodeKey::from_seed([1; 32]), NodeKey::from_seed([2; 32]));
         let signature = key.sign(b"yes");

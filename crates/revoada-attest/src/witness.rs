@@ -5,7 +5,7 @@
 //! its digest does not cover them. The chain alone cannot know if a witness was a voter; the caller that accepts one
 //! has to check it.
 //!
-//! Rejected: witnesses inside the next block. A cluster at rest would leave its newest block without any for days.
+//! Rejected: witnesses inside the next block. An idle cluster would leave its newest block without any for days.
 
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 //!
 //! A node that meets an unknown log entry has to stop, so a new format is written only once no member needs the old
 //! one: the committed level rises when every member has announced it and an operator has finished the upgrade. Until
-//! then each node can go back to the previous version. Rejected: comparing version numbers, which says nothing about
+//! then each node can go back to the previous version. Rejected: comparing version numbers, which reveals nothing about
 //! formats and forbids skipping a release that changed none.
 //!
 //! | level | first version | what it adds |
@@ -84,7 +84,7 @@ impl<'de> Deserialize<'de> for FeatureLevel {
     }
 }
 
-/// The cluster uses formats that this version does not know.
+/// The cluster uses formats that this version does not support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the cluster has feature level {found}, and this program supports up to {}: start a newer version of revoada",
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_of_the_first_level_rises_and_keeps_its_level_in_checkpoints() {
+    fn the_feature_level_only_rises_and_is_kept_in_checkpoints() {
         let cluster_file = cluster_file();
         let mut state = ReplicatedState::new(&cluster_file);
         assert_eq!(state.feature_level(), FeatureLevel::FIRST);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_first_level_lacks_is_pinned() {
+    fn the_formats_of_level_1_are_pinned() {
         let newest = cluster_file().at_level(FeatureLevel(1));
         compare_pinned("feature-level-1.txt", |file| {
             let raise = vec![ClusterCommand::RaiseLevel(FeatureLevel(1))];
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_https_authority_takes_no_revision_and_outlasts_a_checkpoint() {
+    fn the_https_ca_takes_no_revision_and_is_kept_in_checkpoints() {
         let mut state = ReplicatedState::new(&cluster_file());
         for (index, replaces, is_applied) in [(4, 0, true), (5, 0, false), (6, 4, true)] {
             let text = index.to_string();
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_of_a_newer_program_is_refused_by_name() {
+    fn a_newer_feature_level_is_refused_with_its_number() {
         let read = |text: &str| serde_json::from_str::<FeatureLevel>(text);
         assert_eq!(read("0").unwrap(), FeatureLevel::FIRST);
         assert_eq!(read("6").unwrap(), FeatureLevel::NEWEST);

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_without_a_host_or_a_valid_port_has_no_parts() {
+    fn an_address_without_a_host_or_a_valid_port_is_refused() {
         for text in ["", "a", "a:", ":1", "a:65536", "a:http", "[fd00::1]"] {
             assert_eq!(HostAndPort::split(text), None, "{text}");
         }

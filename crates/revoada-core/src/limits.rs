@@ -205,7 +205,7 @@ pub const INTRODUCTION_MS_MAX: u64 = 5_000;
 /// The largest request or response of an introduction, in bytes: enough for a cluster file with the maximum number of
 /// initial members.
 pub const INTRODUCTION_BYTES_MAX: usize = 4 << 20;
-/// The largest TLS ClientHello that is read to tell nodes from other clients, in bytes.
+/// The largest TLS ClientHello that is read to distinguish nodes from other clients, in bytes.
 pub const CLIENT_HELLO_BYTES_MAX: usize = 8 << 10;
 /// Interval at which an incomplete ClientHello is read again, in milliseconds.
 pub const CLIENT_HELLO_POLL_MS: u64 = 5;
@@ -258,7 +258,7 @@ pub const JOIN_KNOCK_MS_MAX: u64 = 3_000;
 pub const JOIN_ANSWER_MS_MAX: u64 = 20_000;
 /// Interval at which a node that does not replicate the log compares its list of members with others, in milliseconds.
 pub const DIRECTORY_LOOK_MS: u64 = 500;
-/// Interval at which the leader checks whether a removed node knows the secret that signs logins, in milliseconds.
+/// Interval at which the leader checks whether a removed node has the secret that signs logins, in milliseconds.
 pub const LOGIN_SECRET_LOOK_MS: u64 = 500;
 /// Validity of the CA of the HTTPS API.
 pub const HTTPS_AUTHORITY_VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
@@ -372,7 +372,7 @@ pub const BOOTSTRAP_PAUSE_MS_MAX: u64 = 1_000;
 /// bootstrap the cluster meanwhile, and the state lasts, they treat this node as a voter that lost its disk.
 pub const BOOTSTRAP_UNCONFIRMED_PAUSE_MS_MAX: u64 = 150;
 /// Time that an initial member that could vote already waits for more initial members than a majority, in milliseconds;
-/// they tell latecomers which disk is its own.
+/// they confirm the identity of its disk to members that start later.
 pub const BOOTSTRAP_PATIENCE_MS: u64 = 5_000;
 /// The longest pause between two such attempts while another node refuses this one, in milliseconds.
 pub const BOOTSTRAP_REFUSED_PAUSE_MS_MAX: u64 = 2_000;
@@ -467,7 +467,8 @@ pub const SILENT_HEARTBEATS_MIN: u32 = 3;
 pub const CLOCKS_APART_MS_MAX: u64 = 30_000;
 /// Interval at which a node measures its memory and its disk, in milliseconds.
 pub const MEASURE_MS: u64 = 1_000;
-/// Interval at which it announces them, and its clock, in milliseconds: every node hears each change of each other one.
+/// Interval at which it announces them, and its clock, in milliseconds: every node receives each change of each other
+/// one.
 pub const ANNOUNCE_MEASURED_MS: u64 = 10_000;
 /// Maximum length of the problem with its backups that a node announces, in characters.
 pub const BACKUP_PROBLEM_CHARS_MAX: usize = 300;
@@ -604,7 +605,7 @@ pub const PROGRAM_LOG_PART_BYTES: u64 = 256 * 1024;
 pub const PROGRAM_LOG_LOOK: Duration = Duration::from_millis(200);
 /// Timeout for a call that another node forwards: draining a node evicts its Pods one after the other.
 pub const PASSED_ON_MAX: Duration = Duration::from_secs(60);
-/// The longest text that says why a component is not ready and what to do, in bytes.
+/// The longest message that explains why a component is not ready and what to do, in bytes.
 pub const PROGRAM_DETAIL_BYTES_MAX: usize = 700;
 /// The longest part of it that quotes the component's last output, in bytes.
 pub const PROGRAM_WORDS_BYTES_MAX: usize = 300;
@@ -622,7 +623,7 @@ pub const KUBERNETES_CONNECTIONS_MAX: usize = 4_096;
 pub const KUBERNETES_CONNECT_MAX: Duration = Duration::from_millis(500);
 /// The longest time that a client waits for an API server while none is ready.
 pub const KUBERNETES_PATIENCE: Duration = Duration::from_secs(10);
-/// The longest wait for the TLS server name of a connection, which tells whether it is a user's connection to Kubernetes.
+/// The longest wait for the TLS server name of a connection, which identifies a user's connection to Kubernetes.
 pub const KUBERNETES_HELLO_MAX: Duration = Duration::from_secs(2);
 /// The longest wait for a majority before a user's watch or other stream in Kubernetes begins.
 pub const KUBERNETES_REVIEW_MAX: Duration = Duration::from_secs(3);

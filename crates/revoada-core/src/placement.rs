@@ -11,7 +11,7 @@ use crate::declaration::Placement;
 /// The zone and the rack of a node, as far as they are known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeSite<'a> {
-    /// The zone. Nodes of which no zone is known count as one zone: nothing says that they stand apart.
+    /// The zone. Nodes without a known zone count as one zone, because they may share a failure domain.
     pub zone: Option<&'a str>,
     /// The rack within the zone.
     pub rack: Option<&'a str>,
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn each_placement_counts_what_it_spreads_over() {
+    fn each_placement_counts_crowding_in_its_own_failure_domains() {
         let others = [site("a", "1"), site("a", "2"), site("b", "1")];
         let cases = [
             (Placement::ZoneAware, Crowding(2, 0)),

@@ -3,7 +3,7 @@
 //! `%` starts a specifier and `$` a variable, also inside quotes; doubled they are literal. Rejected: the quoting of a
 //! shell, which protects neither.
 
-/// Quotes a program and its arguments for `ExecStart=`, so that systemd passes on each word unchanged.
+/// Quotes a program and its arguments for `ExecStart=`, so that systemd passes each word unchanged.
 ///
 /// systemd expands no variables in the program's path. It refuses a path with a quote, a backslash or a control character.
 pub fn command_line(words: &[String]) -> String {

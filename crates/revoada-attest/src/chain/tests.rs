@@ -14,7 +14,7 @@ fn refused(change: impl FnOnce(&mut BlockBody)) -> BlockRefused {
 }
 
 #[test]
-fn a_chain_starts_from_its_cluster_and_grows_by_its_head() {
+fn a_new_chain_has_the_cluster_digest_as_head_until_the_first_append() {
     let mut chain = TransitionChain::new(cluster());
     assert_eq!((chain.head(), chain.len(), chain.is_empty()), (cluster(), 0, true));
     let block = Block::seal(next_body(&chain, 1, 1, transition(1, TransitionKind::Admit)), &key(1));
@@ -179,7 +179,7 @@ fn each_reason_to_refuse_a_witness_is_named() {
 }
 
 #[test]
-fn a_signature_of_one_domain_is_none_of_the_other() {
+fn block_and_witness_signatures_are_not_interchangeable() {
     let mut chain = five_nodes();
     let body = next_body(&chain, 2, 1, transition(4, TransitionKind::Promote));
     let block = Block::seal(body.clone(), &key(2));

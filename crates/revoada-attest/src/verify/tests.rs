@@ -66,7 +66,7 @@ fn unwitnessed(quiet: u8) -> TransitionChain {
 }
 
 #[test]
-fn a_sound_chain_verifies() {
+fn a_valid_chain_verifies() {
     let chain = five_nodes();
     let heads: Vec<_> = chain
         .iter()
@@ -165,7 +165,7 @@ fn changed_header_and_trailer_are_digest_problems() {
 }
 
 #[test]
-fn a_change_that_is_made_to_fit_is_a_signature_problem() {
+fn a_changed_block_with_recomputed_digests_is_a_signature_problem() {
     assert_eq!(
         after(|blocks| blocks[4].block.body.transition.reason.push('!')),
         "4 signature"
@@ -212,7 +212,7 @@ fn a_witness_signature_under_a_block_is_a_signature_problem() {
 }
 
 #[test]
-fn a_strangers_block_is_an_untrusted_key() {
+fn a_block_signed_by_an_unknown_key_is_an_untrusted_key_problem() {
     let by_stranger = |blocks: &mut Vec<SealedBlock>| {
         blocks[4].block.body.proposer = key(66).id();
         reseal(&mut blocks[4], &key(66));
@@ -221,7 +221,7 @@ fn a_strangers_block_is_an_untrusted_key() {
 }
 
 #[test]
-fn a_proposer_that_the_verifier_does_not_know_is_an_untrusted_key() {
+fn a_proposer_missing_from_the_trusted_keys_is_an_untrusted_key_problem() {
     let mut chain = five_nodes();
     extend(&mut chain, 2, 2, transition(4, TransitionKind::Promote), &[3]);
     let mut keys = TrustedKeys::of_cluster(cluster());
@@ -487,7 +487,7 @@ fn a_cut_tail_is_truncated() {
 }
 
 #[test]
-fn what_is_no_export_is_a_format_problem() {
+fn a_malformed_or_newer_export_is_a_format_problem() {
     let sound = five_nodes().export();
     let mut newer = sound.clone();
     newer[8..12].copy_from_slice(&2_u32.to_be_bytes());
@@ -517,7 +517,7 @@ fn what_is_no_export_is_a_format_problem() {
 }
 
 #[test]
-fn a_file_that_is_wrong_all_over_gives_a_bounded_report() {
+fn the_report_is_bounded_for_a_file_with_many_problems() {
     let mut all = Vec::new();
     for index in 0..1000 {
         let mut sealed = five_nodes().get(4).unwrap().clone();
@@ -533,7 +533,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn any_flipped_bit_of_an_export_is_noticed(at: prop::sample::Index, bit in 0_u8..8) {
+    fn any_flipped_bit_of_an_export_is_detected(at: prop::sample::Index, bit in 0_u8..8) {
         let mut file = sound();
         let at = at.index(file.len());
         file[at] ^= 1 << bit;
@@ -541,7 +541,7 @@ proptest! {
     }
 
     #[test]
-    fn any_truncation_of_an_export_is_noticed_as_such(at: prop::sample::Index) {
+    fn any_truncation_of_an_export_is_reported_as_truncated(at: prop::sample::Index) {
         let file = sound();
         let length = 1 + at.index(file.len() - 1);
         let report = verify(&file[..length], &trust(5), &[]);
@@ -550,7 +550,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_that_are_moved_within_an_export_are_noticed(
+    fn bytes_copied_within_an_export_are_detected(
         from: prop::sample::Index, to: prop::sample::Index, length in 1_usize..900,
     ) {
         let mut file = sound();
@@ -562,14 +562,14 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_are_answered(bytes: Vec<u8>, behind_header: bool) {
+    fn arbitrary_bytes_do_not_verify(bytes: Vec<u8>, behind_header: bool) {
         let empty = TransitionChain::new(cluster()).export();
         let start = if behind_header { &empty[..84] } else { &[] };
         prop_assert!(!verify(&[start, &bytes].concat(), &trust(5), &[]).valid);
     }
 
     #[test]
-    fn arbitrary_payloads_in_a_sound_frame_are_answered(payload: Vec<u8>) {
+    fn an_arbitrary_payload_in_a_valid_frame_does_not_verify(payload: Vec<u8>) {
         prop_assert!(!verify(&forge::raw_record(cluster(), &payload), &trust(5), &[]).valid);
     }
 

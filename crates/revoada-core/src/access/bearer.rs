@@ -10,7 +10,7 @@ pub fn bearer_token(authorization: &str) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-/// Returns the digest by which the cluster knows a token. The token itself is stored nowhere.
+/// Returns the digest by which the cluster identifies a token. The token itself is stored nowhere.
 pub fn token_digest(token: &str) -> Digest {
     Digest::from_bytes(*blake3::hash(token.as_bytes()).as_bytes())
 }

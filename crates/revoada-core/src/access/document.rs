@@ -296,7 +296,7 @@ fn field<T: DeserializeOwned>(content: &Value, name: &str) -> Result<T, String> 
 }
 
 fn check_user(name: &str, spec: &UserSpec) -> Result<(), String> {
-    // The audit log uses the first three for callers who are no users, and Kubernetes reserves the last.
+    // The audit log uses the first three for callers that are not users, and Kubernetes reserves the last.
     if name == OPERATOR || name == "root" || name.starts_with("uid ") || name.starts_with("system:") {
         return Err("this name is reserved; choose another one".to_owned());
     }

@@ -1,7 +1,7 @@
 //! The built-in roles.
 //!
 //! They are code, not documents: the native API stores any kind, so `edit` has to mean "everything but …", which rules that
-//! only add cannot say.
+//! only add cannot express.
 
 use super::{ANY, AccessVerb, GROUP, IMAGES, cluster_resource};
 

@@ -102,7 +102,7 @@ fn a_kind_has_the_plural_that_kubernetes_gives_it() {
 }
 
 #[test]
-fn the_ready_made_roles_allow_what_their_names_say() {
+fn each_built_in_role_allows_only_the_requests_of_its_level() {
     let roles = ReadyRole::ALL.map(ReadyRole::name);
     let bound = roles.map(|name| {
         [
@@ -137,7 +137,7 @@ fn the_ready_made_roles_allow_what_their_names_say() {
 }
 
 #[test]
-fn a_decision_names_its_rule_and_a_binding_holds_in_its_namespace_alone() {
+fn a_decision_names_its_rule_and_a_binding_applies_only_in_its_namespace() {
     let rules = json!({"rules": [
         {"apiGroups": ["apps"], "resources": ["*"], "verbs": ["get"]},
         {"apiGroups": [""], "resources": ["Secret"], "verbs": ["*"], "resourceNames": ["db"]},
@@ -167,7 +167,7 @@ fn a_decision_names_its_rule_and_a_binding_holds_in_its_namespace_alone() {
 }
 
 #[test]
-fn a_document_that_names_nothing_is_refused_with_the_remedy() {
+fn an_invalid_access_document_is_refused_with_a_remedy() {
     let rule = |groups: Value, resources: Value, verbs: Value| json!({"rules": [{"apiGroups": groups, "resources": resources, "verbs": verbs}]});
     let (core, pods, get) = (|| json!([""]), || json!(["pods"]), || json!(["get"]));
     let bound = |kind: &str, role: Value| json!({"subjects": [{"kind": kind, "name": "a"}], "roleRef": role});
@@ -271,7 +271,7 @@ fn company() -> AccessPolicy {
 }
 
 #[test]
-fn nobody_grants_what_they_may_not_do() {
+fn a_user_cannot_grant_permissions_that_they_lack() {
     let policy = company();
     let to_ana = |address, role| binding(address, role, &["ana"]);
     for (author, edit) in [
@@ -331,14 +331,14 @@ fn the_last_administrator_is_removed_by_root_alone() {
 }
 
 #[test]
-fn a_deleted_user_leaves_no_token_and_no_binding_to_a_namesake() {
+fn deleting_a_user_deletes_its_tokens_and_removes_it_from_bindings() {
     let further = check(&company(), "boss", &[deleted(user("ana"))]).unwrap();
     let viewers = binding("ClusterRoleBinding viewers", "view", &["clerk"]);
     assert_eq!(further, [viewers, deleted(token("ana", 0))]);
 }
 
 #[test]
-fn an_object_fits_the_others() {
+fn an_object_with_a_dangling_reference_or_a_duplicate_key_is_refused() {
     let twin = parse("User twin", json!({"spec": {"sshKeys": ["ssh-ed25519 AAAAana"]}})).unwrap();
     for (edit, expected) in [
         (

@@ -1,7 +1,7 @@
 //! The cluster file: the declaration of a cluster and the keys of its initial members.
 //!
 //! Its digest is the cluster's identity, and every initial member derives the same first voters from it. So a partition
-//! during the bootstrap cannot make two clusters, and no node has to be told which one starts. Rejected: a random
+//! during the bootstrap cannot make two clusters, and no node has to be designated to start. Rejected: a random
 //! identity, drawn by the node that starts first. Two initial members that cannot reach each other would both be first.
 
 mod error;
@@ -168,8 +168,8 @@ impl ClusterFile {
         .with_digest())
     }
 
-    /// Returns the same initial members as a cluster that starts at this feature level. Versions that do not know the
-    /// level refuse its file.
+    /// Returns the same initial members as a cluster that starts at this feature level. Versions that do not support
+    /// the level refuse its file.
     #[must_use]
     pub fn at_level(self, feature_level: FeatureLevel) -> Self {
         Self { feature_level, ..self }.with_digest()

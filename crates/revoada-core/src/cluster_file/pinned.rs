@@ -5,7 +5,7 @@ use crate::declaration::prescribed_for;
 use crate::pinned_file::compare_pinned;
 
 #[test]
-fn a_cluster_file_with_places_and_a_token_is_pinned() {
+fn a_cluster_file_with_zones_racks_and_a_token_is_pinned() {
     let key = |seed| revoada_attest::NodeKey::from_seed([seed; 32]).id();
     let declaration = ClusterDeclaration::validate(prescribed_for("quorum-3m", 3).unwrap()).unwrap();
     let initial_members = [

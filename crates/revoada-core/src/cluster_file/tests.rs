@@ -80,7 +80,7 @@ fn the_first_voters_are_spread_as_the_strategy_places_them() {
 }
 
 #[test]
-fn a_declared_witness_votes_first_and_has_to_be_there() {
+fn a_declared_witness_is_an_initial_voter_and_must_be_an_initial_member() {
     let mut draft = draft("pair");
     draft.topology = Arc::new(Pair::with_witness("node-4"));
     draft.strategy.consensus.size = 3;
@@ -95,7 +95,7 @@ fn a_declared_witness_votes_first_and_has_to_be_there() {
 }
 
 #[test]
-fn what_is_no_cluster_file_is_refused_by_name() {
+fn invalid_initial_members_are_refused_with_the_reason() {
     let refused = |initial_members: Vec<(NodeId, InitialMember)>| {
         let error = ClusterFile::validate(declaration("cluster-3m-nw"), initial_members, None).expect_err("refused");
         assert_eq!(error.kind(), crate::error::ErrorKind::Invalid);
@@ -134,7 +134,7 @@ fn what_is_no_cluster_file_is_refused_by_name() {
 }
 
 #[test]
-fn the_digest_is_the_identity() {
+fn the_digest_covers_the_content_but_not_the_order_of_members() {
     let five = cluster_file("cluster-3m-nw", 5);
     let reversed = ClusterFile::validate(declaration("cluster-3m-nw"), initial_members(5).into_iter().rev(), None)
         .expect("a cluster file");
@@ -199,7 +199,7 @@ fn refused(text: &str) -> String {
 }
 
 #[test]
-fn a_file_that_is_no_cluster_file_says_where() {
+fn the_error_for_an_invalid_cluster_file_names_the_field() {
     let good = cluster_file("quorum-3m", 3).render();
     ClusterFile::parse(good.as_bytes()).expect("a cluster file");
     let first = key(1).to_string();
@@ -255,7 +255,7 @@ fn a_file_that_is_no_cluster_file_says_where() {
 
 /// Earlier versions also wrote the backend's defaults, even where the API declares another value.
 #[test]
-fn a_cluster_whose_face_alone_names_the_runtime_starts_as_the_same_cluster() {
+fn an_existing_cluster_file_with_conflicting_runtimes_parses_and_keeps_its_digest() {
     let made = |runtime: &str| {
         let declared = "\"kind\": \"bare-metal-supervisor\", \"runtime\": \"docker\"";
         let backend = format!("\"kind\": \"supervised-systemd\", \"runtime\": \"{runtime}\", \"userUnits\": false");
@@ -301,7 +301,9 @@ proptest! {
     }
 
     #[test]
-    fn one_changed_byte_is_another_cluster_file_or_none(at in any::<proptest::sample::Index>(), byte in any::<u8>()) {
+    fn a_changed_byte_changes_the_digest_or_makes_the_cluster_file_invalid(
+        at in any::<proptest::sample::Index>(), byte in any::<u8>(),
+    ) {
         let cluster_file = cluster_file("quorum-3m", 3);
         let mut bytes = cluster_file.render().into_bytes();
         let at = at.index(bytes.len());

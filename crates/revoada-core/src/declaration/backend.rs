@@ -1,7 +1,7 @@
 //! The backends that store resources, and the APIs that each of them can serve.
 //!
 //! An API needs capabilities, a backend has capabilities, and a pair is valid when none is missing. Rejected: a table
-//! of allowed pairs. It says that a pair is wrong, but not what is missing.
+//! of allowed pairs. It shows that a pair is invalid, but not which capability is missing.
 
 use std::fmt;
 

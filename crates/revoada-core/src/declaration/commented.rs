@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_field_is_explained_and_the_file_declares_the_same() {
+    fn a_commented_file_explains_each_field_and_parses_to_the_same_declaration() {
         let declaration = ClusterDeclaration::validate(prescribed_for("cluster-3m-nw", 5).unwrap()).unwrap();
         let text = declaration.commented();
         let read = check(text.as_bytes(), Some(DeclarationFormat::Yaml)).unwrap();

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_has_one_text() {
+    fn a_duration_prints_in_one_canonical_form() {
         let cases = [
             ("150ms", "150ms"),
             ("2000ms", "2s"),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_duration_is_told_from_what_is_out_of_range() {
+    fn a_malformed_duration_is_distinguished_from_one_out_of_range() {
         for given in ["-3s", "-1ms", "- 5d"] {
             assert_eq!(parse(given), Err(InvalidDuration::Negative), "{given}");
         }
@@ -140,13 +140,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_text_of_a_duration_reads_back(nanos in 0..=DECLARED_DURATION_MAX.as_nanos() as u64) {
+        fn a_duration_round_trips_through_its_text_form(nanos in 0..=DECLARED_DURATION_MAX.as_nanos() as u64) {
             let duration = Duration::from_nanos(nanos);
             prop_assert_eq!(parse(&text(duration)), Ok(duration));
         }
 
         #[test]
-        fn any_text_is_judged(given in ".*") {
+        fn any_string_is_refused_or_parses_to_a_duration_in_range(given in ".*") {
             let judged = parse(&given);
             prop_assert!(judged.is_err() || judged.is_ok_and(|d| d <= DECLARED_DURATION_MAX));
         }

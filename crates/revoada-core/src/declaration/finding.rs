@@ -71,7 +71,7 @@ impl DeclarationFinding {
         }
     }
 
-    /// The same finding about a cluster that exists, which goes on with a value that is not served.
+    /// Returns the same finding for an existing cluster, which keeps running with an unsupported value.
     #[must_use]
     pub(super) fn for_existing(mut self) -> Self {
         if self.code == FindingCode::NotServed {

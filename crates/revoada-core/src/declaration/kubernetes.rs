@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_begins_where_its_bits_end() {
+    fn a_range_parses_only_from_an_ipv4_cidr_without_host_bits() {
         for text in ["10.244.0.0/16", "0.0.0.0/0", "10.0.0.1/32", "10.96.0.16/28"] {
             assert_eq!(range(text).to_string(), text);
         }
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_has_so_many_parts() {
+    fn a_range_yields_its_nth_subnet_and_address() {
         assert_eq!(PODS.part(7, 24), Some(range("10.244.7.0/24")));
         assert_eq!(PODS.part(255, 24), Some(range("10.244.255.0/24")));
         assert_eq!((PODS.part(256, 24), PODS.part(0, 8)), (None, None));

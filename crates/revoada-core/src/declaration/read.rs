@@ -13,7 +13,7 @@ use super::strategy::{FabricStrategy, Placement};
 use super::tree::DocumentTree;
 use crate::topology::{self, Pair, TopologyStrategy};
 
-/// The parts of a draft. A value that could not be read is a placeholder; the reader knows its path.
+/// The parts of a draft. A value that could not be read is a placeholder; the reader records its path.
 #[derive(Debug)]
 pub(super) struct PartialDeclaration {
     pub(super) name: String,

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_name_is_the_one_that_was_meant() {
+    fn a_misspelling_resolves_to_the_nearest_name() {
         let topologies = crate::topology::NAMES;
         let cases = [
             ("phalanxx", "phalanx"),
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_that_changed_places_are_one_edit() {
+    fn a_transposition_counts_as_one_edit() {
         let chars = |text: &str| text.chars().collect::<Vec<_>>();
         assert_eq!(distance(&chars("qourum"), &chars("quorum")), 1);
         assert_eq!(distance(&chars(""), &chars("abc")), 3);

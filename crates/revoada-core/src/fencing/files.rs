@@ -2,7 +2,7 @@
 //!
 //! Both are JSON, so that `cat` shows what a machine may run. They name the boot of the machine, because their times mean
 //! nothing after the next one. A guard outlives upgrades of its node, so a later version has to write the lease that the
-//! running guard reads; the report says which version that is.
+//! running guard reads; the report names that version.
 
 use std::time::Duration;
 
@@ -88,11 +88,12 @@ impl FenceLease {
 pub struct GuardReport {
     /// The version of the lease file that it reads.
     pub lease_version: u32,
-    /// Time of the check. A report that is older than [`limits::GUARD_REPORT_MAX`] is that of a guard which is gone or hangs.
+    /// Time of the check. A report that is older than [`limits::GUARD_REPORT_MAX`] means that the guard has exited or
+    /// hangs.
     pub looked: BootTime,
     /// Its state.
     pub state: GuardState,
-    /// The newest session that it knows.
+    /// The newest session that it has seen.
     pub session: Option<u64>,
     /// Number of processes that its last kill has left; none while it kills nothing.
     pub left: Option<usize>,

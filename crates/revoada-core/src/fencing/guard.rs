@@ -20,7 +20,7 @@ pub enum GuardState {
     Stopping,
     /// The session is over, and its work is killed until nothing is left.
     Killing,
-    /// The session is over, and nothing is left. What appears is killed.
+    /// The session is over, and no process is left. Any new process is killed.
     Closed,
 }
 
@@ -70,7 +70,7 @@ impl FenceGuard {
         }
     }
 
-    /// Returns the newest session that the guard knows.
+    /// Returns the newest session that the guard has seen.
     pub fn session(&self) -> Option<u64> {
         self.lease.map(|lease| lease.session).max(self.ended)
     }

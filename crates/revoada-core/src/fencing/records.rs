@@ -61,7 +61,7 @@ pub enum FenceChange {
     Arm {
         /// The node.
         node: NodeId,
-        /// The newest session that the node or its guard knows. All of its work is dead, which the node can prove.
+        /// The newest session that the node or its guard has seen. All of its work is dead, which the node can prove.
         ended: Option<u64>,
         /// Nothing runs on the machine that a guard would have to stop.
         is_empty: bool,

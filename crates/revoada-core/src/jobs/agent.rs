@@ -29,8 +29,8 @@ pub const META_ALIASES: &str = "revoada.aliases";
 /// The key in a group's metadata with the groups that it waits for before its first start, as `NAME:CONDITION` separated by
 /// commas. The conditions are `started`, `healthy` and `completed`.
 pub const META_DEPENDS_ON: &str = "revoada.depends-on";
-/// The key in a group's or a task's metadata that says which exits restart a task of a service: `always`, which is the
-/// default; `on-failure`; or `never`. An allocation whose tasks have ended with this is not replaced.
+/// The key in a group's or a task's metadata that selects which exits restart a task of a service: `always`, which is
+/// the default; `on-failure`; or `never`. An allocation whose tasks have ended with this is not replaced.
 pub const META_RESTART: &str = "revoada.restart";
 
 /// The key in a group's metadata with which its prestart tasks run one after the other; the value is `true`.

@@ -242,7 +242,7 @@ pub struct WorkOutcome {
     pub released: Vec<super::DataClaim>,
 }
 
-/// The reason why a command was refused. The texts are Nomad's, which its tools match.
+/// The reason why a command was refused. The messages are Nomad's, which its tools match.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WorkRefused {
     /// Its subject does not exist.

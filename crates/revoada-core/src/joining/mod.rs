@@ -5,8 +5,8 @@
 //! ([`ClusterCommand::Join`]), so a permit never admits two machines, and a machine that repeats its request is the same
 //! member.
 //!
-//! Rejected: a shared secret that every machine presents. Whoever reads it once can join for ever, and removing it cuts
-//! nobody off.
+//! Rejected: a shared secret that every machine presents. Anyone who reads it once can join forever, and removing it
+//! revokes no machine's access.
 //!
 //! [`ClusterCommand::Join`]: crate::machine::ClusterCommand::Join
 
@@ -24,7 +24,7 @@ use crate::error::ErrorKind;
 use crate::limits::{JOIN_PERMIT_KEPT_MS, JOIN_PERMITS_MAX};
 use crate::location::NodeLocation;
 
-/// What the cluster decides about a machine before it joins. The machine chooses the rest.
+/// The settings that the cluster fixes for a machine before it joins. The machine chooses the rest.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinTerms {
     /// The name of the new node; the next free one by default.
@@ -112,7 +112,7 @@ pub enum JoinRefused {
     /// A name, zone or rack is not valid.
     #[error("{name:?} is not a valid {what}: use 1 to 63 letters, digits, `-`, `.` and `_`")]
     InvalidName {
-        /// What it should name.
+        /// The kind of thing that it should name.
         what: &'static str,
         /// The string.
         name: String,

@@ -181,7 +181,7 @@ impl<'a> PossibleChanges<'a> {
 }
 
 /// Returns true if a transaction must not put keys into this deleted range. etcd allows it for a range without an end:
-/// there the end is one NUL, which lies before every key (`checkIntervals`). Here such a range ends with its space of
+/// there the end is one NUL, which sorts before every key (`checkIntervals`). Here such a range ends with its space of
 /// keys, at a key of a single byte.
 fn excludes_puts(range: &KeyRange) -> bool {
     !matches!(range, KeyRange::Span { end, .. } if end.len() == 1)
@@ -296,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn merged_ranges_contain_what_the_single_ones_do() {
+    fn merged_ranges_contain_the_union_of_their_keys() {
         let keys: Vec<Bytes> = (b'a'..=b'f')
             .flat_map(|one| [vec![one], vec![one, 0]])
             .map(Bytes::from)

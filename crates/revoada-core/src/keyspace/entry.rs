@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_that_cross_are_no_range() {
+    fn a_range_with_inverted_bounds_is_empty() {
         let span = KeyRange::Span {
             start: Bytes::from_static(b"b"),
             end: Bytes::from_static(b"a"),

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_loaded_reads_as_it_was_and_goes_on_above_it() {
+    fn a_loaded_keyspace_keeps_its_entries_and_continues_at_the_next_revision() {
         let entries = vec![entry("a", 2, 4), entry("b", 3, 3)];
         let mut keyspace = KeyspaceView::load(3, entries.clone()).unwrap();
         assert_eq!(keyspace.revision(), 4);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_cannot_be_are_refused() {
+    fn loading_refuses_invalid_entries() {
         for entries in [
             vec![entry("a", 2, 2), entry("a", 2, 2)],
             vec![entry("", 2, 2)],
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_that_leaves_none_above_it_is_refused() {
+    fn loading_refuses_a_revision_above_the_maximum() {
         for revision in [REVISION_MAX + 1, u64::MAX] {
             let refused = KeyspaceView::load(revision, []).unwrap_err();
             assert_eq!(refused, LoadRefused::Revision { revision });

@@ -605,7 +605,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn a_map_is_what_the_standard_one_is_and_copies_stay_as_they_were(
+        fn the_map_matches_a_btree_map_and_its_clones_are_unaffected_by_writes(
             order in 0..3_u32,
             steps in steps(),
             ranges in prop::collection::vec((0..KEYS + 100, 0..KEYS + 100, any::<[bool; 2]>()), 8),

@@ -2,8 +2,8 @@
 //!
 //! An operation travels in the cluster's log, so it holds everything that its outcome depends on (times included), and
 //! its encoding (CBOR by serde) is short: one-letter names, defaults omitted, bytes as byte strings. Positional arrays
-//! would be about ten bytes shorter and were rejected: a field that a newer version adds could then not be told from
-//! damage.
+//! would be about ten bytes shorter and were rejected: a field that a newer version adds would then be
+//! indistinguishable from damage.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

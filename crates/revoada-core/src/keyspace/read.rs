@@ -43,8 +43,8 @@ impl KeyspaceView {
     }
 
     /// Returns the entries of a range, in key order. The cost grows with the result; a read of an older revision also
-    /// walks over the changes since then. Whoever serves many pages of one list keeps a clone of the keyspace and reads
-    /// its newest revision instead.
+    /// walks over the changes since then. A caller that serves many pages of one list keeps a clone of the keyspace and
+    /// reads its newest revision instead.
     ///
     /// # Errors
     /// The revision was compacted, or is in the future.
@@ -132,7 +132,7 @@ struct RangePage<'a> {
     answer: RangeAnswer,
 }
 
-/// Tells whether a page takes further entries.
+/// The state of a page: open for further entries, or full.
 #[derive(PartialEq, Eq)]
 enum PageState {
     Open,

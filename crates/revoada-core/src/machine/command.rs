@@ -66,7 +66,7 @@ pub enum ClusterCommand {
     },
     /// A change of the members that are added by name.
     Roster(RosterChange),
-    /// The end of an upgrade: later entries may use the formats of this level. A version that only knows
+    /// The end of an upgrade: later entries may use the formats of this level. A version that only supports
     /// [`FeatureLevel::FIRST`] stops at this entry.
     RaiseLevel(FeatureLevel),
     /// A change of the permits to join. Versions below feature level 2 stop at this entry.

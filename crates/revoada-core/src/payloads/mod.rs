@@ -176,8 +176,8 @@ pub fn to_text(programs: &[ProgramSeen]) -> String {
     serde_json::to_string(programs).unwrap_or_default()
 }
 
-/// Decodes a string of [`to_text`]. It skips components with values that only a newer version knows, and returns none
-/// if the string is invalid.
+/// Decodes a string of [`to_text`]. It skips components with values that only a newer version supports, and returns
+/// none if the string is invalid.
 pub fn from_text(text: &str) -> Vec<ProgramSeen> {
     let values: Vec<serde_json::Value> = serde_json::from_str(text).unwrap_or_default();
     let known = values.into_iter().filter_map(|seen| serde_json::from_value(seen).ok());
@@ -202,7 +202,7 @@ pub struct ComponentObservations<'a> {
     pub me: NodeId,
     /// The roles as this node has them.
     pub roles: &'a Roles,
-    /// Tells whether the roles are current.
+    /// The freshness of the roles.
     pub knowledge: RoleKnowledge,
     /// The components that each living node reports, this one included.
     pub programs: &'a BTreeMap<NodeId, Vec<ProgramSeen>>,

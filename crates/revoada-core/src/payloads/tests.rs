@@ -98,7 +98,7 @@ fn a_worker_runs_nothing() {
 }
 
 #[test]
-fn a_node_that_came_back_starts_nothing_before_it_knows_its_role() {
+fn a_restarted_node_starts_no_component_until_its_roles_are_current() {
     let others = (2, all(Ready));
     assert_eq!(
         decided(&[1, 2], Old, 0, &[(1, Vec::new()), others]),
@@ -107,7 +107,7 @@ fn a_node_that_came_back_starts_nothing_before_it_knows_its_role() {
 }
 
 #[test]
-fn a_node_that_loses_the_role_waits_for_its_successors_and_ends_the_api_server_last() {
+fn a_node_that_loses_the_role_waits_for_its_successors_and_stops_the_api_server_last() {
     let mine = (1, all(Ready));
     let successor = |programs| (3, programs);
     let not_yet = successor(vec![seen(KUBE_APISERVER, Ready), seen(KUBE_SCHEDULER, NotReady)]);
@@ -160,13 +160,13 @@ fn a_drained_node_waits_for_its_successors_as_well() {
 }
 
 #[test]
-fn a_node_that_the_others_go_on_without_ends_what_it_runs() {
+fn a_node_that_no_longer_receives_the_log_stops_its_components() {
     let mine = vec![seen(KUBE_APISERVER, Ready)];
     assert_eq!(decided(&[1, 2], LeftOut, 0, &[(1, mine)]), [Stops; 3]);
 }
 
 #[test]
-fn what_is_told_of_programs_comes_back_and_other_texts_are_nothing() {
+fn a_component_report_round_trips_and_unknown_states_are_skipped() {
     let mut reported = all(NotReady);
     reported[0].address = "127.0.0.1:6443".to_owned();
     reported[0].detail = "etcd is not ready".to_owned();
@@ -189,7 +189,7 @@ fn outdated(programs: &[&str]) -> Vec<ProgramSeen> {
 }
 
 #[test]
-fn programs_are_replaced_one_node_after_the_other_and_api_servers_first() {
+fn components_are_replaced_one_node_at_a_time_and_api_servers_first() {
     const EACH: [&str; 3] = [KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER];
     let now = |here: Vec<ProgramSeen>, there: Vec<ProgramSeen>| decided(&[1, 2], Current, 0, &[(1, here), (2, there)]);
     assert_eq!(now(outdated(&EACH), outdated(&EACH)), [Restarts, Runs, Runs]);
@@ -216,7 +216,7 @@ fn programs_are_replaced_one_node_after_the_other_and_api_servers_first() {
 }
 
 #[test]
-fn of_two_nodes_the_one_with_the_lower_id_is_first() {
+fn the_node_with_the_lower_id_replaces_its_component_first() {
     let programs = BTreeMap::from([1, 2].map(|number| (id(number), outdated(&[KUBE_APISERVER]))));
     let is_next = |number| {
         let sight = ComponentObservations {
@@ -232,7 +232,7 @@ fn of_two_nodes_the_one_with_the_lower_id_is_first() {
 }
 
 #[test]
-fn one_that_waits_for_an_operator_takes_no_turn_and_nobody_waits_for_it() {
+fn a_component_that_waits_for_an_operator_is_skipped_and_blocks_no_other_node() {
     const KUBELET: &str = "kubelet";
     let kubelet = |detail: &str| ProgramSeen {
         next: "1.37.0".to_owned(),

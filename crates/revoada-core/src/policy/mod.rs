@@ -73,7 +73,7 @@ pub struct NodeObservation {
     pub location: Option<NodeLocation>,
     /// It runs, but its peers refuse it as a voter whose log went back: its disk was emptied or restored. It then
     /// counts as [`MemberLiveness::Dead`], and unlike a node that is merely dead it cannot return as the voter that it was.
-    /// False for a non-voter, and for a node that nobody hears from.
+    /// False for a non-voter, and for an unreachable node.
     pub log_went_back: bool,
     /// It reports that it lacks components of the control plane. It votes as well as any other node, but is chosen only
     /// if there is no other.

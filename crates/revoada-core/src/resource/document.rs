@@ -559,7 +559,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_cut_at_its_markers_and_nowhere_else() {
+    fn an_input_is_split_only_at_document_markers() {
         let parts = |text: &str| {
             cut(text, 9)
                 .unwrap()
@@ -582,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn hcl_is_told_from_yaml_by_its_first_words() {
+    fn hcl_is_distinguished_from_yaml_by_its_first_words() {
         for text in [
             "kind = 1",
             "# c\n// d\n/* e */ resource \"a\" \"b\" {}",

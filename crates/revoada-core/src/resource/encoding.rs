@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_encoding_of_a_text_is_the_same_text() {
+    fn every_supported_encoding_decodes_to_the_same_text() {
         let plain = "kind: A\n---\nkind: Ä😀\n";
         let utf_16 = |big: bool| {
             let units = "\u{feff}".encode_utf16().chain(plain.encode_utf16());

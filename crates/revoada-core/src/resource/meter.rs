@@ -134,7 +134,7 @@ impl DocumentMeter {
     pub(crate) const fn item(&mut self) -> Result<(), ManifestRefusal> {
         self.end_of_items();
         self.items += 1;
-        // Whether it is a list is known at its end. If it is none, it is too large by now.
+        // Only its end shows if it is a list. If it is not, it is already too large.
         if self.items > self.resources_max && self.bytes_before > self.bytes_max {
             return Err(ManifestRefusal::TooManyResources {
                 max: self.resources_max,

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_namespace_from_outside_is_in_the_output() {
+    fn a_default_namespace_is_included_in_the_output() {
         for (format, given, stated) in [
             (
                 ResourceFormat::Yaml,
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_stored_as_a_string_is_printed_in_quotes() {
+    fn an_ambiguous_stored_string_is_printed_in_quotes() {
         let stored =
             "kind: A # on\nmetadata: {name: on}\ndata:\n  y: yes\n  10_001: 1_0\n  b: \"no\"\n  0x10: [off, n]\n";
         let printed = "kind: A # on\nmetadata: {name: 'on'}\ndata:\n  'y': 'yes'\n  '10_001': '1_0'\n  b: \"no\"\n  '0x10': ['off', 'n']\n";

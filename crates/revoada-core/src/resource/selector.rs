@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selector_is_refused_where_it_goes_wrong() {
+    fn an_invalid_selector_is_refused_with_the_column_of_the_error() {
         for (text, column) in [
             ("=a", 1),
             ("a=b,,c", 5),

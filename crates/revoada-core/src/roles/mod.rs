@@ -3,8 +3,8 @@
 //!
 //! The state machine is small on purpose. It knows which change may follow which state, but not why one is wanted: that
 //! is the policy's task. Anything that changes a node's role or state is a [`Transition`], one block of the chain.
-//! Observations and operators' requests are [`RoleNote`]s: committed as well, so that a new leader knows them, but
-//! nothing that anybody would have to prove.
+//! Observations and operators' requests are [`RoleNote`]s: committed as well, so that a new leader has them, but
+//! not attested.
 //!
 //! Rejected: keeping failures, requests and drains in the leader's memory. Each change of leader would lose them, which
 //! is exactly when a flapping node has just failed.

@@ -65,7 +65,7 @@ fn a_promotion_and_a_demotion_pass_through_their_states() {
 }
 
 #[test]
-fn a_refused_transition_says_why_and_changes_nothing() {
+fn a_refused_transition_reports_the_reason_and_changes_nothing() {
     use TransitionKind::{Admit, Demote, Evict, Promote, Quarantine, Reassign, Restore};
     let mut roles = two();
     roles.apply(&admit(3, Role::Worker), 1_000).expect("n3 is new");
@@ -214,7 +214,7 @@ fn four_losses_within_ten_minutes_are_flapping_and_older_ones_are_forgotten() {
 }
 
 #[test]
-fn an_excused_loss_does_not_count_however_often_it_is_said() {
+fn excusing_a_failure_twice_removes_only_that_failure() {
     let mut roles = two();
     for at_ms in [0, 1_000, 2_000] {
         lose_and_return(&mut roles, at_ms, false);
@@ -266,7 +266,7 @@ fn notes_that_are_committed_twice_change_nothing_more() {
 }
 
 #[test]
-fn a_quarantine_knows_who_asked_and_a_release_leaves_the_drain() {
+fn a_quarantine_records_its_cause_and_a_release_keeps_the_drain() {
     let mut roles = two();
     roles
         .apply_note(&RoleNote::Drain { node: id(2), on: true })
@@ -299,7 +299,7 @@ fn a_quarantine_knows_who_asked_and_a_release_leaves_the_drain() {
 }
 
 #[test]
-fn roles_survive_both_encodings() {
+fn roles_round_trip_in_both_encodings() {
     let mut roles = two();
     lose_and_return(&mut roles, 1_000, false);
     roles

@@ -38,7 +38,7 @@ fn add(id: u64, learner: bool) -> RosterChange {
 }
 
 #[test]
-fn the_first_founding_counts() {
+fn a_second_bootstrap_is_ignored() {
     let mut roster = founded(3);
     let before = roster.clone();
     let members = vec![initial_member(7)];
@@ -52,7 +52,7 @@ fn the_first_founding_counts() {
 }
 
 #[test]
-fn a_member_comes_introduces_itself_and_goes_for_good() {
+fn a_member_is_added_bound_to_one_node_and_removed_permanently() {
     let mut roster = founded(1);
     roster.apply(&add(4, false)).unwrap();
     assert_eq!(
@@ -80,7 +80,7 @@ fn a_member_comes_introduces_itself_and_goes_for_good() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_and_changes_nothing() {
+fn an_invalid_member_change_is_refused_and_changes_nothing() {
     let mut roster = founded(2);
     roster.apply(&add(3, true)).unwrap();
     let before = roster.clone();

@@ -14,8 +14,8 @@
 //! time of its creation.
 //!
 //! The last 40 bytes are the digest of everything before them and a fixed end mark. They keep this place in every
-//! future format. So [`verify`] can tell a truncated file (no mark) from an altered one (another digest), and both from
-//! one that a newer version wrote, whatever failed to parse first.
+//! future format. So [`verify`] distinguishes a truncated file (no mark) from an altered one (another digest), and both
+//! from one that a newer version wrote, whatever failed to parse first.
 //!
 //! `etcdctl snapshot save` appends the SHA-256 of the file: 32 bytes that are skipped, because the digest above covers
 //! the same.

@@ -52,7 +52,7 @@ fn small() -> (Vec<u8>, SnapshotInspection) {
 }
 
 #[test]
-fn it_says_what_it_holds() {
+fn inspecting_a_snapshot_returns_the_metadata_that_was_written() {
     let (bytes, written) = small();
     let read = inspect(bytes.as_slice()).unwrap();
     assert_eq!(read, written);
@@ -63,7 +63,7 @@ fn it_says_what_it_holds() {
 }
 
 #[test]
-fn the_resource_section_is_the_same_whatever_wrote_it() {
+fn the_resource_section_is_independent_of_the_header_and_other_sections() {
     let entries: [(ResourceRef, &[u8]); 1] = [(reference("ConfigMap", "a"), b"x")];
     let other = SnapshotHeader {
         revision: 7,
@@ -90,7 +90,7 @@ fn the_resource_section_is_the_same_whatever_wrote_it() {
 }
 
 #[test]
-fn every_cut_is_called_a_cut() {
+fn every_truncation_is_reported_as_truncated() {
     let (bytes, _) = small();
     for cut in 1..bytes.len() {
         let error = verify(&bytes[..cut]).unwrap_err();
@@ -103,7 +103,7 @@ fn every_cut_is_called_a_cut() {
 }
 
 #[test]
-fn every_flipped_bit_is_called_damage() {
+fn every_flipped_bit_is_detected() {
     let (bytes, _) = small();
     for bit in 0..bytes.len() * 8 {
         let mut flipped = bytes.clone();
@@ -129,7 +129,7 @@ fn sealed(mut body: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn a_newer_format_is_called_so() {
+fn a_newer_format_is_reported_with_its_version() {
     let (bytes, _) = small();
     let mut body = bytes[..bytes.len() - TRAILER_BYTES].to_vec();
     body[MAGIC.len()] = 2;
@@ -147,7 +147,7 @@ fn a_newer_format_is_called_so() {
 }
 
 #[test]
-fn a_size_out_of_bounds_is_called_so_and_not_allocated() {
+fn a_size_out_of_bounds_is_refused() {
     let mut body = Vec::new();
     body.extend(MAGIC);
     body.extend(FORMAT.to_le_bytes());
@@ -172,7 +172,7 @@ fn bytes_behind_the_end_are_refused() {
 }
 
 #[test]
-fn a_writer_refuses_what_no_reader_would_take() {
+fn the_writer_refuses_misordered_duplicate_and_oversized_items() {
     let mut writer = SnapshotWriter::new(Vec::new(), header()).unwrap();
     let put = |writer: &mut SnapshotWriter<Vec<u8>>, name: &str, bytes: usize| {
         writer.entry(&reference("ConfigMap", name), ResourceFormat::Json, &vec![0; bytes])
@@ -223,7 +223,7 @@ impl std::io::Read for Dripping<'_> {
 }
 
 #[test]
-fn what_is_larger_than_any_buffer_goes_through_whole() {
+fn items_larger_than_the_buffers_round_trip() {
     let document = vec![7_u8; DOCUMENT_BYTES_MAX];
     let content = vec![9_u8; 700_001];
     let entries: [(ResourceRef, &[u8]); 2] = [(reference("A", "a"), &document), (reference("A", "b"), &document)];
@@ -246,7 +246,7 @@ fn what_is_larger_than_any_buffer_goes_through_whole() {
 
 proptest! {
     #[test]
-    fn what_was_written_is_read_whatever_the_pieces(
+    fn a_snapshot_round_trips_with_short_reads(
         entries in btree_map(("[a-z]{0,3}", "[A-Z]{1,3}", "[a-z]{0,2}", "[a-zé]{1,4}"), vec(any::<u8>(), 0..40), 0..8),
         sections in btree_map("[a-z]{1,4}", vec(any::<u8>(), 0..40), 0..3),
         revision in any::<u64>(),

@@ -39,7 +39,7 @@ pair from 3, others worker: 0 1 1 3 3 3 3 3 3 3 3 3 3 3 3 3 3";
 }
 
 #[test]
-fn a_name_that_is_not_a_topology_has_none() {
+fn only_listed_topology_names_resolve() {
     assert!(by_name("phalanxx").is_none());
     for name in NAMES {
         assert_eq!(by_name(name).expect("a listed name").name(), name);
@@ -47,7 +47,7 @@ fn a_name_that_is_not_a_topology_has_none() {
 }
 
 #[test]
-fn a_shape_says_what_is_wrong_with_it() {
+fn an_invalid_cluster_shape_is_refused_with_the_reason() {
     let quorum = Quorum3M;
     assert_eq!(quorum.validate(ClusterShape { nodes: 5, voters: 3 }), Ok(()));
     assert_eq!(
@@ -71,7 +71,7 @@ fn the_even_last_peer_of_a_mesh_observes() {
 }
 
 #[test]
-fn losses_survived_are_a_minority() {
+fn a_cluster_tolerates_the_failure_of_a_minority() {
     assert_eq!(
         (0..=7).map(losses_survived).collect::<Vec<_>>(),
         [0, 0, 0, 1, 1, 2, 2, 3]
@@ -92,14 +92,14 @@ proptest! {
     }
 
     #[test]
-    fn a_node_more_never_takes_a_voter_away(nodes in 0..10_000_usize) {
+    fn adding_a_node_never_lowers_the_voter_count(nodes in 0..10_000_usize) {
         for topology in every() {
             prop_assert!(topology.voters(nodes) <= topology.voters(nodes + 1));
         }
     }
 
     #[test]
-    fn a_phalanx_has_at_least_two_in_five(nodes in 0..1_000_000_usize) {
+    fn a_phalanx_has_at_least_two_voters_in_five_nodes(nodes in 0..1_000_000_usize) {
         let voters = Phalanx.voters(nodes);
         let wanted = (2 * nodes).div_ceil(5);
         prop_assert!(voters >= wanted.min(super::odd_at_most(nodes)));

@@ -151,7 +151,7 @@ pub enum UntrustedRefused {
     /// Another node has the name.
     #[error("the name {0} is taken: choose another one, or remove that node with `revoada remove {0}`")]
     NameTaken(String),
-    /// The cluster knows the key.
+    /// The cluster already has a record of the key.
     #[error("this key has joined before, as {0}: `revoada trust {0}` makes an untrusted node a member")]
     KnownKey(String),
     /// The maximum number of records is reached.
@@ -262,7 +262,7 @@ impl UntrustedNodes {
         self.records.values()
     }
 
-    /// Returns the record of a key, whatever its standing is.
+    /// Returns the record of a key, regardless of its status.
     pub fn record(&self, node: &NodeId) -> Option<&UntrustedRecord> {
         self.records.get(node)
     }

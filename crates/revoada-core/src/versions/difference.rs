@@ -1,8 +1,9 @@
 //! The fields in which two versions of a resource differ, with the values of Secrets masked.
 //!
-//! Both contents are walked side by side, and of two lists or texts only the equal start and end are left out, so the time
-//! is proportional to their size and depth. Rejected: a shortest edit script between the documents' lines, which takes
-//! quadratic time, reports a change of the format as one of everything, and cannot tell which lines are secret.
+//! Both contents are walked side by side, and of two lists or strings only the equal start and end are left out, so the
+//! time is proportional to their size and depth. Rejected: a shortest edit script between the documents' lines, which
+//! takes quadratic time, reports a change of the format as one of everything, and cannot determine which lines are
+//! secret.
 
 use std::fmt::Write as _;
 
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fingerprint_ignores_what_a_system_changes_by_itself() {
+    fn a_fingerprint_ignores_status_and_system_managed_metadata() {
         let of = |content| fingerprint(&Resource::from_content(content, ResourceFormat::Json).unwrap());
         let applied = of(json!({"kind": "A", "metadata": {"name": "a"}, "spec": 1}));
         let metadata = json!({"name": "a", "resourceVersion": "9", "annotations": {ROLLOUTS_ANNOTATION: "2"}});

@@ -137,7 +137,7 @@ fn the_versions_that_were_replaced_first_are_evicted_and_last_authors_stay() {
 }
 
 #[test]
-fn a_restore_of_resources_ends_all_trails() {
+fn a_restore_of_resources_clears_all_version_histories() {
     let restore = |prefix: &'static [u8]| {
         ClusterCommand::Keyspace(KeyspaceOperation::Restore(KeyspaceRestore {
             prefix: prefix.into(),
@@ -151,7 +151,7 @@ fn a_restore_of_resources_ends_all_trails() {
 }
 
 #[test]
-fn reports_from_another_system_never_give_a_wrong_version_before() {
+fn reports_from_another_system_never_give_a_wrong_previous_version() {
     let first = || report("al", 10, 20);
     assert_eq!(trail(&after([first(), report("bo", 21, 30)])), ":10 al:21 bo:");
     assert_eq!(trail(&after([first(), report("bo", 30, 40)])), ":10 al: :30 bo:");

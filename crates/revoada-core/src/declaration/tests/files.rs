@@ -88,7 +88,7 @@ fn a_rendered_file_reads_like_one_that_a_person_wrote() {
 }
 
 #[test]
-fn a_verdict_is_what_the_command_prints() {
+fn a_validation_result_serializes_to_the_json_of_the_check_command() {
     let verdict = serde_json::to_value(judged(&base())).expect("JSON");
     let digest = validated(&base()).digest().to_string();
     assert_eq!(
@@ -138,7 +138,7 @@ fn the_schema_is_readable() {
 }
 
 #[test]
-fn the_schema_knows_the_fields_that_the_reader_knows() {
+fn the_schema_lists_the_fields_that_the_reader_accepts() {
     let schema = schema();
     assert_eq!(schema["title"], json!("Cluster"));
     let at = |pointer: &str| {
@@ -438,7 +438,7 @@ const PATHS: [&str; 25] = [
 
 proptest! {
     #[test]
-    fn rendering_and_proving_again_gives_the_same_digest(draft in declarable()) {
+    fn a_rendered_declaration_validates_to_the_same_digest(draft in declarable()) {
         // Not every backend can serve a random API; this test skips such pairs.
         let Ok(declaration) = ClusterDeclaration::validate(draft) else { return Ok(()) };
         for format in DeclarationFormat::ALL {
@@ -454,7 +454,7 @@ proptest! {
     }
 
     #[test]
-    fn what_parses_is_proved_or_has_an_error(
+    fn a_parsed_document_is_valid_or_has_an_error(
         changes in proptest::collection::vec((proptest::sample::select(&PATHS), any_value()), 1..4),
     ) {
         let mut file = base();

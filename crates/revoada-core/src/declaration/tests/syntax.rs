@@ -14,7 +14,7 @@ fn refused(bytes: &[u8], format: DeclarationFormat) -> String {
 }
 
 #[test]
-fn what_is_no_document_is_an_error_and_no_finding() {
+fn an_unparsable_document_is_a_syntax_error() {
     use DeclarationFormat::{Hcl, Json, Yaml};
     let deep_json = "[".repeat(100_000);
     let deep_yaml = "[".repeat(100_000);
@@ -116,7 +116,7 @@ fn what_is_no_document_is_an_error_and_no_finding() {
 }
 
 #[test]
-fn a_document_that_is_no_object_is_a_finding_about_all_of_it() {
+fn a_document_that_is_not_an_object_is_a_type_error_at_the_root() {
     for (text, what) in [
         ("", "null"),
         ("5", "the number 5"),
@@ -161,7 +161,7 @@ fn the_format_is_recognised_by_name_and_by_content() {
 }
 
 #[test]
-fn yaml_numbers_that_are_not_finite_are_findings_that_name_their_field() {
+fn non_finite_yaml_numbers_are_reported_as_out_of_range() {
     for number in [
         ".nan",
         ".inf",
@@ -189,7 +189,7 @@ fn yaml_numbers_that_are_not_finite_are_findings_that_name_their_field() {
 }
 
 #[test]
-fn json_words_for_numbers_that_are_not_finite_are_findings_that_name_their_field() {
+fn non_finite_json_numbers_are_reported_as_out_of_range_with_their_field() {
     let file = with(&[
         ("strategy.consensus.size", json!("HERE")),
         ("strategy.membership.gossipCadence", json!("HERE")),
@@ -229,7 +229,7 @@ fn a_yaml_number_that_begins_with_a_zero_is_octal() {
 }
 
 #[test]
-fn a_declaration_with_mistakes_is_recognized_and_a_resource_is_none() {
+fn an_invalid_declaration_is_distinguished_from_a_resource() {
     let text = base().to_string();
     let metadata = r#""metadata": {"name": "a"}, "kind""#;
     for declares in [

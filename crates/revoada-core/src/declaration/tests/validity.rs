@@ -10,7 +10,7 @@ use super::*;
 use crate::topology::{Cluster3MNW, Pair, Quorum3M, Solo, TopologyStrategy};
 
 #[test]
-fn the_prescribed_declaration_has_no_findings() {
+fn the_prescribed_declaration_has_no_errors_or_warnings() {
     let declaration = validated(&base());
     assert_eq!(declaration.id(), "native/homelab-3node/quorum-3m");
     assert_eq!(declaration.findings(), []);
@@ -19,7 +19,7 @@ fn the_prescribed_declaration_has_no_findings() {
 
 /// Checks the codes that changes to the base cause, in the order of the file.
 #[test]
-fn each_change_causes_exactly_its_findings() {
+fn each_change_causes_exactly_the_expected_errors_and_warnings() {
     let cases: &[(&[(&str, Value)], &str)] = &[
         (
             &[("topology.kind", json!("solo"))],
@@ -253,7 +253,7 @@ fn each_change_causes_exactly_its_findings() {
 }
 
 #[test]
-fn addresses_and_flags_of_a_kubernetes_work_on_every_node() {
+fn invalid_kubernetes_cidrs_and_flags_are_reported_with_their_field() {
     for (report, path) in [
         (json!({"podCIDR": "10.200.0.0/16", "serviceCIDR": "172.20.0.0/16"}), ""),
         (json!({"podCIDR": "10.96.0.0/12"}), "face.podCIDR"),
@@ -336,7 +336,7 @@ fn every_cadence_interval_and_timeout_is_refused_at_zero() {
 
 /// A number that its field cannot hold is a finding that names the field, and causes no other.
 #[test]
-fn numbers_out_of_range_are_found_wherever_they_are() {
+fn numbers_out_of_range_are_reported_in_every_field() {
     let integers = [
         "strategy.consensus.size",
         "strategy.consensus.snapshotInterval",
@@ -411,7 +411,7 @@ fn numbers_out_of_range_are_found_wherever_they_are() {
 }
 
 #[test]
-fn all_findings_come_at_once_and_in_the_order_of_the_file() {
+fn all_errors_are_reported_at_once_in_file_order() {
     let file = with(&[
         ("strategy.membership.gossipCadence", json!("0ms")),
         ("strategy.consensus.size", json!(2)),
@@ -451,7 +451,7 @@ error[missing-field] backend.path: `path` is missing"
 }
 
 #[test]
-fn a_password_in_an_endpoint_is_not_repeated() {
+fn an_error_does_not_print_the_password_of_an_endpoint() {
     let backend = json!({"kind": "etcd", "endpoints": ["http://root:secret@a:2379"]});
     let report = report(&with(&[("backend", backend)]));
     assert!(
@@ -490,7 +490,7 @@ fn the_remedy_for_a_misspelling_names_the_nearest() {
 
 /// Every API with every backend: `ok`, or the missing capabilities.
 #[test]
-fn a_face_is_served_only_from_a_backend_that_has_what_it_needs() {
+fn an_api_is_served_only_by_a_backend_with_the_required_capabilities() {
     let mut table = Vec::new();
     for face in FaceKind::ALL {
         for backend in BackendKind::ALL {
@@ -539,7 +539,7 @@ fn draft() -> DraftDeclaration {
 }
 
 #[test]
-fn a_draft_of_a_program_is_judged_by_the_same_rules_as_a_file() {
+fn a_draft_built_in_code_is_validated_like_a_file() {
     let mut wrong = draft();
     wrong.name = "a b".to_owned();
     wrong.strategy.reconciliation = Duration::MAX;
@@ -565,7 +565,7 @@ fn a_draft_of_a_program_is_judged_by_the_same_rules_as_a_file() {
 }
 
 #[test]
-fn warnings_stay_with_the_proved_declaration() {
+fn a_validated_declaration_keeps_its_warnings() {
     let mut alone = draft();
     alone.topology = Arc::new(Solo);
     alone.strategy.consensus.size = 1;
@@ -602,7 +602,7 @@ impl TopologyStrategy for OwnShape {
 }
 
 #[test]
-fn a_topology_of_the_users_own_plugs_in() {
+fn a_custom_topology_is_accepted_once_it_is_registered() {
     let own: Arc<dyn TopologyStrategy> = Arc::new(OwnShape {
         name: "five-of-nine",
         voters: 5,
@@ -627,7 +627,7 @@ fn a_topology_of_the_users_own_plugs_in() {
 }
 
 #[test]
-fn an_unsound_topology_is_refused() {
+fn an_invalid_custom_topology_is_refused() {
     for (name, voters) in [("none", 0), ("more-than-nodes", 10), ("quorum-3m", 5)] {
         let topology = Arc::new(OwnShape { name, voters });
         let error = ClusterDeclaration::validate(DraftDeclaration { topology, ..draft() }).expect_err("unsound");
@@ -660,7 +660,7 @@ fn the_prescribed_declaration_is_adapted_to_topology_and_nodes() {
 }
 
 #[test]
-fn the_names_that_users_know_are_there() {
+fn the_public_constructors_give_the_expected_names_and_values() {
     assert_eq!(FabricStrategy::prescribed_homelab().name, "homelab-3node");
     assert_eq!(FabricFace::prescribed_kubernetes_v1_34().name, "k8s-v1.34");
     assert_eq!(FabricFace::pure_raft("homelab").kind(), FaceKind::PureRaft);
@@ -678,7 +678,7 @@ fn the_names_that_users_know_are_there() {
 }
 
 #[test]
-fn only_a_backend_that_is_another_system_can_be_impatient() {
+fn only_an_external_backend_accepts_patient_false() {
     let own = judged(&with(&[("backend", json!({"kind": "openraft", "patient": false}))]));
     let found: Vec<_> = own.findings.iter().map(|one| (one.code, &*one.path)).collect();
     assert_eq!(found, [(FindingCode::NotServed, "backend.patient")]);
@@ -688,7 +688,7 @@ fn only_a_backend_that_is_another_system_can_be_impatient() {
 }
 
 #[test]
-fn certificates_beside_addresses_without_tls_are_not_served() {
+fn certificates_for_plain_http_endpoints_are_reported_as_unsupported() {
     let unused = |backend: Value| {
         let file = with(&[("backend", backend), ("face", json!({"kind": "pure-raft"}))]);
         let findings = judged(&file).findings.into_iter();
@@ -716,14 +716,14 @@ fn certificates_beside_addresses_without_tls_are_not_served() {
 }
 
 #[test]
-fn a_heartbeat_below_a_millisecond_is_not_served() {
+fn a_heartbeat_below_a_millisecond_is_unsupported() {
     let found = |heartbeat| codes(&with(&[("strategy.consensus.heartbeat", json!(heartbeat))]));
     assert_eq!([found("999us"), found("1ms")], ["not-served", ""]);
 }
 
-/// The rule is younger than the first release, which called such values coherent.
+/// The rule is newer than the first release, which accepted such values.
 #[test]
-fn a_cluster_that_exists_keeps_values_that_are_not_served() {
+fn an_existing_cluster_keeps_unsupported_values_with_a_warning() {
     let file = with(&[
         ("strategy.placement", json!("latency-aware")),
         ("strategy.attestation.sealInterval", json!("2s")),
@@ -741,7 +741,7 @@ fn a_cluster_that_exists_keeps_values_that_are_not_served() {
 proptest! {
     /// Every draft of a program is either valid, or has at least one error.
     #[test]
-    fn a_draft_is_proved_or_has_an_error(
+    fn a_draft_is_valid_or_has_an_error(
         size in any::<u32>(), phi in any::<f64>(), millis in proptest::array::uniform8(any::<u64>()),
         nodes in 0..6_usize, signature: bool, name in ".{0,8}",
     ) {

@@ -50,7 +50,7 @@ impl DeclarationValidator<'_> {
         self.unused_certificates();
     }
 
-    /// Finds files for TLS beside addresses that all begin with `http://`: their owner believes the connection encrypted.
+    /// Reports TLS files whose addresses all begin with `http://`: the operator would assume an encrypted connection.
     fn unused_certificates(&mut self) {
         let is_plain = |address: &String| address.trim().starts_with("http://");
         let (address, files) = match &self.parts.backend.config {

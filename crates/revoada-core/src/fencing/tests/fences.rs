@@ -37,7 +37,7 @@ pub struct TestMachine {
     /// Number of processes that cannot be killed.
     pub stuck: usize,
     left: Option<usize>,
-    /// The session that the node knows, unless its folder was lost.
+    /// The session that the node has stored, unless its folder was lost.
     pub known: Option<u64>,
 }
 

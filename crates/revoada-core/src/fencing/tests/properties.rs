@@ -56,7 +56,7 @@ struct TestLeader {
 proptest! {
     /// `TestFences` checks after each step that no machine is out of service while its work may run.
     #[test]
-    fn no_work_runs_twice_whatever_happens(history in prop::collection::vec((event(), 0..300u64), 1..30)) {
+    fn no_work_runs_twice_in_any_history(history in prop::collection::vec((event(), 0..300u64), 1..30)) {
         let mut fences = TestFences::new();
         for (event, steps) in history {
             match event {

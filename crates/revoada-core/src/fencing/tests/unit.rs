@@ -126,7 +126,7 @@ fn a_change_that_was_meant_for_another_session_or_by_another_leader_is_refused()
 }
 
 #[test]
-fn a_new_session_is_higher_than_all_that_its_node_knows() {
+fn a_new_session_is_higher_than_any_that_its_node_reports() {
     let arm = |records: &FenceRecords, number, ended| records.apply(1, &arm(number, ended, true)).unwrap();
     let restored = FenceRecords {
         term: 1,
@@ -176,7 +176,7 @@ fn a_node_that_was_armed_while_its_work_ran_is_not_marked_out_before_its_guard_h
 }
 
 #[test]
-fn files_of_another_boot_or_version_are_not_taken_for_a_lease() {
+fn a_lease_file_of_another_boot_or_version_is_not_accepted() {
     let lease = lease(7, 12);
     let json = lease.to_json("one");
     assert_eq!(FenceLease::parse(&json, "one").unwrap(), Some(lease));

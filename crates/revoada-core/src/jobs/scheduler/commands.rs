@@ -134,7 +134,7 @@ impl WorkState {
         let failed =
             allocations.filter(|one| one.desired == DesiredStatus::Run && one.state.status == ClientStatus::Failed);
         for allocation in failed.cloned().collect::<Vec<_>>() {
-            // A follow-up without a time is due whatever the policy says.
+            // A follow-up without a time is due regardless of the policy.
             self.change_allocation(&allocation, |failed| {
                 failed.followup_evaluation = outcome.evaluations.first().copied()
             });

@@ -392,7 +392,7 @@ impl JobPass<'_> {
     }
 
     /// Restarts the deadlines that passed before this leader took over: during an outage, or since a snapshot that was
-    /// restored. No leader could record progress then, so they say nothing about the version.
+    /// restored. No leader could record progress then, so they do not count against the version.
     fn restart_unobserved_deadlines(&self, deployment: &mut JobDeployment) {
         for group in deployment.groups.values_mut() {
             if (1..self.state.memory.taken_over_ns).contains(&group.require_progress_by_ns) && !self.is_done(group) {

@@ -392,7 +392,7 @@ impl JobPass<'_> {
         self.queue(group, wanted);
     }
 
-    /// Waits for the end of an instance's other allocation. That is only worth telling if its node does not answer.
+    /// Waits for the end of an instance's other allocation. The wait is reported only if its node does not answer.
     fn wait_for_end(&mut self, group: &str, blocker: &Allocation) {
         self.queue(group, None);
         let node = self.state.get::<WorkNode>(&blocker.node);

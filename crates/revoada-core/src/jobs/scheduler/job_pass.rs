@@ -22,7 +22,7 @@ pub(super) struct JobPass<'a> {
     pub cause: EvaluationCause,
     /// The pending evaluations whose time has come, oldest first.
     pub due: Vec<Arc<JobEvaluation>>,
-    /// The evaluation that allocations name. A new one is only written if the pass has something to tell.
+    /// The evaluation that allocations name. A new one is only written if the pass has something to report.
     pub evaluation: WorkId,
     pub has_acted: bool,
     /// The deployment of the newest version.

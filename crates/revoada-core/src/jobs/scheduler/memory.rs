@@ -113,7 +113,7 @@ pub(in crate::jobs) struct SchedulerMemory {
     pub(super) marked: OrdMap<NamespacedName, EvaluationCause>,
     /// The jobs with allocations that have no node, and the least room that may help; none if only a node's change does.
     pub(super) blocked: OrdMap<NamespacedName, Option<ResourceAmount>>,
-    /// The nodes on which an allocation has ended, or was told to stop, since blocked jobs were last tried.
+    /// The nodes on which an allocation has ended, or was asked to stop, since blocked jobs were last tried.
     pub(super) freed: OrdSet<WorkId>,
     /// The jobs whose last pass held nothing back until an allocation is healthy.
     pub(super) rolled_out: OrdSet<NamespacedName>,
@@ -135,7 +135,7 @@ pub(in crate::jobs) struct SchedulerMemory {
 }
 
 impl SchedulerMemory {
-    /// Asks for a pass over a job. The first cause that says more than "try again" names its evaluation.
+    /// Asks for a pass over a job. The first cause more specific than "try again" names its evaluation.
     pub(super) fn mark(&mut self, job: &NamespacedName, cause: EvaluationCause) {
         if self
             .marked

@@ -52,7 +52,7 @@ impl WorkState {
         node.ok_or_else(|| WorkRefused::NotFound("node not found".to_owned()))
     }
 
-    /// Writes a node, and marks the jobs that may fit now, or have to tell another reason why they do not.
+    /// Writes a node, and marks the jobs that may fit now, or have to report another reason why they do not.
     pub(super) fn write_node(&mut self, node: WorkNode) {
         let (id, is_open, is_draining) = (node.id, node.is_open(), node.sheds_allocations());
         if node.drain.is_some() {

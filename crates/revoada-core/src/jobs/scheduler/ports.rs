@@ -47,7 +47,7 @@ impl PortTable {
         }
     }
 
-    /// Returns true if a static port is taken. `counts` gets each holder, and true if that was told to stop.
+    /// Returns true if a static port is taken. `counts` gets each holder, and true if it was asked to stop.
     pub fn is_taken(&self, address: &str, port: &PortRequest, counts: &dyn Fn(WorkId, bool) -> bool) -> bool {
         let wanted = host_ip(address, port);
         let holders = self.0.get(address).and_then(|machine| machine.get(&port.value));

@@ -1,6 +1,6 @@
-//! Bounds on what a node tells about itself and its allocations.
+//! Bounds on a node's reports about itself and its allocations.
 //!
-//! An untrusted node may say anything, and all of it ends in the log, in terminals and in the routes of proxies. So texts and
+//! An untrusted node may report anything, and all of it reaches the log, terminals and proxy routes. So strings and
 //! lists are cut, and tasks, services and tags count only if the job declares them. Rejected: to refuse such a report. An
 //! honest agent with one long message could then never report the end of its allocation.
 

@@ -160,7 +160,7 @@ impl WorkState {
         self.set_job_status(&key, status);
     }
 
-    /// Submits a version unless the newest one says the same. Returns true if it did.
+    /// Submits a version unless the newest one is equal. Returns true if it did.
     fn submit_if_changed(&mut self, version: JobVersion) -> bool {
         let newest = self.newest_version(&version.job.key());
         let is_changed = newest.is_none_or(|newest| newest.job != version.job || newest.stop != version.stop);

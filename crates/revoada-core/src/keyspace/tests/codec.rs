@@ -35,7 +35,9 @@ proptest! {
     }
 
     #[test]
-    fn operations_after_a_checkpoint_do_the_same(first in vec(operation(), 0..40), second in vec(operation(), 0..40)) {
+    fn operations_give_the_same_results_after_a_checkpoint_round_trip(
+        first in vec(operation(), 0..40), second in vec(operation(), 0..40),
+    ) {
         let mut keyspace = after(first);
         let mut read = KeyspaceView::read_checkpoint(written(&keyspace).as_slice()).unwrap();
         for operation in second {
@@ -45,14 +47,16 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_checkpoint_is_called_so(operations in vec(operation(), 0..40), cut in any::<prop::sample::Index>()) {
+    fn a_truncated_checkpoint_is_reported_as_truncated(
+        operations in vec(operation(), 0..40), cut in any::<prop::sample::Index>(),
+    ) {
         let bytes = written(&after(operations));
         let cut = &bytes[..cut.index(bytes.len())];
         prop_assert!(matches!(KeyspaceView::read_checkpoint(cut), Err(KeyspaceCheckpointError::CutShort)));
     }
 
     #[test]
-    fn changed_bytes_are_an_error_or_a_keyspace_that_writes_them(
+    fn a_changed_checkpoint_is_refused_or_encodes_to_the_same_bytes(
         operations in vec(operation(), 0..40),
         at in any::<prop::sample::Index>(),
         byte in any::<u8>(),
@@ -75,7 +79,7 @@ proptest! {
 }
 
 #[test]
-fn a_newer_checkpoint_is_called_so() {
+fn a_newer_checkpoint_is_distinguished_from_a_foreign_file() {
     let mut bytes = written(&KeyspaceView::new());
     bytes[8] = 2;
     assert!(matches!(

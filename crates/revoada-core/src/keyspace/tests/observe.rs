@@ -35,7 +35,7 @@ fn a_change_has_the_revision_at_which_it_was_made() {
 }
 
 #[test]
-fn a_change_that_is_told_twice_changes_nothing() {
+fn a_change_observed_twice_is_recorded_once() {
     let mut keyspace = KeyspaceView::new();
     for _ in 0..2 {
         keyspace.observe(10, vec![seen("a", Some("1"))]).unwrap();
@@ -48,7 +48,7 @@ fn a_change_that_is_told_twice_changes_nothing() {
 }
 
 #[test]
-fn what_is_put_again_as_it_was_is_a_change_where_each_is_told_once() {
+fn an_unchanged_put_gets_a_new_revision_with_exactly_once_delivery() {
     let mut keyspace = KeyspaceView::new();
     for at in [10, 12] {
         assert_eq!(keyspace.happened(at, vec![seen("a", Some("1"))]).unwrap(), at);
@@ -61,7 +61,7 @@ fn what_is_put_again_as_it_was_is_a_change_where_each_is_told_once() {
 }
 
 #[test]
-fn a_change_that_is_told_late_has_the_next_revision() {
+fn a_change_observed_late_gets_the_next_revision() {
     let mut keyspace = KeyspaceView::new();
     keyspace.observe(10, vec![seen("a", Some("1"))]).unwrap();
     assert_eq!(keyspace.observe(7, vec![seen("b", Some("1"))]).unwrap(), 11);
@@ -70,7 +70,7 @@ fn a_change_that_is_told_late_has_the_next_revision() {
 }
 
 #[test]
-fn without_a_change_the_revision_still_says_how_far_nothing_is_missing() {
+fn an_empty_observation_advances_the_revision_and_never_lowers_it() {
     let mut keyspace = KeyspaceView::new();
     assert_eq!(keyspace.observe(10, Vec::new()).unwrap(), 10);
     assert_eq!(keyspace.observe(9, Vec::new()).unwrap(), 10);
@@ -78,7 +78,7 @@ fn without_a_change_the_revision_still_says_how_far_nothing_is_missing() {
 }
 
 #[test]
-fn what_cannot_be_written_down_changes_nothing() {
+fn a_refused_observation_changes_nothing() {
     let mut keyspace = KeyspaceView::new();
     let large = ObservedKey {
         key: vec![b'k'; KEY_BYTES_MAX + 1].into(),

@@ -290,7 +290,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn it_does_what_the_model_does(operations in vec(operation(), 0..40)) {
+    fn the_keyspace_matches_the_model(operations in vec(operation(), 0..40)) {
         let (mut keyspace, mut model) = (KeyspaceView::new(), Model::new());
         for operation in operations {
             let before = keyspace.clone();
@@ -315,13 +315,13 @@ proptest! {
     }
 
     #[test]
-    fn any_operation_survives_its_encoding(operation in operation()) {
+    fn any_operation_round_trips(operation in operation()) {
         let bytes = cbor4ii::serde::to_vec(Vec::new(), &operation).unwrap();
         prop_assert_eq!(cbor4ii::serde::from_slice::<KeyspaceOperation>(&bytes).unwrap(), operation);
     }
 
     #[test]
-    fn any_outcome_survives_its_encoding(operations in vec(operation(), 0..12)) {
+    fn any_outcome_round_trips(operations in vec(operation(), 0..12)) {
         let mut keyspace = KeyspaceView::new();
         for operation in operations {
             if let Ok(outcome) = keyspace.apply(operation) {

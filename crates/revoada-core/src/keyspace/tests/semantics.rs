@@ -58,7 +58,7 @@ fn deleting_nothing_takes_no_revision() {
 }
 
 #[test]
-fn the_version_starts_again_after_a_delete() {
+fn the_version_restarts_after_a_delete() {
     let mut keyspace = with(&[("a", "1"), ("a", "2")]);
     assert_eq!(
         keyspace
@@ -241,7 +241,7 @@ fn a_lease_that_was_kept_alive_is_not_expired() {
 }
 
 #[test]
-fn a_new_leader_gives_all_leases_their_whole_time_and_what_the_old_one_saw_ends_none() {
+fn a_new_leader_restarts_all_lease_ttls_and_expiries_by_the_old_leader_are_ignored() {
     let mut keyspace = KeyspaceView::new();
     for (id, ttl_ms) in [(7, 10), (8, 1_000)] {
         let grant = KeyspaceOperation::LeaseGrant {
@@ -274,7 +274,7 @@ fn a_new_leader_gives_all_leases_their_whole_time_and_what_the_old_one_saw_ends_
 }
 
 #[test]
-fn the_keys_of_all_leases_that_end_go_in_one_revision() {
+fn the_keys_of_leases_that_expire_together_are_deleted_in_one_revision() {
     let mut keyspace = KeyspaceView::new();
     for id in [1, 2] {
         keyspace
@@ -314,7 +314,7 @@ fn the_keys_of_all_leases_that_end_go_in_one_revision() {
 }
 
 #[test]
-fn what_is_too_large_is_refused() {
+fn keys_values_and_nesting_beyond_their_limits_are_refused() {
     let mut keyspace = KeyspaceView::new();
     let long = vec![b'k'; KEY_BYTES_MAX + 1];
     assert!(matches!(
@@ -370,7 +370,7 @@ fn operations_are_counted_in_each_list() {
 }
 
 #[test]
-fn a_put_costs_about_what_it_carries_in_the_log() {
+fn an_encoded_put_has_less_than_24_bytes_of_overhead() {
     let operation = always(vec![TxnOp::put(vec![b'k'; 40], vec![b'v'; 1024])]);
     let bytes = cbor4ii::serde::to_vec(Vec::new(), &operation).unwrap();
     assert!(bytes.len() < 40 + 1024 + 24, "{} bytes", bytes.len());
@@ -464,7 +464,7 @@ fn a_restore_of_several_prefixes_brings_leases_back_with_their_keys() {
 }
 
 #[test]
-fn a_new_keyspace_begins_with_entries_that_keep_their_numbers_and_no_other_does() {
+fn only_a_new_keyspace_accepts_a_restore_that_keeps_revisions_and_versions() {
     let numbers = |create_revision, mod_revision, version| EntryNumbers {
         create_revision,
         mod_revision,

@@ -150,7 +150,7 @@ fn url(n: u8) -> String {
 }
 
 #[test]
-fn even_numbers_stay_and_nothing_moves_by_itself() {
+fn an_even_number_of_voters_or_an_unreachable_voter_causes_no_change() {
     for initial_members in 1..=5 {
         let mut group = Group::of(initial_members);
         assert_eq!(group.voters.len(), usize::from(initial_members));
@@ -228,7 +228,7 @@ fn while_the_membership_changes_no_other_change_is_planned() {
 }
 
 #[test]
-fn an_operators_wish_is_refused() {
+fn an_operator_request_is_refused_when_the_member_list_decides() {
     let group = Group::of(3);
     let kind = OperatorRequestKind::Demote;
     let request = OperatorRequest { node: id(2), kind };

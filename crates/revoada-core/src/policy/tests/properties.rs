@@ -387,7 +387,9 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn invariant_any_history_ends_in_the_declared_shape((shape, initial_members, standbys, events) in history()) {
+    fn invariant_any_history_with_a_quorum_ends_in_the_desired_topology(
+        (shape, initial_members, standbys, events) in history(),
+    ) {
         let mut watched = Watched::bootstrapped(shape, initial_members, standbys);
         for (event, steps) in &events {
             watched.happen(event);
@@ -406,7 +408,7 @@ proptest! {
     }
 
     #[test]
-    fn invariant_nothing_lost_means_nothing_done(
+    fn invariant_the_plan_is_empty_without_a_failure(
         (shape, initial_members, standbys) in (shape(), 1..9u8, 0..4usize),
         passed_ms in 0..10_000_000u64,
     ) {
@@ -419,7 +421,7 @@ proptest! {
 
     /// Another declaration waits for no minute, and the cluster never tolerates fewer failures than before or after it.
     #[test]
-    fn invariant_a_declared_topology_takes_shape_at_once(
+    fn invariant_a_topology_change_converges_promptly_and_as_rehearsed(
         (first, initial_members, standbys) in (shape(), 1..9u8, 0..4usize),
         shapes in prop::collection::vec(shape(), 1..5),
     ) {
@@ -440,7 +442,7 @@ proptest! {
 
     /// The cluster recovers without spare nodes and without an operator, as long as there is a quorum.
     #[test]
-    fn invariant_voters_that_forgot_vote_again(
+    fn invariant_the_voter_count_recovers_after_nodes_lose_their_logs(
         (shape, initial_members, standbys) in (shape(), 1..9u8, 0..3usize),
         (emptied, more) in (1..9u8, 1..9u8),
     ) {
@@ -463,7 +465,9 @@ proptest! {
     }
 
     #[test]
-    fn invariant_a_plan_executed_whole_comes_to_the_same((shape, initial_members, _, events) in history(), zones in zones()) {
+    fn invariant_a_plan_gives_the_same_result_executed_at_once_or_stepwise(
+        (shape, initial_members, _, events) in history(), zones in zones(),
+    ) {
         let events: Vec<Event> = events.into_iter().map(|(event, _)| event).collect();
         executed_whole_comes_to_the_same(&zones, shape, initial_members, &events);
     }
@@ -533,7 +537,7 @@ fn an_exchange_ends_with_the_node_that_it_was_granted_for() {
 /// All seven nodes vote; 1 and 2 lost their logs and wait as learners. 3 loses its log as well, and 1 replaces it. The
 /// plan after 1's promotion must not keep 3, which would make six voters and block every further step.
 #[test]
-fn who_is_promoted_in_the_place_of_one_that_forgot_makes_no_even_number() {
+fn replacing_a_voter_that_lost_its_log_keeps_the_voter_count_odd() {
     let events = [1, 2, 3].map(Event::Empty);
     executed_whole_comes_to_the_same(&[], TestShape::AllOdd, 7, &events);
 }
@@ -542,7 +546,7 @@ fn who_is_promoted_in_the_place_of_one_that_forgot_makes_no_even_number() {
 /// membership has followed neither when 1 dies. 6 must not count as the replacement of 1: that would leave four voters,
 /// one of them dead.
 #[test]
-fn who_is_merely_dead_is_not_let_go_for_an_exchange_of_others() {
+fn a_dead_voter_is_not_demoted_for_the_replacement_of_another_voter() {
     let events = [
         (Event::Join, 0),
         (Event::Join, 0),
@@ -562,10 +566,10 @@ fn who_is_merely_dead_is_not_let_go_for_an_exchange_of_others() {
     assert_eq!(watched.cluster.voters, [1, 3, 4, 5, 6].map(id).into());
 }
 
-/// 4 lost its log and is demoted without a replacement, and 6 was promoted in the place of 2, which is quarantined. The
+/// 4 lost its log and is demoted without a replacement, and 6 was promoted to replace 2, which is quarantined. The
 /// plan must stay the same while 4's demotion is committed and 2's is not.
 #[test]
-fn who_is_let_go_alone_answers_no_promotion() {
+fn a_demotion_without_a_replacement_is_not_paired_with_another_promotion() {
     let events = [Event::Lose(1), Event::Flap(2), Event::Empty(6), Event::Empty(4)];
     executed_whole_comes_to_the_same(&[], TestShape::BuiltIn(&MeshAllPeers), 6, &events);
 }
@@ -573,7 +577,7 @@ fn who_is_let_go_alone_answers_no_promotion() {
 /// 1 lost its log, was demoted without a replacement, and the membership has not followed; 5, which changed its role a
 /// moment ago, replaces it all the same once it may.
 #[test]
-fn who_takes_the_place_of_a_lost_voter_is_not_held() {
+fn damping_does_not_block_the_replacement_of_a_voter_that_lost_its_log() {
     let events = [
         (Event::Lose(3), 1),
         (Event::Flap(5), 2),

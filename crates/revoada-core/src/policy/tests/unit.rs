@@ -33,7 +33,7 @@ fn declared_voters_are_odd_and_never_more_than_the_nodes() {
 }
 
 #[test]
-fn survives_counts_the_losses_that_leave_a_quorum() {
+fn failure_tolerance_counts_the_further_failures_that_leave_a_quorum() {
     let voters = |count: u8| -> BTreeSet<_> { (1..=count).map(id).collect() };
     let with_lost = |count: u8, lost: u8| survives(&voters(count), |node| *node <= id(lost));
     assert_eq!(with_lost(1, 0), Some(0));
@@ -130,7 +130,7 @@ fn the_blocks_of_a_request_name_its_user_also_in_later_plans_and_those_of_a_fail
 }
 
 #[test]
-fn a_voter_that_is_drained_replicates_until_what_it_runs_may_have_ended() {
+fn a_drained_voter_stays_a_learner_until_its_linger_time_ends() {
     let mut cluster = settled(5, TestShape::Fixed(3));
     cluster.lingers_ms = 60_000;
     for step in cluster
@@ -196,7 +196,7 @@ fn a_new_voter_that_gossip_suspects_still_enters() {
 }
 
 #[test]
-fn a_leader_that_is_to_go_is_not_held_by_voters_that_gossip_suspects() {
+fn a_drained_leader_is_demoted_even_if_gossip_suspects_the_other_voters() {
     let mut cluster = settled(5, TestShape::Fixed(3));
     assert_eq!(cluster.leader, id(1));
     for suspect in [id(2), id(3)] {

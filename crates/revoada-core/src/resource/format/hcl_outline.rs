@@ -1,8 +1,9 @@
 //! The top level of a file in HCL, without its values.
 //!
 //! Nomad and Terraform read the same language as resources do, with expressions that only they can evaluate. The names
-//! of the blocks tell whose file it is. Strings, templates, comments and heredocs are skipped as a whole, so nothing in
-//! them is taken for a block. Rejected: recognizing a file by its first words, which variables and comments may precede.
+//! of the blocks identify the file's tool. Strings, templates, comments and heredocs are skipped as a whole, so nothing
+//! in them is taken for a block. Rejected: recognizing a file by its first words, which variables and comments may
+//! precede.
 
 /// A block or an attribute at the top level.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Texts in YAML that have one meaning by both [`YamlRules`].
+//! YAML documents that have one meaning by both [`YamlRules`].
 //!
 //! Nodes of several versions read one stored text, and users apply a printed one again. So a document that the rules
 //! read differently gets these values spelled out: `no` becomes `false` in input, and `'no'` in what was stored as a

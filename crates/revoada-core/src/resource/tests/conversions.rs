@@ -155,7 +155,7 @@ fn merge_keys_of_input_replace_what_precedes_them() {
 }
 
 #[test]
-fn anchors_and_merge_keys_stand_for_what_they_name() {
+fn aliases_and_merge_keys_expand_to_their_anchors() {
     let text = "{base: &b {x: 1, y: 2}, other: &o {y: 3, z: 4}, one: {<<: *b, y: 9}, two: {<<: [*o, *b]}, same: *b}";
     let data = stored_yaml_data(text);
     assert_eq!(data["one"], json!({"y": 9, "x": 1}));
@@ -214,7 +214,7 @@ fn equal_numbers_are_equal_however_they_are_spelled() {
 }
 
 #[test]
-fn a_manifest_is_written_as_people_write_it() {
+fn a_manifest_is_rendered_in_conventional_style() {
     let content = json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "labels": {"example.com/x": "yes"}},
         "data": {"script": "#!/bin/sh\necho hi\n", "time": "12:30", "url": "http://x:80/y", "say": "${x}", "none": null},
@@ -366,7 +366,7 @@ fn labels_without_quotes_are_stored_with_them() {
 }
 
 #[test]
-fn objects_around_resources_are_replaced_by_what_they_hold() {
+fn wrapper_objects_are_replaced_by_the_resources_inside() {
     for (text, expected) in [
         (
             "apiVersion: v1\nkind: ConfigMapList\nitems: [{metadata: {name: a}}, {metadata: {name: b}}]\n",
@@ -405,7 +405,7 @@ fn objects_around_resources_are_replaced_by_what_they_hold() {
 }
 
 #[test]
-fn what_a_list_prints_is_read_again() {
+fn a_printed_list_round_trips_in_every_format() {
     let contents = [
         config_map(json!({"a": "${b}"})),
         json!({"kind": "A\"${b}", "metadata": {"name": "x y"}, "odd key": 1}),
@@ -453,7 +453,7 @@ fn several_documents_in_one_input_keep_their_own_bytes() {
 }
 
 #[test]
-fn a_list_stands_for_its_items() {
+fn a_list_expands_to_its_items() {
     let content = json!({"apiVersion": "v1", "kind": "List", "items": [
         {"kind": "A", "metadata": {"name": "a"}, "n": 1.50}, {"apiVersion": "apps/v1", "kind": "B", "metadata": {"name": "b"}},
     ]});
@@ -469,7 +469,7 @@ fn a_list_stands_for_its_items() {
 }
 
 #[test]
-fn what_an_empty_list_prints_is_read_as_no_resources() {
+fn a_printed_empty_list_parses_to_no_resources() {
     for format in ResourceFormat::ALL {
         let text = render_contents(&[], format).unwrap();
         assert_eq!(parse_documents(&text, None, "printed"), Ok(Vec::new()), "{format}");
@@ -479,7 +479,7 @@ fn what_an_empty_list_prints_is_read_as_no_resources() {
 }
 
 #[test]
-fn long_keys_and_texts_survive_every_format() {
+fn long_keys_and_strings_round_trip_in_every_format() {
     let key = "k ".repeat(2000);
     let text = format!("{}\nline\n", "long \"line\" ".repeat(3000));
     let mut data = json!({"after": [1]});

@@ -246,7 +246,9 @@ proptest! {
     }
 
     #[test]
-    fn documents_of_one_input_are_found_again(contents in vec(resource_content(), 1..4), format in prop::sample::select(&ResourceFormat::ALL[..])) {
+    fn concatenated_documents_parse_to_the_original_resources(
+        contents in vec(resource_content(), 1..4), format in prop::sample::select(&ResourceFormat::ALL[..]),
+    ) {
         let documents: Vec<Bytes> = contents.iter().map(|content| render_content(content, format).unwrap()).collect();
         let separator: &[u8] = if format == ResourceFormat::Native { b"" } else { b"\n---\n" };
         let input = if format == ResourceFormat::Hcl && documents.len() > 1 {

@@ -87,7 +87,7 @@ fn a_name_has_at_most_253_bytes() {
 }
 
 #[test]
-fn a_name_cannot_leave_its_place() {
+fn a_name_with_path_syntax_or_control_characters_is_refused() {
     for bad in [
         "..", ".", "../etc", "a/b", "/", "a\0b", "a\nb", "\u{7f}", "\u{85}", "a..b",
     ] {
@@ -120,7 +120,7 @@ fn a_name_cannot_leave_its_place() {
 }
 
 #[test]
-fn what_is_not_utf_8_is_refused_where_it_stops_being_so() {
+fn invalid_utf_8_is_refused_with_its_position() {
     for format in [ResourceFormat::Yaml, ResourceFormat::Json, ResourceFormat::Hcl] {
         let error = parse_documents(b"kind = \"A\"\nb = \"\xff\"", Some(format), "a.txt").unwrap_err();
         assert_eq!(error.refusal, ManifestRefusal::NotUtf8);
@@ -148,7 +148,7 @@ fn a_content_of_one_and_a_half_mebibytes_as_compact_json_is_refused() {
         let error = parse_documents(&too_large, Some(format), "a").unwrap_err();
         assert_eq!(error.refusal, ManifestRefusal::TooLarge { bytes: limit }, "{format}");
         assert_eq!(error.kind(), ErrorKind::Exhausted);
-        // What is stored is not even parsed.
+        // A stored document is not even parsed.
         let stored = Resource::parse_stored(vec![b'{'; limit].into(), format).unwrap_err();
         assert_eq!(stored.refusal, ManifestRefusal::TooLarge { bytes: limit }, "{format}");
     }
@@ -240,7 +240,7 @@ fn no_nesting_overflows_the_stack() {
 }
 
 #[test]
-fn a_key_that_is_there_twice_is_refused_wherever_it_is() {
+fn a_duplicate_key_is_refused_at_any_depth() {
     let twice = |format, text: &str, line, column| {
         let error = parse_documents(text.as_bytes(), Some(format), "a").unwrap_err();
         assert_eq!(
@@ -376,7 +376,7 @@ fn bytes_after_the_document_are_refused() {
 }
 
 #[test]
-fn a_top_level_that_is_no_object_is_refused() {
+fn a_top_level_that_is_not_an_object_is_refused() {
     for (text, format, found) in [
         ("[]", ResourceFormat::Json, "a list"),
         ("null", ResourceFormat::Json, "null"),
@@ -557,7 +557,7 @@ fn a_number_is_bounded_in_its_digits_and_its_exponent() {
 }
 
 #[test]
-fn more_resources_than_are_allowed_are_refused_in_every_form_and_no_fewer() {
+fn the_limit_on_the_number_of_resources_is_exact_in_every_input_form() {
     let json = |count: usize| (0..count).map(|n| format!(r#"{{"kind":"A","metadata":{{"name":"a{n}"}}}}"#));
     let yaml = |count: usize| (0..count).map(|n| format!("kind: A\nmetadata: {{name: a{n}}}\n"));
     let hcl = |count: usize| (0..count).map(|n| format!("resource \"A\" \"a{n}\" {{}}\n"));
@@ -595,7 +595,7 @@ fn more_resources_than_are_allowed_are_refused_in_every_form_and_no_fewer() {
 }
 
 #[test]
-fn what_is_too_large_is_refused_before_it_is_read_to_its_end() {
+fn an_oversized_input_is_refused_before_it_is_fully_parsed() {
     // The end is not valid, which only a reader that gets there reports.
     let (many, too_many) = ("{},".repeat(1_000_000), ManifestRefusal::TooManyResources { max: 3 });
     let yaml = "- {}\n".repeat(1_000_000);

@@ -47,7 +47,7 @@ proptest! {
 }
 
 #[test]
-fn what_is_no_key_of_a_resource_is_not_parsed() {
+fn a_malformed_resource_key_does_not_parse() {
     let good = key(&ResourceRef {
         group: String::new(),
         kind: "A".into(),
@@ -84,7 +84,7 @@ fn a_stored_resource_reads_back_with_its_bytes() {
 }
 
 #[test]
-fn a_namespace_from_outside_is_kept_beside_the_document() {
+fn a_default_namespace_is_stored_outside_the_document() {
     let resource = parse(YAML, ResourceFormat::Yaml)
         .with_default_namespace("prod")
         .unwrap();
@@ -103,7 +103,7 @@ fn a_namespace_from_outside_is_kept_beside_the_document() {
 }
 
 #[test]
-fn the_first_bytes_say_whether_the_content_is_the_same() {
+fn the_prefix_of_a_stored_value_identifies_its_content() {
     let yaml = parse(YAML, ResourceFormat::Yaml);
     let json = parse(yaml.render(ResourceFormat::Json).unwrap(), ResourceFormat::Json);
     let other = parse(YAML.replace("replicas: 1", "replicas: 2"), ResourceFormat::Yaml);
@@ -117,7 +117,7 @@ fn the_first_bytes_say_whether_the_content_is_the_same() {
 }
 
 #[test]
-fn a_stored_value_that_is_damaged_or_newer_is_told_apart() {
+fn a_damaged_stored_value_is_distinguished_from_a_newer_one() {
     let resource = parse(YAML, ResourceFormat::Yaml);
     let stored = stored::encode(&resource);
     let mut newer = stored.to_vec();

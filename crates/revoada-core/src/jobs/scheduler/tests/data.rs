@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::*;
 
 #[test]
-fn a_canary_that_is_not_promoted_hands_its_sticky_disk_on() {
+fn an_unpromoted_canary_passes_its_sticky_disk_to_its_replacement() {
     let sticky = json!({"group": {"EphemeralDisk": {"Sticky": true}, "Update": {"Canary": 1}}});
     let mut bench = SchedulerBench::new(2);
     let mut former = None;

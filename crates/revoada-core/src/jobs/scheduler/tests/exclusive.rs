@@ -142,7 +142,7 @@ impl FencingSimulation {
             }),
             8 => self.execute(WorkCommand::PurgeNode(node)),
             9 => {
-                // What the old leader has not committed is lost.
+                // The old leader's uncommitted changes are lost.
                 self.bench.change_leader();
                 self.leader_rate = 11 + self.dice.below(3);
                 let stale_ns = if self.fault == FencingFault::KeepsOldContacts {

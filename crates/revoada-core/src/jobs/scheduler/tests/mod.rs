@@ -1,4 +1,4 @@
-//! A cluster for tests: the scheduler, a clock, the stored records, and agents that do as they are told.
+//! A cluster for tests: the scheduler, a clock, the stored records, and agents that follow their assignments.
 
 mod data;
 mod exclusive;

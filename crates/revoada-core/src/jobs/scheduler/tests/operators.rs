@@ -132,7 +132,7 @@ fn a_fingerprint_is_bounded() {
 }
 
 #[test]
-fn a_node_that_loses_trust_loses_the_work_that_asks_for_it() {
+fn a_node_that_becomes_untrusted_loses_the_work_that_requires_trust() {
     let mut bench = SchedulerBench::new(1);
     bench.send(run("any", 1, &json!({})));
     bench.send(run(
@@ -186,7 +186,7 @@ fn a_node_gets_only_the_variables_of_its_work() {
 }
 
 #[test]
-fn a_namespace_with_a_live_job_stays() {
+fn a_namespace_with_a_live_job_cannot_be_deleted() {
     let mut bench = SchedulerBench::new(1);
     let job = registration(job_json("web", 1, &json!({"Namespace": "shop"})));
     let refusal = bench.try_send(WorkCommand::Register(job.clone())).unwrap_err();
@@ -214,7 +214,7 @@ fn a_namespace_with_a_live_job_stays() {
 }
 
 #[test]
-fn a_job_that_changes_for_ever_keeps_a_bounded_history() {
+fn a_job_with_many_updates_keeps_a_bounded_history() {
     let mut bench = SchedulerBench::new(1);
     for number in 0..70 {
         bench.send(run("web", 1, &with_image(&json!({}), &number.to_string())));

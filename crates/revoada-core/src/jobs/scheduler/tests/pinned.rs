@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_stored_form_of_each_record_stays() {
+fn the_stored_form_of_each_record_is_pinned() {
     let mut bench = SchedulerBench::new(0);
     let volume = HostVolume {
         path: "/srv".to_owned(),

@@ -1,4 +1,4 @@
-//! Stories with what a user would see after each step: only the lines that have changed.
+//! Transcripts of the state that a user sees after each step: only the lines that have changed.
 
 use std::fmt::Write;
 use std::ops::{Deref, DerefMut};
@@ -317,7 +317,7 @@ fn a_failed_allocation_is_tried_elsewhere_after_a_growing_delay() {
 }
 
 #[test]
-fn a_job_that_fits_nowhere_says_why_and_starts_when_it_fits() {
+fn a_blocked_job_reports_the_reason_and_starts_when_it_fits() {
     let mut story = SchedulerStory::new(2);
     let large = json!({"task": {"Resources": {"MemoryMB": 3_000}}});
     story.step("a constraint", run("a", 1, &constrained("${meta.rack}", "=", "r7")));
@@ -447,7 +447,7 @@ fn a_system_job_is_updated_node_by_node() {
 }
 
 #[test]
-fn work_that_has_ended_does_not_run_again() {
+fn completed_work_does_not_run_again() {
     let mut story = SchedulerStory::new(1);
     let batch = json!({"Type": "batch"});
     story.step("run", run("sum", 1, &batch));
@@ -703,7 +703,7 @@ fn a_renamed_exclusive_group_waits_for_the_end_of_the_former_one() {
 }
 
 #[test]
-fn exclusive_work_waits_for_proof_of_its_end() {
+fn exclusive_work_is_replaced_only_after_fencing_or_a_reported_exit() {
     let mut story = SchedulerStory::new(3);
     let exclusive = json!({"Meta": {"exclusive": "true"}, "group": {"Update": {"Canary": 1, "AutoPromote": true}}});
     story.send(run("one", 1, &exclusive));
