@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_mended_is_told_for_a_while() {
+    fn a_repair_is_reported_for_a_limited_time() {
         let (conditions, clock) = conditions();
         conditions.report_repaired("a", "it was changed");
         assert_eq!(conditions.beside(&[]).len(), 1);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_away_for_a_moment_is_not_told() {
+    fn a_transient_failure_is_reported_only_if_it_lasts() {
         let (conditions, clock) = conditions();
         let wait = || clock.fetch_add(limits::PROGRAM_AWAY_MAX.as_millis() as u64 - 1, Ordering::Relaxed);
         conditions.fails_if_lasting("a", "there is no leader");
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_is_told_until_it_works_or_runs() {
+    fn a_condition_is_reported_until_its_component_works_or_reports_its_own_state() {
         let (conditions, clock) = conditions();
         conditions.fails("a", "it is taken");
         clock.store(8, Ordering::Relaxed);

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_names_are_asked_for_where_the_machine_asks_and_never_here() {
+    fn external_names_are_forwarded_to_the_hosts_resolvers_and_never_to_the_cluster_dns() {
         let resolver =
             "# by hand\nsearch lan\nnameserver 10.0.0.1\nnameserver  fd00::1 \nnameserver 169.254.20.10\nnameserver\n";
         let service = Ipv4Addr::new(10, 96, 0, 10);

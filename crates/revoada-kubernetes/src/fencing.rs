@@ -393,14 +393,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_asks_by_its_annotation() {
+    fn a_pod_requests_fencing_with_an_annotation() {
         let pod = |value: &str| json!({"metadata": {"annotations": {ASKS: value}}});
         assert!(asks_for_fence(&pod("true")));
         assert!(!asks_for_fence(&pod("false")) && !asks_for_fence(&json!({"metadata": {}})));
     }
 
     #[test]
-    fn claims_of_both_kinds_are_found() {
+    fn persistent_and_ephemeral_volume_claims_are_found() {
         let volumes = json!([
             {"name": "data", "persistentVolumeClaim": {"claimName": "data-db-0"}},
             {"name": "scratch", "ephemeral": {"volumeClaimTemplate": {}}},

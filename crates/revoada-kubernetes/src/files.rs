@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_somebody_else_has_changed_is_named_and_written_again() {
+    fn an_externally_modified_file_is_reported_and_rewritten() {
         let dir = tempfile::tempdir().unwrap();
         let now = SystemTime::now();
         let files = written(dir.path(), now);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn other_keys_are_there_only_when_all_of_them_were_written() {
+    fn a_failed_key_change_keeps_the_old_files_and_can_be_retried() {
         let dir = tempfile::tempdir().unwrap();
         let now = SystemTime::now();
         let mut files = written(dir.path(), now);

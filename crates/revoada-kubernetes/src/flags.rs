@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_on_a_machine_of_its_own_where_others_reach_it_from_elsewhere() {
+    fn a_node_with_a_non_loopback_address_has_its_own_machine_and_lists_its_api_hosts() {
         let alone = place("a", "10.0.0.1:7100", "").unwrap();
         assert!(alone.has_own_machine());
         assert_eq!(alone.api_server, "10.0.0.1:6444".parse().unwrap());
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_nodes_set_is_refused_in_a_declaration() {
+    fn flags_that_the_nodes_set_are_reserved() {
         const ADDED: [&str; 2] = ["enable-admission-plugins", "feature-gates"];
         let place = place("a", "10.0.0.1:7100", "").unwrap();
         let patience = Duration::from_secs(1);
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn declared_flags_are_given_and_the_files_that_they_name_are_read() {
+    fn declared_flags_become_arguments_and_their_input_files_are_listed() {
         let mut face = FaceSpec::kubernetes("1.36");
         if let FaceSpec::Kubernetes { flags, .. } = &mut face {
             let given = [
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_inside_a_cluster_are_no_machines() {
+    fn cidrs_are_refused_if_they_contain_a_node_address_or_are_too_small() {
         let place = |listen| place("a", listen, "").unwrap();
         let face = FaceSpec::kubernetes("1.36");
         let alone = place("10.0.0.1:7100").with(&face, 256).unwrap();
@@ -429,13 +429,13 @@ mod tests {
     }
 
     #[test]
-    fn controllers_are_as_patient_as_the_cluster() {
+    fn leader_election_timeouts_of_controllers_follow_the_clusters_timeout() {
         let lease = lease(Duration::from_millis(150));
         assert!(lease[0].ends_with("=3000ms") && lease[1].ends_with("=2000ms") && lease[2].ends_with("=400ms"));
     }
 
     #[test]
-    fn what_nobody_could_reach_or_name_is_refused() {
+    fn unusable_addresses_and_invalid_node_names_are_refused() {
         for (name, listen, kubernetes, what) in [
             ("a", "10.0.0.1:7100", "address: '10.0.0.1:6443'", "kubernetes.address"),
             ("a", "10.0.0.1:7100", "scheduler: '0.0.0.0:1'", "kubernetes.scheduler"),

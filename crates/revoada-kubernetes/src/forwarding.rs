@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_answer_arrives_as_it_was_given() {
+    async fn a_forwarded_call_returns_the_status_headers_and_body_unchanged() {
         let passed_on = ForwardedCallRoutes::default();
         let call = br#"{"method": "GET", "uri": "/a?b=c"}"#;
         let early = whole(&answer(&passed_on, call).await);

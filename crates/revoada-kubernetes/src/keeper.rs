@@ -651,7 +651,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_shortens_a_rotation_once_even_if_its_last_step_lies_in_the_future() {
+    fn a_removal_shortens_a_rotation_once_even_if_its_last_step_is_in_the_future() {
         let (now, day) = (SystemTime::now(), Duration::from_secs(86_400));
         let mut keys = KubernetesKeys::mint(now).unwrap();
         let now_ms = keys.changed_ms;

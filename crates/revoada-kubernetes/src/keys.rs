@@ -351,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_authority_certifies_is_trusted_for_its_purpose() {
+    fn a_certificate_is_trusted_only_for_its_purpose_and_under_its_ca() {
         let now = SystemTime::now();
         let keys = KubernetesKeys::mint(now).unwrap().signers;
         let key = KeyPair::generate().unwrap();
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_has_an_overlap_in_which_both_are_trusted() {
+    fn a_key_rotation_has_an_overlap_in_which_both_cas_are_trusted() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
         let mut keys = KubernetesKeys::mint(now).unwrap();
         let first = keys.signers.clone();

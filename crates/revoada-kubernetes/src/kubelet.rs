@@ -179,7 +179,7 @@ mod tests {
     use crate::programs::put_program;
 
     #[test]
-    fn another_minor_version_waits_until_no_pods_are_there_and_nothing_else_does() {
+    fn a_kubelet_upgrade_waits_for_a_drain_only_if_the_minor_version_changes() {
         let [offers, home] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let programs = KubernetesBinaries::of(&FaceSpec::kubernetes_by("1.37", offers.path().display().to_string()));
         let own = OwnKubelet::new(programs.map(Arc::new), "node-1", home.path());

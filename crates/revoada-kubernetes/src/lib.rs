@@ -659,7 +659,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_told_with_its_causes_and_what_to_do() {
+    fn an_error_is_printed_with_its_causes_and_its_remedy() {
         let error = files::KubernetesKeyFilesError::Write {
             path: "a".into(),
             source: io::Error::from(io::ErrorKind::StorageFull),

@@ -386,7 +386,7 @@ impl PodComponentFiles<'_> {
             "clusterDomain": "cluster.local",
             "clusterDNS": has_dns.then_some(dns::ADDRESS).as_slice(),
             "resolvConf": dns::resolver(),
-            // Both work, and are the decision of whoever set up the machine.
+            // Both work, and are the choice of the machine's operator.
             "failSwapOn": false,
             "failCgroupV1": false,
         })
@@ -417,7 +417,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_runtime_that_says_nothing_does_not_answer() {
+    fn the_check_of_a_silent_container_runtime_times_out() {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("s");
         let listener = UnixListener::bind(&socket).unwrap();

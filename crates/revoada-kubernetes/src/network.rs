@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_network_of_a_node_has_the_addresses_of_its_pods() {
+    fn the_cni_configuration_has_the_nodes_pod_cidr() {
         let folder = tempfile::tempdir().unwrap();
         write_cni(folder.path(), "10.244.7.0/24".parse().unwrap()).unwrap();
         let written = fs::read(folder.path().join(CNI_FILE)).unwrap();

@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_follow_roles_and_keep_what_is_somebody_elses() {
+    fn node_objects_follow_roles_and_keep_foreign_labels_and_taints() {
         let others = json!({"key": "gpu", "effect": "NoSchedule", "value": "yes"});
         let mut node = json!({
             "metadata": {"name": "a", "resourceVersion": "7", "labels": {"disk": "ssd"}},
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_that_would_come_back_stay() {
+    fn a_drain_skips_daemon_set_pods_mirror_pods_and_completed_pods() {
         let pod = json!({"metadata": {"name": "p"}, "status": {"phase": "Running"}});
         assert!(has_to_go(&pod));
         let mut daemon = pod.clone();

@@ -3,7 +3,7 @@
 //!
 //! A cluster starts with the declared version. When newer binaries appear in the folders, the components are replaced
 //! one after the other. The version that all API servers have reached then counts for the whole cluster, and limits the
-//! versions of all components as upstream's policy says (<https://kubernetes.io/releases/version-skew-policy/>).
+//! versions of all components by upstream's skew policy (<https://kubernetes.io/releases/version-skew-policy/>).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -297,7 +297,7 @@ fn version_of(file: &Path) -> String {
         // It may have exited at this moment.
         let _ = kill_process_group(group, Signal::KILL);
     }
-    // Nothing in it panics, and what it had to say was received above, or came too late.
+    // Nothing in it panics, and its output was received above, or came too late.
     let _ = waits.join();
     match output {
         Ok(Ok(output)) => String::from_utf8_lossy(&output.stdout).trim().to_owned(),
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_that_counts_is_the_minor_one() {
+    fn a_version_is_parsed_to_its_minor_version() {
         let minor = Some(KubernetesMinorVersion(36));
         assert_eq!(
             ["1.36", "1.36.3", "1.36.0-rc.1+k3s1"].map(KubernetesMinorVersion::of),
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_are_as_far_apart_as_upstream_allows() {
+    fn component_versions_follow_the_upstream_skew_policy() {
         const KUBELET: &str = "kubelet";
         let fits =
             |name, found: u32| version_skew(name, KubernetesMinorVersion(found), KubernetesMinorVersion(36)).is_none();
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_does_not_answer_is_named_and_ended() {
+    fn a_binary_that_hangs_on_the_version_query_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let programs = programs(dir.path());
         put(dir.path(), "kube-scheduler", "'; sleep 100; echo '");

@@ -148,7 +148,7 @@ mod tests {
 
     const SOON: Duration = Duration::from_secs(30);
 
-    /// A server that greets with its name and then says back what it hears.
+    /// A server that greets with its name and then echoes its input.
     async fn server(name: &'static str) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_go_to_servers_that_are_ready_and_end_with_those_that_are_gone() {
+    async fn connections_go_to_ready_servers_and_close_when_their_server_is_removed() {
         let [a, b] = [server("a").await, server("b").await];
         let listener = bind_shared("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();

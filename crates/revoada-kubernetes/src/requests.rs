@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_point_on_p256_is_taken_for_a_key() {
+    fn a_csr_key_is_accepted_only_on_p256() {
         let key = KeyPair::generate().unwrap();
         let found = PublicKey::of_request(&request_of(&key, &[])).unwrap();
         assert_eq!(found.der_bytes(), key.der_bytes());
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_not_the_nodes_own_are_found() {
+    fn dns_names_and_ip_addresses_are_read_from_a_csr() {
         let key = KeyPair::generate().unwrap();
         let asked = ["a.b", "10.0.0.2", "fd00::2"].map(str::to_owned).to_vec();
         assert_eq!(hosts_of_request(&request_of(&key, &asked)), Some(asked));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kubelet_is_given_what_is_its_own_and_only_while_it_is_a_member() {
+    fn a_kubelet_gets_certificates_only_for_its_own_names_and_while_it_is_a_member() {
         let mut roles = Roles::default();
         let node = NodeId::from_bytes([2; 32]);
         let transition = |kind, from, to| Transition {

@@ -9,7 +9,7 @@ use revoada_core::payloads::KUBE_APISERVER;
 
 use super::{KubernetesHost, RunningComponents};
 
-/// The key of an object that Kubernetes never deletes. A restore creates all keys anew.
+/// The key of an object that Kubernetes never deletes. A restore recreates all keys.
 const PERMANENT_KEY: &[u8] = b"/registry/namespaces/kube-system";
 
 impl KubernetesHost {

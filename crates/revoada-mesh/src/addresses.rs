@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn two_machines_with_one_key_do_not_outdo_each_other_for_ever() {
+    fn two_machines_with_one_key_do_not_raise_their_generations_forever() {
         let (one, other) = (OwnAddress::new(key(1), at(1), 5), OwnAddress::new(key(1), at(2), 6));
         for _ in 0..100 {
             one.outdo(&other.announced());

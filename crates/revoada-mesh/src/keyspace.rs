@@ -406,7 +406,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_is_current_once_it_has_what_the_cluster_reported_and_until_contact_is_lost() {
+    fn a_state_is_current_from_applying_the_reported_index_until_contact_is_lost() {
         let freshness = StateFreshness::new();
         assert!(
             !freshness.examine(0, true, 9),

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_error_names_an_address_or_says_that_there_is_none() {
+    async fn a_connect_error_names_the_address_or_reports_that_there_is_none() {
         let (_closed, refusing) = bound();
         let error = connect(vec![refusing]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_the_systems_own() {
+    fn a_write_returns_the_os_error_unchanged() {
         let folder = tempfile::tempdir().unwrap();
         let error = write(&folder.path().join("missing/f"), b"", FileReaders::Owner).unwrap_err();
         assert_eq!(

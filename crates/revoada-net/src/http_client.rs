@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_kept_connection_that_was_closed_costs_no_request() {
+    async fn a_request_uses_a_new_connection_if_the_pooled_one_was_closed() {
         let connections = KeptConnections::new(1);
         let opened = AtomicUsize::new(0);
         let connect = || async {

@@ -129,7 +129,7 @@ impl Connections<UnixListener> {
     pub fn last(&mut self) -> Option<PlacedConnection<UnixStream>> {
         shutdown(&self.listener, Shutdown::Read).ok()?;
         let _permit = self.places.clone().try_acquire_owned().ok()?;
-        // Not by the runtime, which may not have heard of it yet.
+        // Not by the runtime, which may not have been notified of it yet.
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let stream = std::os::unix::net::UnixStream::from(accept_with(&self.listener, flags).ok()?);
         let place = ConnectionPlace {
@@ -253,7 +253,7 @@ impl ConnectionActivity {
     }
 }
 
-/// Places for handshakes. Clients that say nothing keep nobody out: if all places are taken, the oldest handshake ends as
+/// Places for handshakes. Silent clients block no others: if all places are taken, the oldest handshake ends as
 /// soon as it has had its time.
 #[derive(Debug)]
 pub struct HandshakePlaces {
@@ -309,7 +309,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_waits_for_a_place_and_the_stop_ends_the_listener() {
+    async fn a_connection_waits_for_a_free_slot_and_cancellation_stops_the_listener() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();

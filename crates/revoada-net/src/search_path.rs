@@ -2,7 +2,7 @@
 //!
 //! As in a shell, a file that is not executable does not hide a later one. Unlike there, relative folders are skipped:
 //! they would differ between nodes, and systemd runs programs only by absolute path. Rejected: leaving the search to
-//! `execvp`, which does not tell the path.
+//! `execvp`, which does not return the path.
 
 use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt as _;

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn blocking_work_runs_although_nobody_awaits_it() {
+    async fn blocking_work_runs_even_if_its_future_is_dropped() {
         let (done, is_done) = mpsc::channel();
         drop(spawn_blocking(move || done.send(())));
         is_done.recv_timeout(Duration::from_secs(30)).unwrap();

@@ -1,8 +1,8 @@
 //! TLS with certificates in files or in PEM, for servers and clients.
 //!
 //! Certificates and revocation lists are read again when their files change, as in etcd, so that a renewal needs no
-//! restart. If a new file is not valid, the log says so, and the old one stays in use. Rejected: a configuration beside each
-//! caller, which lets them disagree about damaged files. Nodes use no certificates between each other:
+//! restart. If a new file is not valid, that is logged, and the old one stays in use. Rejected: a configuration beside
+//! each caller, which lets them disagree about damaged files. Nodes use no certificates between each other:
 //! `revoada_mesh::transport` sets up TLS with raw public keys.
 
 mod certificate;
@@ -228,7 +228,7 @@ pub fn server_verifier_of_system() -> Result<Arc<dyn ServerCertVerifier>, TlsErr
     verifier_of(trusted_by_system()?)
 }
 
-/// Returns a certificate with its key, both from PEM texts.
+/// Returns a certificate with its key, both from PEM strings.
 ///
 /// # Errors
 /// [`TlsError::Pem`], or [`TlsError::Certificates`] if they do not belong together.
@@ -468,8 +468,8 @@ impl ClientTls {
     }
 }
 
-/// Returns the configuration of a client whose files exist only as PEM texts. `shown` has its certificate and key, and
-/// `authorities` the CAs that it trusts.
+/// Returns the configuration of a client whose files exist only as PEM strings. `shown` has its certificate and key,
+/// and `authorities` the CAs that it trusts.
 ///
 /// # Errors
 /// [`TlsError::Pem`], or [`TlsError::Certificates`] if the certificate and the key do not belong together.
@@ -610,7 +610,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_file_names_it() {
+    fn the_error_for_a_missing_or_invalid_file_names_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let made = self_signed(dir.path(), vec!["localhost".to_owned()], 1).unwrap();
         let server = |shown: CertificateFiles, client_ca: Option<PathBuf>| ServerTls {
@@ -647,7 +647,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_was_renewed_is_shown() {
+    fn a_renewed_certificate_is_reloaded() {
         let dir = tempfile::tempdir().unwrap();
         let made = self_signed(dir.path(), vec!["localhost".to_owned()], 1).unwrap();
         let renewed = ReloadingCertificate::open(made.clone(), Arc::new(provider())).unwrap();
@@ -662,7 +662,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_and_clients_show_a_certificate_that_is_moved_in_after_its_key() {
+    fn servers_and_clients_present_a_certificate_that_is_moved_in_after_its_key() {
         let dir = tempfile::tempdir().unwrap();
         let [used, next] = ["used", "next"].map(|name| self_signed(&dir.path().join(name), Vec::new(), 1).unwrap());
         let expected = certificates(&next.cert).unwrap();

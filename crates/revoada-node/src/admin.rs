@@ -294,7 +294,7 @@ impl<R: Runtime> NodeAdmin<R> {
                 }
                 (false, Some(peer)) => peer.membership,
                 (false, None) if silent_since.is_some() => MemberLiveness::Dead,
-                // This node has just started and has not heard of it yet.
+                // This node has just started and has not learned of it yet.
                 (false, None) => MemberLiveness::Suspect,
             };
             let alive = membership != MemberLiveness::Dead;

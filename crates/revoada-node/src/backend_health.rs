@@ -10,7 +10,7 @@ use revoada_mesh::runtime::Runtime;
 use revoada_store::{HealthCheck, StoreBackend};
 use tokio::sync::watch;
 
-/// Names of the checks that tell if an external system is reachable. Others are about single resources or additional
+/// Names of the checks that show if an external system is reachable. Others are about single resources or additional
 /// requirements.
 const OF_HEARING: [&str; 3] = ["reads", "mirror", "machine"];
 
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_system_is_heard_though_something_in_it_is_odd() {
+    fn a_backend_is_healthy_unless_a_reachability_check_fails() {
         let check = |name: &str, ok: bool| HealthCheck {
             name: name.to_owned(),
             ok,

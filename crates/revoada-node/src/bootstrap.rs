@@ -246,7 +246,7 @@ async fn ask<R: Runtime>(
             Err(refusal) => refused.push(refusal),
         }
     }
-    // Where one member accepts this node, another that does not know its key has not heard of its join yet.
+    // Where one member accepts this node, another that does not know its key has not learned of its join yet.
     let is_accepted = answers.values().any(|hello| hello.bootstrapped);
     for (seed, error) in refused
         .iter()

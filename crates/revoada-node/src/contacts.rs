@@ -1,6 +1,6 @@
 //! Finds members that are not at their known address.
 //!
-//! Each connection tells both sides the other's address ([`revoada_mesh::addresses`]), so a node only has to reach
+//! Each connection gives both sides the other's address ([`revoada_mesh::addresses`]), so a node only has to reach
 //! somebody: it calls its seeds, whose names are resolved each time, as long as a member is not alive. It also remembers
 //! the addresses of its peers on disk, because its seeds may be outdated. Rejected: calling all seeds all the time,
 //! which costs a handshake each.

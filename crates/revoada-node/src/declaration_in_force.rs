@@ -40,7 +40,7 @@ impl DeclarationInForce {
     }
 
     /// Returns the declaration that the applied entries of the log have put in force. A node that does not replicate the
-    /// log hears of it from others.
+    /// log receives it from others.
     pub fn get<R: Runtime>(&self, consensus: &Consensus<R>) -> ClusterDeclaration {
         let newest = self.newest(consensus);
         newest.map_or_else(|| self.cluster_file.declaration().clone(), |newest| newest.declaration)

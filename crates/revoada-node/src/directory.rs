@@ -1,6 +1,6 @@
 //! The members of the cluster, for nodes that do not replicate the log.
 //!
-//! The log says who is a member, but most workers of a large cluster do not replicate it, and a machine that has just
+//! The log lists the members, but most workers of a large cluster do not replicate it, and a machine that has just
 //! joined has no log yet. They ask a node that does, and store the answer. The copy with more blocks of
 //! the chain is newer, except that a copy from after a recovery replaces every one from before: the recovery may have lost
 //! blocks and changes of the declaration. Rejected: sending all workers the chain. It grows for ever.
@@ -56,7 +56,7 @@ struct WorkingDeclaration {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum DeclarationTrial {
-    /// The node restarts with it when the leader says so.
+    /// The node restarts with it when the leader requests it.
     Waiting,
     /// The node starts with it, and has yet to work with it.
     Trying,
@@ -279,7 +279,7 @@ impl StoredDirectory {
         })
     }
 
-    /// Returns what it says about a node, if it is newer than `chain`.
+    /// Returns a node's standing in the directory, if the directory is newer than `chain`.
     pub(crate) fn standing(&self, node: &NodeId, chain: ChainVersion) -> Option<ListedStanding> {
         let known = &self.known.read().directory;
         (known.version() > chain).then(|| {
@@ -520,7 +520,7 @@ mod tests {
                 .unwrap();
         }
 
-        /// Restarts it because the leader says so.
+        /// Restarts it at the leader's request.
         fn restart(&mut self) -> u32 {
             self.directory.attempt(vec!["a".to_owned()]).unwrap();
             self.start()
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_starts_with_the_last_declaration_that_worked_until_it_is_its_turn() {
+    fn a_node_starts_with_the_last_working_declaration_until_its_rolling_restart() {
         let mut node = TestNode::new();
         node.declare(1, 0);
         assert!(!node.directory.is_trying(), "it still runs with the previous one");
@@ -584,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_cannot_start_tries_both() {
+    fn a_node_that_cannot_start_alternates_between_the_old_and_the_new_declaration() {
         let mut node = TestNode::new();
         assert!(!node.directory.turn("why".to_owned()).unwrap());
         node.declare(1, 0);

@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_that_ends_between_two_looks_is_not_missed() {
+    fn a_failure_that_ends_between_two_observations_is_not_missed() {
         let mut roles = roles();
         let mut observed = ObservedEvents::default();
         observed.see_roles(1_000, &roles);

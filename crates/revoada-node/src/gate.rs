@@ -48,7 +48,7 @@ pub(crate) struct NodeGate<R: Runtime = Tokio> {
 /// The version in hellos and status.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Returns the hello between a member and an untrusted node, which says nothing about logs and disks.
+/// Returns the hello between a member and an untrusted node, which omits logs and disks.
 pub(crate) fn hello_for_work(cluster: Digest, name: &str, address: &OwnAddress) -> Hello {
     let announced = address.announced();
     Hello {
@@ -82,7 +82,7 @@ impl<R: Runtime> ConnectionGate for NodeGate<R> {
             name: self.name.clone(),
             version: VERSION.to_owned(),
             address: announced.address(),
-            // A member that has replicated nothing itself may still know that others have, and tells its peers.
+            // A member that has replicated nothing itself may still know that others have, and informs its peers.
             bootstrapped: last_index > 0 || self.positions.any(),
             term,
             last_index,
@@ -211,7 +211,7 @@ impl<R: Runtime> NodeGate<R> {
             let (member, known) = match self.directory.standing(peer, chain) {
                 Some(ListedStanding::Member) => (true, true),
                 Some(ListedStanding::Removed) => (false, true),
-                // The initial members may not all have been admitted when it was told.
+                // The initial members may not all have been admitted when the directory was sent.
                 Some(ListedStanding::Unknown) => (self.cluster_file.initial_members().contains_key(peer), false),
                 None => (member, known),
             };
@@ -251,7 +251,7 @@ impl<R: Runtime> NodeGate<R> {
     }
 
     /// Returns true until this node has applied the entry that makes it a member. Until then, its state is older than
-    /// what it was told when it joined.
+    /// the data that it received when it joined.
     fn is_arriving(&self) -> bool {
         let consensus = self.consensus.read();
         let is_listed = |state: &ReplicatedState| state.roles().roster.of_node(&self.me).is_some();
@@ -421,7 +421,7 @@ mod tests {
     });
 
     #[test]
-    fn who_is_let_in_follows_from_what_is_committed() {
+    fn the_gate_accepts_or_refuses_a_peer_by_the_committed_state() {
         let dir = tempfile::tempdir().unwrap();
         let gate = gate(dir.path());
         gate.positions.saw(id(2), DurablePosition { term: 5, index: 100 });
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_is_compared_with_what_was_known_before_it() {
+    fn a_hello_is_compared_with_the_positions_known_before_it_was_sent() {
         let dir = tempfile::tempdir().unwrap();
         let gate = gate(dir.path());
         gate.positions.saw(id(2), DurablePosition { term: 5, index: 100 });
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_arrives_lets_those_in_that_it_was_told_of() {
+    fn a_joining_node_accepts_the_members_that_it_received_when_it_joined() {
         let dir = tempfile::tempdir().unwrap();
         let mut gate = gate(dir.path());
         let decided = |gate: &NodeGate, standing| {
@@ -479,7 +479,7 @@ mod tests {
         assert_eq!(decided(&gate, NOBODY), Err(NodeRefusalKind::UnknownKey));
         gate.acquaintances.insert(id(7));
         assert_eq!(decided(&gate, None), Ok(()));
-        // Its log is older than what it was told.
+        // Its log is older than the member list that it received.
         assert_eq!(decided(&gate, NOBODY), Ok(()));
         assert_eq!(decided(&gate, EVICTED), Err(NodeRefusalKind::Evicted));
         gate.has_left_acquaintances.store(true, Ordering::Relaxed);
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_votes_with_one_disk() {
+    fn a_voter_with_a_different_disk_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let gate = gate(dir.path());
         let initial_member = Some(CommittedPeerState {
@@ -513,7 +513,7 @@ mod tests {
         gate.admit(&id(2), &on(OTHER_DISK), &gate.known_positions()).unwrap();
         assert_eq!(decided(2, DISK, initial_member), Ok(()));
         assert_eq!(decided(2, OTHER_DISK, initial_member), Err(NodeRefusalKind::OtherDisk));
-        // It is told once it is durable, and after a restart as well.
+        // The hello reports the disk once it is durable, and after a restart as well.
         assert_eq!(gate.hello(&id(2)).your_first_disk, None);
         gate.positions.save_disks();
         assert_eq!(gate.hello(&id(2)).your_first_disk, Some(DISK));
@@ -523,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_both_sides_and_what_does_not_fit() {
+    fn a_refusal_names_both_nodes_and_the_mismatch() {
         let dir = tempfile::tempdir().unwrap();
         let gate = gate(dir.path());
         let other = Hello {
@@ -552,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn before_consensus_runs_the_hello_tells_what_was_found_on_disk() {
+    fn before_consensus_starts_the_hello_reports_the_position_on_disk() {
         let dir = tempfile::tempdir().unwrap();
         let hello = gate(dir.path()).hello(&id(2));
         assert_eq!((hello.term, hello.last_index, hello.bootstrapped), (3, 9, true));

@@ -180,7 +180,7 @@ impl<R: Runtime> PeerPositions<R> {
     }
 
     /// Returns the time since which `node` has been distrusted on all connections. As a voter it counts as down then,
-    /// even if gossip says that it is alive.
+    /// even if gossip reports it as alive.
     pub fn distrusted_since(&self, node: &NodeId) -> Option<InstantOf<R>> {
         let distrusted = *self.known.lock().distrusted.get(node)?;
         let lasted = distrusted.newest.saturating_duration_since(distrusted.first);

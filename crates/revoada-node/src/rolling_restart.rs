@@ -103,7 +103,7 @@ impl<R: Runtime> Driver<R> {
         }
     }
 
-    /// Returns true if the node restarts because the leader told it to, so that nobody replaces it.
+    /// Returns true if the node restarts at the leader's request, so that nobody replaces it.
     pub fn awaits(&self, node: &NodeId) -> bool {
         let restarting = self.direct_contacts.lock().restarting;
         let limit = Duration::from_millis(limits::RESTART_MS_MAX);

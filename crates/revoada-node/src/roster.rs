@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_leaves_a_majority_that_was_started() {
+    fn a_roster_change_requires_a_majority_of_started_nodes() {
         assert!(enough_with_one_more(&[true], false));
         assert!(enough_with_one_more(&[true, true, true], false));
         assert!(enough_with_one_more(&[true, true, true, false], false));

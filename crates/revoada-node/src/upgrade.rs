@@ -53,7 +53,7 @@ impl VersionAnnouncement {
     /// The one that is committed for a node.
     fn committed(state: &ReplicatedState, node: &NodeId) -> Option<Self> {
         let version = state.keyspace().get(&key_of(node))?;
-        // One that cannot be read says nothing, and is written again.
+        // An unreadable one is ignored and rewritten.
         serde_json::from_slice(&version.value).ok()
     }
 
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn announcements_are_committed_until_a_node_goes_back() {
+    fn announced_feature_levels_are_committed_and_corrected_after_a_downgrade() {
         let mut state = state();
         let all = BTreeMap::from([(node(1), runs(1, 10)), (node(2), runs(1, 20)), (node(3), runs(1, 30))]);
         assert!(changes(&state, &all).is_empty(), "nothing was ever written");

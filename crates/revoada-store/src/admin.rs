@@ -580,7 +580,7 @@ pub trait ClusterAdmin: Send + Sync {
     async fn renew_api_token(&self, digest: Digest) -> Result<(), AdminError>;
 
     /// Calls the node at an address, for a node that cannot find its cluster: all others have other addresses, and no
-    /// seed leads to one of them. Both learn the other's address, and gossip tells them those of the other nodes.
+    /// seed leads to one of them. Both learn the other's address, and gossip gives them those of the other nodes.
     async fn contact(&self, address: SocketAddr) -> Result<ContactedNode, AdminError> {
         Err(AdminError::Unsupported {
             what: format!("this node cannot connect to {address}"),

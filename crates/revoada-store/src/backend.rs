@@ -187,7 +187,7 @@ pub struct RestoreResult {
 /// To ensure correctness:
 /// - A revision is assigned once, and never decreases, not even by a restore or a restart.
 /// - An operation that returned `Ok` is visible to every later linearizable read, and is as durable as the capabilities
-///   say.
+///   declare.
 /// - A mutation that may or may not have happened is `OutcomeUnknown`, never `Unavailable`.
 /// - Every operation may be cancelled by dropping its future; a mutation that was dropped may or may not happen.
 ///

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_holds_what_was_put_in_and_nothing_else() {
+    fn a_set_contains_exactly_the_added_capabilities() {
         for one in Capability::ALL {
             let set = Capabilities::of(&[one]);
             assert_eq!(set.iter().collect::<Vec<_>>(), [one]);

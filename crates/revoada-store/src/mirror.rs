@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_twice_is_written_down_once_and_what_is_told_late_comes_next() {
+    fn a_duplicate_change_is_recorded_once_and_a_late_one_gets_the_next_revision() {
         let mirror = mirror();
         assert_eq!(mirror.saw(10, &[there("a", "1")]).unwrap(), 10);
         assert_eq!(mirror.saw(10, &[there("a", "1")]).unwrap(), 10);
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_there_before_has_one_number_in_every_mirror() {
+    fn a_preexisting_resource_has_the_same_mod_revision_in_every_mirror() {
         let changed_at = |mirror: &MirrorKeyspace| {
             let view = mirror.view_at_hand();
             view.get(&key(&config("a", "1").reference)).unwrap().mod_revision
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_list_tells_only_what_differs_from_what_it_would_have_held() {
+    fn a_relist_emits_events_only_for_differences_within_its_scope() {
         let mirror = mirror();
         let before = [
             config("changed", "1"),
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn who_begins_anew_keeps_the_numbers_of_the_other_system_and_ends_all_watches() {
+    fn reinitializing_keeps_the_upstream_revisions_and_ends_all_watches() {
         let mirror = mirror();
         mirror.saw(10, &[there("old", "1")]).unwrap();
         let numbers = EntryNumbers {
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_ends_also_the_watch_that_has_told_everything() {
+    fn a_reset_ends_even_a_watch_that_is_up_to_date() {
         let mirror = mirror();
         mirror.saw(10, &[there("a", "1")]).unwrap();
         let begun = mirror.reset(5).unwrap();
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_read_before_all_is_and_only_what_may_be_stale_once_it_is_lost() {
+    async fn reads_fail_before_the_first_sync_and_only_stale_reads_succeed_while_disconnected() {
         let mirror = mirror();
         let reads = async |consistency| {
             mirror

@@ -197,7 +197,7 @@ async fn no_byte_of_a_log_can_change_unnoticed() {
 }
 
 #[tokio::test]
-async fn what_was_done_to_a_log_is_told_apart_by_line() {
+async fn verification_reports_the_kind_and_the_line_of_tampering() {
     let (_folder, path) = five().await;
     let sound = lines(&path);
     let after = |change: fn(&mut Vec<String>)| {
@@ -229,7 +229,7 @@ async fn what_was_done_to_a_log_is_told_apart_by_line() {
 }
 
 #[tokio::test]
-async fn a_log_goes_on_where_it_ended() {
+async fn a_reopened_log_continues_its_hash_chain() {
     let (_folder, path) = five().await;
     let before = verified(&fs::read(&path).unwrap()).unwrap();
     let backend = audited(&path, "ben");
@@ -242,7 +242,7 @@ async fn a_log_goes_on_where_it_ended() {
 }
 
 #[tokio::test]
-async fn a_torn_line_is_dropped_and_said_so() {
+async fn a_torn_line_is_dropped_and_the_drop_is_logged() {
     let (_folder, path) = five().await;
     let whole = fs::read(&path).unwrap();
     let last = whole[..whole.len() - 1]
@@ -265,7 +265,7 @@ async fn a_torn_line_is_dropped_and_said_so() {
 }
 
 #[tokio::test]
-async fn what_is_no_audit_log_is_refused_and_left_as_it_is() {
+async fn a_file_that_is_not_an_audit_log_is_refused_and_left_unchanged() {
     let (_folder, path) = five().await;
     let sound = lines(&path);
     let with = |line: String| joined(&[sound.as_slice(), &[line]].concat());

@@ -76,7 +76,7 @@ async fn an_audited_backend_passes_the_conformance_suite() {
 }
 
 #[tokio::test]
-async fn one_data_set_is_one_section_of_bytes_and_restores_into_every_backend() {
+async fn a_data_set_has_the_same_snapshot_section_in_every_backend_and_restores_into_each() {
     let folders = Folders::new();
     let (memory, plain) = (MemoryBackend::new(), folder(&folders.next()));
     let logged = audited(MemoryBackend::new(), &folders.next());
@@ -159,7 +159,7 @@ fn crafted(name: &str, document: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_whole_snapshot_that_lies_about_its_documents_restores_nothing() {
+async fn a_well_formed_snapshot_with_invalid_documents_restores_nothing() {
     let folders = Folders::new();
     let path = folders.next();
     let (memory, plain) = (MemoryBackend::new(), folder(&path));
@@ -187,7 +187,7 @@ async fn a_whole_snapshot_that_lies_about_its_documents_restores_nothing() {
 }
 
 #[tokio::test]
-async fn who_names_no_namespace_means_also_the_one_that_a_system_puts_such_resources_into() {
+async fn an_empty_namespace_also_matches_the_default_namespace_in_lists_and_watches() {
     let backend = MemoryBackend::new().with_default_namespace(Some("default".to_owned()));
     let config = |namespace: &str| {
         let document = format!("kind: ConfigMap\nmetadata: {{name: a, namespace: \"{namespace}\"}}\n");

@@ -74,7 +74,7 @@ async fn closed() -> (tempfile::TempDir, PathBuf) {
 }
 
 #[tokio::test]
-async fn everything_is_there_when_it_is_opened_again() {
+async fn resources_and_their_revisions_survive_reopening() {
     let parent = tempfile::tempdir().unwrap();
     let path = parent.path().join("resources");
     let folder = open(&path);
@@ -94,7 +94,7 @@ async fn everything_is_there_when_it_is_opened_again() {
 }
 
 #[tokio::test]
-async fn a_revision_that_a_delete_took_is_never_given_again() {
+async fn the_revision_of_a_delete_is_never_reused() {
     let (_parent, path) = closed().await;
     let folder = open(&path);
     let reference = config("a", "1").reference;
@@ -172,7 +172,7 @@ async fn a_transaction_over_several_keys_and_a_lease_are_refused_and_change_noth
 }
 
 #[tokio::test]
-async fn a_second_owner_is_refused_and_told_who_has_it() {
+async fn opening_a_locked_folder_fails_with_the_owners_pid() {
     let (_parent, path) = closed().await;
     let first = open(&path);
     match refused(&path) {
@@ -199,7 +199,7 @@ async fn a_newer_format_is_refused_by_its_number_and_left_as_it_is() {
 }
 
 #[tokio::test]
-async fn a_folder_of_other_things_is_refused_and_left_as_it_is() {
+async fn a_folder_with_foreign_files_is_refused_and_left_unchanged() {
     let parent = tempfile::tempdir().unwrap();
     fs::write(parent.path().join("thesis.tex"), "chapter 1").unwrap();
     let before = tree(parent.path());
@@ -298,7 +298,7 @@ async fn health_fails_while_the_folder_is_moved_or_deleted() {
 }
 
 #[tokio::test]
-async fn what_a_crash_left_behind_is_cleared_away() {
+async fn temporary_files_from_a_crash_are_removed_on_open() {
     let (_parent, path) = closed().await;
     fs::write(path.join("folder.json.tmp"), "{\"for").unwrap();
     fs::write(path.join("resources-1/_config_map/web/%tmp"), "# revoada 1 ya").unwrap();
@@ -329,7 +329,7 @@ proptest! {
 
     /// Resources with any names have their files inside the folder, and are the same when they are read again.
     #[test]
-    fn invariant_names_stay_in_the_folder_and_come_back(
+    fn invariant_any_name_stays_inside_the_folder_and_round_trips(
         names in proptest::collection::vec(
             (prop_oneof!["\\PC{1,20}", "[a-cA-C.%_~@-]{1,6}", Just("É".repeat(126))], "\\PC{0,6}", "[a-zA-Z.%]{1,6}"), 1..12,
         ),

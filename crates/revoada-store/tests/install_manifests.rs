@@ -121,7 +121,7 @@ async fn install_manifests_are_applied_backed_up_restored_and_read_from_a_folder
             .await
             .unwrap();
         assert!(read.resource.same_content(&resource), "{}", resource.reference);
-        // What is printed can be applied again.
+        // The printed output can be applied again.
         let printed = read.resource.render(ResourceFormat::Yaml).unwrap();
         assert!(
             Resource::parse(printed, ResourceFormat::Yaml)

@@ -141,7 +141,7 @@ fn entry(key: &'static str, lease: u64) -> Result<KeyEntry, StoreError> {
 }
 
 #[tokio::test]
-async fn a_first_snapshot_keeps_numbers_and_what_a_restore_would_refuse_is_not_verified() {
+async fn a_first_snapshot_keeps_its_revisions_and_fails_verification_with_invalid_entries() {
     let etcd = Bytes::from_static(space::ETCD);
     let first = |entries: Vec<Result<KeyEntry, StoreError>>| {
         let mut file = Vec::new();

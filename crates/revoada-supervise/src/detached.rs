@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_is_adopted_whatever_would_be_started_and_says_what_it_is() {
+    async fn a_running_process_is_adopted_with_its_own_fingerprint_and_version() {
         let folder = tempfile::tempdir().unwrap();
         let script = format!("cd {}; while :; do sleep 0.01; done", folder.path().display());
         let mut home = Home {
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pid_that_is_somebody_elses_by_now_is_left_alone() {
+    async fn a_process_with_a_reused_pid_is_left_alone() {
         let home = Home {
             folder: tempfile::tempdir().unwrap(),
             arguments: vec!["-c".to_owned(), "exit".to_owned()],
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_too_long_is_begun_anew_and_its_last_line_is_told() {
+    fn an_oversized_log_is_rotated_and_the_last_line_of_a_log_is_read() {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("p.log");
         fs::write(&log, "one\ntwo \n\n").unwrap();

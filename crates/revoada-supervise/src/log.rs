@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_is_cut_between_lines_and_so_many_older_ones_are_kept() {
+    fn a_log_is_rotated_between_lines_and_keeps_a_bounded_number_of_files() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("p.log");
         let mut log = RotatedLog::open(&path).unwrap();

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_misses_nothing_where_the_log_is_begun_anew() {
+    fn a_reader_misses_nothing_when_the_log_is_rotated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.log");
         let mut log = RotatedLog::open(&path).unwrap();
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(rest(&path, &mut at), "two, long\nthree, long\nfour\n");
         log.write(b"five\n").unwrap();
         assert_eq!(rest(&path, &mut at), "five\n");
-        // A reader that was away for too long continues with what is left.
+        // A reader that has fallen too far behind continues with the oldest remaining file.
         for number in 0..9 {
             until_files_are_newer(dir.path());
             log.write(format!("and {number}, long\n").as_bytes()).unwrap();
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_misses_nothing_where_the_log_is_cut_in_its_place() {
+    fn a_reader_misses_nothing_when_the_log_is_copied_and_truncated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.log");
         fs::write(&path, "one\n").unwrap();

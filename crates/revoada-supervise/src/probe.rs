@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_complaint_names_the_checks_that_failed() {
+    fn a_probe_failure_names_the_failed_checks() {
         let text = "[+]ping ok\n[-]etcd failed: reason withheld\n[-]poststarthook/rbac failed: reason withheld\n";
         let status = StatusCode::INTERNAL_SERVER_ERROR;
         assert_eq!(complaint(status, text), "not ready: etcd, poststarthook/rbac");

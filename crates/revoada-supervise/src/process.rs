@@ -33,7 +33,7 @@ pub(super) fn readable(file: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
 fn end_with(node: Pid) -> io::Result<()> {
     setsid()?;
     set_parent_process_death_signal(Some(Signal::KILL))?;
-    // The node may have ended before the kernel was told.
+    // The node may have exited before the parent-death signal was set.
     if getppid() == Some(node) {
         Ok(())
     } else {

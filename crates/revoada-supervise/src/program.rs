@@ -355,7 +355,7 @@ impl ComponentSupervisor {
         Some(self.why_it_ended(&format!(" with {status}"), &last_line).await)
     }
 
-    /// Explains an unexpected exit: another process has its port, or else its last line tells the reason.
+    /// Explains an unexpected exit: another process has its port, or else its last line gives the reason.
     async fn why_it_ended(&self, how: &str, last_line: &str) -> String {
         let address = self.launch.probe.address;
         let holder = task::spawn_blocking(move || port_owner(address)).await;
@@ -596,7 +596,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_ends_is_started_again_and_its_last_words_are_told() {
+    async fn a_program_that_exits_is_restarted_and_its_last_line_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let program = shell(dir.path(), "echo \"$1 $HOME\"; echo no such thing >&2; exit 3");
         let failing = seen(&program, |seen| seen.state == ProgramState::Failing).await;
@@ -607,7 +607,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_is_asked_to_end_ends_in_order() {
+    async fn a_program_is_stopped_gracefully_with_sigterm() {
         let dir = tempfile::tempdir().unwrap();
         let script = "trap 'echo bye; exit 0' TERM; echo here; while :; do sleep 0.01; done";
         let program = shell(dir.path(), script);
@@ -617,7 +617,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_behind_a_script_is_asked_to_end_as_well() {
+    async fn a_program_behind_a_wrapper_script_also_receives_sigterm() {
         let dir = tempfile::tempdir().unwrap();
         let script = "(trap 'echo bye; exit 0' TERM; echo here; while :; do sleep 0.01; done) & wait";
         let program = shell(dir.path(), script);
@@ -627,7 +627,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_says_nothing_any_more_is_not_ready_from_then_on() {
+    async fn a_program_that_stops_answering_probes_becomes_not_ready_without_further_retries() {
         let dir = tempfile::tempdir().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -648,7 +648,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_is_not_there_is_told_and_looked_for_until_it_is_to_stop() {
+    async fn a_missing_program_is_reported_with_its_next_attempt_and_can_be_stopped() {
         let dir = tempfile::tempdir().unwrap();
         let missing = program(dir.path(), Arc::new(|| Err("program-missing".to_owned())), "");
         let failing = seen(&missing, |seen| seen.state == ProgramState::Failing).await;

@@ -4,7 +4,7 @@ use super::*;
 use crate::pinned_file::compare_pinned;
 
 #[tokio::test]
-async fn a_call_that_is_passed_on_is_pinned() {
+async fn a_forwarded_call_is_pinned() {
     let call = ForwardedCall {
         method: "GET".to_owned(),
         uri: "/v1/kubernetes/certs".to_owned(),

@@ -11,7 +11,7 @@ fn pin<T: Serialize + DeserializeOwned>(file: &mut PinnedFile, name: &str, value
 }
 
 #[test]
-fn what_nodes_of_kubernetes_begin_with_is_pinned() {
+fn the_bootstrap_data_of_kubernetes_nodes_is_pinned() {
     let sealed = || serde_json::from_str::<SealedSecret>(r#"{"boxes": {}}"#).unwrap();
     let text = |text: &str| text.to_owned();
     compare_pinned("kubernetes-nodes.txt", |file| {

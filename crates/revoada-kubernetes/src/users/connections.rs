@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_rule_role_or_namespace_is_a_loss_and_a_further_rule_is_none() {
+    fn losing_a_rule_role_or_namespace_reduces_permissions_and_adding_a_rule_does_not() {
         let former = policy("a", "own", &["pods"]);
         assert!(keeps_all("ada", &former, &policy("a", "own", &["secrets", "pods"])));
         assert!(keeps_all(

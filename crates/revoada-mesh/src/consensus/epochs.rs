@@ -42,7 +42,7 @@ pub(super) const fn epoch_of(term: u64) -> u64 {
 }
 
 /// Returns the term in which a node leads after a recovery at `now_ms`, if it knows of `epoch`. The epoch follows the
-/// clock, so that a second recovery also supersedes one that its node has never heard of. Within a minute,
+/// clock, so that a second recovery also supersedes one that is unknown to its node. Within a minute,
 /// `rank` decides: the place of the node among those that replicated.
 pub(super) fn term_after_recovery(epoch: u64, now_ms: u64, rank: usize) -> u64 {
     let minute = (now_ms / 60_000).saturating_sub(FIRST_MINUTE);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_recovery_has_a_later_epoch_also_without_a_clock() {
+    fn a_later_recovery_has_a_later_epoch_even_without_a_clock() {
         let now_ms = 1_800_000_000_000;
         let first = term_after_recovery(0, now_ms, 9);
         assert!(epoch_of(term_after_recovery(0, now_ms + 60_000, 0)) > epoch_of(first));

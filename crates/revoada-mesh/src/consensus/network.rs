@@ -468,7 +468,7 @@ pub async fn serve<R: Runtime>(connection: NodeConnection<R>, served: RaftReques
                     append = Some((call, start_append(call, &raft, &answers, &stop)));
                 }
                 if let Some((_, requests)) = &append {
-                    // If Raft has ended the stream, the follower's last answer has already told the sender.
+                    // If Raft has ended the stream, the follower's last answer has already notified the sender.
                     drop(requests.send(request).await);
                 }
                 continue;

@@ -2,7 +2,7 @@
 //!
 //! Commands that arrive while appends are in flight become one log entry. A command that was refused before it was
 //! appended is retried until its time is up. One that may have been appended is never retried, and its outcome is
-//! unknown (invariants 5 and 6), unless the leader still tells it after their connection broke ([`super::receipts`]).
+//! unknown (invariants 5 and 6), unless the leader still reports it after their connection broke ([`super::receipts`]).
 //! Rejected: an entry for each command, which costs about a third of the throughput with many clients, most of it in
 //! the log's bookkeeping.
 
@@ -418,7 +418,7 @@ impl<R: Runtime> BatchSender<R> {
 
 /// Returns the leader that `me` knows. A node outside the membership receives no heartbeats, and its own knowledge may
 /// be outdated, so it relies on gossip. So does a node that was removed from the membership while it was down: nobody
-/// tells it, but it hears no leader.
+/// notifies it, but it hears from no leader.
 pub(super) fn leader<R: Runtime>(
     raft: &Raft<R>,
     me: NodeId,
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn few_commands_leave_alone_and_beside_few_but_not_beside_many() {
+    fn a_batch_is_proposed_unless_it_is_small_relative_to_the_commands_in_flight() {
         for (commands, in_flight) in [(1, 0), (1, 1), (1, 2), (100, 200)] {
             assert!(is_worth_an_entry(commands, in_flight), "{commands} beside {in_flight}");
         }

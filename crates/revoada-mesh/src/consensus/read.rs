@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_confirmation_waits_for_as_many_as_are_wanted_or_for_a_moment() {
+    async fn a_read_confirmation_waits_for_a_full_batch_or_a_short_timeout() {
         let (readers, mut queue) = mpsc::channel(8);
         let mut waiting = Vec::new();
         for _ in 0..3 {

@@ -20,8 +20,8 @@ use crate::runtime::Runtime;
 
 impl<R: Runtime> OpenedConsensus<R> {
     /// Appends a membership of this node alone, durably. `now_ms` is the time since 1970, and `known_epoch` the
-    /// latest that the node has heard of. After an error it has to be called again: the node may already refuse its former
-    /// leader.
+    /// latest that the node has received. After an error it has to be called again: the node may already refuse its
+    /// former leader.
     pub async fn make_sole_voter(&mut self, now_ms: u64, known_epoch: u64) -> Result<(), ConsensusOpenError> {
         let failed = |what: String| ConsensusOpenError::Start { what };
         let io = |error: std::io::Error| failed(error.to_string());

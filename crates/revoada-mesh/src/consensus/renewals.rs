@@ -255,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_confirmation_serves_its_term_for_a_moment_and_the_next_is_asked_for_early() {
+    fn a_leadership_confirmation_is_valid_briefly_in_its_term_and_is_renewed_early() {
         let mut confirmation = RecentConfirmation {
             term: 3,
             began_ms: 100,

@@ -54,7 +54,7 @@ struct VoterSeatsState {
     own: PresentedDisk,
     /// The memberships by the index of their entry, the newest last.
     memberships: BTreeMap<u64, RaftMembership>,
-    /// The latest epoch that this node has heard of.
+    /// The latest epoch known to this node.
     known_epoch: u64,
     /// The latest epoch of its log. Each one begins with a membership.
     log_epoch: u64,
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_the_log_names_nobody() {
+    fn a_truncated_or_superseded_membership_no_longer_assigns_disks() {
         let seats = VoterSeats::new(shows(MINE, false));
         seats.append(1, membership(&[2], &[(2, VoterSeat::Disk(MINE))]));
         seats.append(5, membership(&[2], &[(2, VoterSeat::Disk(OTHER))]));
@@ -310,7 +310,7 @@ mod tests {
 
     /// A node on a new disk gets the log from its beginning, with memberships in which it was a voter.
     #[test]
-    fn a_node_stands_only_by_a_membership_that_names_its_disk() {
+    fn a_node_campaigns_only_with_a_membership_that_names_its_disk() {
         let notified = std::sync::Arc::new(Mutex::new(None));
         let seats = VoterSeats::new(shows(MINE, false));
         let received = notified.clone();
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn disks_are_named_once_they_are_vouched_for_and_no_longer_without_a_vote() {
+    fn a_voters_disk_is_recorded_once_confirmed_and_cleared_when_it_stops_voting() {
         let seats = VoterSeats::new(shows(MINE, true));
         let seat = [
             (ME, VoterSeat::InitialMember),

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_goes_at_once_and_the_space_in_the_background() {
+    fn a_file_is_unlinked_at_once_and_its_space_is_freed_in_the_background() {
         let large = LargeFile::new();
         SystemFiles::default().remove_gradually(&large.path).unwrap();
         assert!(!large.path.exists());

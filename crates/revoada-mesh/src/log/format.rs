@@ -7,7 +7,7 @@
 //! - `synced` is the highest sequence that was durable when the record was written. One write is in flight at a time,
 //!   so an invalid record was torn by a crash if no later record has `synced >= sequence`, and is rot if one has.
 //!   Blocks of one unfinished write may reach the disk in any order, which is why "a valid record follows" alone would
-//!   not tell the two apart;
+//!   not distinguish the two;
 //! - both checksums start from a salt made of the log's identity and the segment's number, so bytes of another segment
 //!   or log never pass as records.
 //!

@@ -1,4 +1,4 @@
-//! Recovery: reads a folder back, checks every record, and tells a write torn by a crash from corruption.
+//! Recovery: reads a folder back, checks every record, and distinguishes a write torn by a crash from corruption.
 //!
 //! Only the end of the last segment can be torn, because one write is in flight at a time and a segment is entered
 //! after the one before it is durable. So an invalid record is corruption ("rot") in every segment but the last, and in

@@ -142,7 +142,7 @@ mod tests {
         NodeId::from_bytes([1; 32])
     }
 
-    /// A detector that has heard a heartbeat each tick, and the time of the last.
+    /// A detector that has received a heartbeat each tick, and the time of the last.
     fn steady(ticks: u64) -> (FailureDetector<Clock>, Clock) {
         let mut detector = FailureDetector::new(judgement());
         let mut now = Clock::now();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_heartbeats_are_not_death_and_their_silence_is_suspect() {
+    fn a_pause_after_slow_heartbeats_makes_a_node_suspect_and_not_dead() {
         let mut detector = FailureDetector::new(judgement());
         let mut now = Clock::now();
         for heartbeat in 0..50 {
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn one_heartbeat_alone_is_no_life_and_another_process_begins_anew() {
+    fn a_node_is_alive_only_after_two_heartbeats_of_the_same_process() {
         let (mut detector, last) = steady(1);
         assert_eq!(detector.judge(&node(), last), MemberLiveness::Suspect);
         detector.saw(node(), 1, 2, last + TICK);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_away_is_alive_with_its_first_heartbeats() {
+    fn a_dead_node_is_alive_again_after_two_heartbeats() {
         let (mut detector, last) = steady(100);
         let back = last + Duration::from_secs(60);
         assert_eq!(detector.judge(&node(), back), MemberLiveness::Dead);

@@ -139,7 +139,7 @@ mod tests {
 
     /// Two nodes, each of which knows a thousand others that the other one does not: together more than a datagram takes.
     #[tokio::test(start_paused = true)]
-    async fn nodes_that_know_thousands_tell_each_other_all() {
+    async fn two_nodes_exchange_the_states_of_thousands_of_others() {
         const EACH: u16 = 1000;
         let wire = MemoryWire(ChannelTransport::default());
         let mut nodes = Vec::new();

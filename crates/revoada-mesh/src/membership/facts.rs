@@ -49,7 +49,7 @@ pub struct NodeFacts {
     pub rss_bytes: u64,
     /// Free space on the disk that holds its folder, in bytes, where known.
     pub disk_free_bytes: Option<u64>,
-    /// Its configuration asks for backups; none in versions that do not say.
+    /// Its configuration asks for backups; none in versions that do not report it.
     pub has_backups: Option<bool>,
     /// The problem with those backups, or empty.
     pub backup_problem: String,
@@ -200,7 +200,7 @@ mod tests {
     use crate::addresses::AddressVersion;
 
     #[test]
-    fn facts_come_back_as_they_were_told() {
+    fn facts_round_trip_through_key_value_pairs() {
         let facts = NodeFacts {
             name: "node-1".to_owned(),
             version: "0.1.0".to_owned(),

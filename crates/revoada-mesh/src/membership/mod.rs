@@ -71,7 +71,7 @@ pub struct GossipPeer<I> {
     pub generation: u64,
 }
 
-/// This node's view of the other nodes, without those that it has never heard of.
+/// This node's view of the other nodes, without those that it has never seen.
 pub type GossipView<R = Tokio> = BTreeMap<NodeId, GossipPeer<InstantOf<R>>>;
 
 /// Carries the facts of this node to the others.

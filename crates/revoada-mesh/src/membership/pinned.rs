@@ -90,7 +90,7 @@ const KEYS: [&str; 19] = [
 ];
 
 #[test]
-fn what_a_node_tells_of_itself_is_pinned() {
+fn the_gossiped_facts_of_a_node_are_pinned() {
     compare_pinned("facts.txt", |file| {
         let pairs: BTreeMap<String, String> = facts().to_pairs().into_iter().collect();
         let stored = KEYS.map(|key| {
@@ -145,7 +145,7 @@ fn address(host: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, host], 7400))
 }
 
-/// A chitchat on `host` that tells `facts`, with the first message of `kind` that it sends. It is given `message`.
+/// A chitchat on `host` that gossips `facts`, with the first message of `kind` that it sends. It is given `message`.
 async fn gossip(
     host: u8,
     facts: Vec<(String, String)>,

@@ -4,7 +4,7 @@
 //! have moved since. Rejected: a new identity for each address, because a node would look restarted to all others.
 //!
 //! chitchat begins an exchange with any node, so every node would soon have a connection to each other one. In a large
-//! cluster, a node exchanges with a few partners of its own instead. All nodes still hear everything after a number of
+//! cluster, a node exchanges with a few partners of its own instead. All nodes still get every update after a number of
 //! rounds that grows with the logarithm of their number, because each node has different partners.
 
 use std::collections::BTreeMap;
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_nodes_exchange_with_each_other_and_many_with_partners_of_their_own() {
+    fn gossip_reaches_all_nodes_directly_in_a_small_cluster_and_through_partners_in_a_large_one() {
         let few = routes(1, 9);
         assert_eq!(called(&few, 9), (1..=9).collect());
         let called: Vec<_> = (1..=200).map(|me| called(&routes(me, 200), 200)).collect();
@@ -131,7 +131,7 @@ mod tests {
             called.iter().all(|partners| partners.len() <= PARTNERS + 1),
             "{called:?}"
         );
-        // What one of them tells reaches all others, each of which passes it on once.
+        // An update from one node reaches all others, each of which forwards it once.
         let mut reached = BTreeSet::from([1]);
         let mut rounds = 0;
         while reached.len() < 200 {
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_not_known_yet_is_called_itself() {
+    fn an_unknown_node_is_contacted_directly() {
         assert_eq!(routes(1, 200).partner(address(300)), address(300));
     }
 }

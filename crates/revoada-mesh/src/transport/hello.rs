@@ -1,6 +1,6 @@
 //! The hello: the first message that two nodes exchange, before either accepts anything else.
 //!
-//! TLS has proved the key of each side. The hello adds its cluster and the state of its log, and either side may refuse
+//! TLS has verified each side's key. The hello adds its cluster and the state of its log, and either side may refuse
 //! the other with a reason. Rejected: a refusal during the TLS handshake, which can only report "bad certificate".
 
 use std::collections::BTreeMap;

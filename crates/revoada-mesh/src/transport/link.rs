@@ -154,7 +154,7 @@ impl<R: Runtime> NodeLink<R> {
                 () = held.ended() => {}
                 () = closed.cancelled() => {}
             }
-            // Dropping the senders tells all waiting callers that no answer will arrive.
+            // Dropping the senders notifies all waiting callers that no answer will arrive.
             waiting.lock().take();
         });
         link

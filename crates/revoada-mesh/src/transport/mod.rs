@@ -106,7 +106,7 @@ pub trait FramedStream:
     fn binding(&self) -> io::Result<ChannelBinding>;
 }
 
-/// A connection after the handshake and before the hello: the other side has proved its key, and is not admitted yet.
+/// A connection after the handshake and before the hello: the other side is authenticated, but not admitted yet.
 #[derive(Debug)]
 pub struct SecuredConnection<F> {
     /// The key of the other side.
@@ -117,7 +117,7 @@ pub struct SecuredConnection<F> {
     pub frames: F,
 }
 
-/// Carries bytes between nodes and proves their keys: the port below the hello.
+/// Carries bytes between nodes and authenticates them by their keys: the port below the hello.
 ///
 /// To ensure correctness: the returned key's holder is at the other end, and nobody else can read or write the frames.
 pub trait NodeWire: Send + Sync + 'static {
@@ -129,7 +129,7 @@ pub trait NodeWire: Send + Sync + 'static {
     /// Connects to an address.
     fn call(&self, address: SocketAddr) -> impl Future<Output = io::Result<Self::Socket>> + Send;
 
-    /// Does the handshake as the client: proves this node's key, and returns the other side's.
+    /// Does the handshake as the client: authenticates with this node's key, and returns the other side's.
     fn secure(
         &self,
         socket: Self::Socket,
@@ -147,7 +147,7 @@ type FramesOf<R> = CountedFrames<<WireOf<R> as NodeWire>::Frames>;
 
 /// A connection whose other side is known and admitted.
 pub struct NodeConnection<R: Runtime = Tokio> {
-    /// The node at the other side, as proved by its key.
+    /// The node at the other side, authenticated by its key.
     pub peer: NodeId,
     /// The hello that it sent when the connection began.
     pub hello: Hello,
@@ -503,7 +503,7 @@ impl<R: Runtime> NodeTransport<R> {
                 if refusal.kind == NodeRefusalKind::Evicted && self.gate.keeps(&peer).is_ok() {
                     self.evicted.cancel();
                 }
-                // The status shows these texts, and an untrusted node must not write there.
+                // The status shows these strings, and an untrusted node must not write there.
                 if protocol != NodeProtocol::Work {
                     self.refusals.refused_by(peer, &by, &refusal);
                 }

@@ -2,9 +2,9 @@
 //!
 //! A newcomer has a key but no cluster, so there is no hello to exchange and no gate that could admit it. It has a protocol
 //! of its own, with one request and one answer, and reaches nothing else. A member that is asked connects back with the
-//! same protocol, sends nothing, and closes the connection: the handshake has proved that the newcomer listens where it
-//! says. Rejected: an HTTP endpoint for joining. It would need a certificate that the newcomer can verify, and the keys of
-//! the nodes are one already.
+//! same protocol, sends nothing, and closes the connection: the handshake has verified that the newcomer listens at its
+//! address. Rejected: an HTTP endpoint for joining. It would need a certificate that the newcomer can verify, and the
+//! keys of the nodes are one already.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ pub type ChannelBinding = [u8; 32];
 /// A machine that asks to join.
 #[derive(Debug, Clone)]
 pub struct NewcomerRequest {
-    /// Its key, which it has proved.
+    /// Its key, verified by the handshake.
     pub key: NodeId,
     /// Its address according to the socket; the port is that of the connection.
     pub address: SocketAddr,
@@ -50,7 +50,7 @@ pub(super) struct WaitingNewcomer<F> {
 /// The reply of a member to a machine that is not one.
 #[derive(Debug)]
 pub struct MemberReply {
-    /// The key that the member has proved.
+    /// The member's key, verified by the handshake.
     pub member: NodeId,
     /// The encoded answer.
     pub answer: Bytes,

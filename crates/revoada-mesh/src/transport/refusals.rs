@@ -21,7 +21,7 @@ use crate::runtime::{Instant as _, InstantOf, Runtime, elapsed};
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The most refusals that are logged within that time.
 const LOGGED_MAX: usize = 64;
-/// Time within which a node hears of a member that has joined.
+/// Time within which a node learns of a member that has joined.
 const JOIN_PROPAGATION_TIME: Duration = Duration::from_secs(5);
 /// Time for which `status` shows that another node has refused this one, which tries again sooner.
 const SHOWN: Duration = Duration::from_secs(10);
@@ -59,7 +59,7 @@ impl<R: Runtime> Default for NewestRefusals<R> {
 
 impl<R: Runtime> NewestRefusals<R> {
     /// Logs that this node refuses `peer`, unless it has logged that lately. An unknown key is logged only if it stays
-    /// unknown to `gate`, because a new member calls the others before they have heard of it.
+    /// unknown to `gate`, because a new member calls the others before they have learned of it.
     pub fn log(
         &self,
         gate: &Arc<dyn ConnectionGate>,
@@ -133,7 +133,7 @@ impl<R: Runtime> NewestRefusals<R> {
         self.by_others.lock().remove(peer);
     }
 
-    /// Describes the present refusals by other nodes, except by those that may not have heard of this node's join yet.
+    /// Describes the present refusals by other nodes, except by those that may not know of this node's join yet.
     pub fn by_others(&self) -> Vec<String> {
         let mut refusals = self.by_others.lock();
         refusals.retain(|_, refusal| elapsed::<R>(refusal.last) < SHOWN);

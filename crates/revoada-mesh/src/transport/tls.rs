@@ -42,7 +42,7 @@ pub(super) fn server(key: &NodeKey, protocols: &[&[u8]]) -> Result<Arc<ServerCon
         .with_client_cert_verifier(Arc::new(AnyNode(provider)))
         .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(certified(key)?)));
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-    // Nodes rarely reconnect, and must prove their key each time.
+    // Nodes rarely reconnect, and must authenticate each time.
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
 }
@@ -61,7 +61,7 @@ pub(super) fn client(key: &NodeKey, protocol: &[u8]) -> Result<Arc<ClientConfig>
     Ok(Arc::new(config))
 }
 
-/// Accepts any ed25519 key whose holder proves it; the hello decides about the rest.
+/// Accepts any ed25519 key with a valid handshake signature; the hello decides about the rest.
 #[derive(Debug)]
 struct AnyNode(Arc<CryptoProvider>);
 

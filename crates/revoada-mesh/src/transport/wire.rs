@@ -40,7 +40,7 @@ pub struct TlsWire {
 }
 
 impl TlsWire {
-    /// Makes a wire that proves `key`.
+    /// Makes a wire that authenticates with `key`.
     pub(super) fn new(key: &NodeKey) -> Result<Self, rustls::Error> {
         let names: Vec<&[u8]> = NodeProtocol::ALL.iter().map(|protocol| protocol.name()).collect();
         let clients = NodeProtocol::ALL

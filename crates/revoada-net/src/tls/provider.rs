@@ -33,7 +33,7 @@ static P521_SHA384: P521Signature = P521Signature {
     id: alg_id::ECDSA_SHA384,
     digest: |message| Sha384::digest(message).to_vec(),
 };
-// The one that openssl takes for certificates unless told otherwise.
+// The one that openssl uses for certificates by default.
 static P521_SHA256: P521Signature = P521Signature {
     id: alg_id::ECDSA_SHA256,
     digest: |message| Sha256::digest(message).to_vec(),

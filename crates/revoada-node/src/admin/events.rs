@@ -25,7 +25,7 @@ impl<R: Runtime> NodeAdmin<R> {
         let leader = consensus.leader();
         let mut observed = self.events.observed.lock();
         observed.see_time(now_ms);
-        // A node that has just joined hears of the leader before it knows the term.
+        // A node that has just joined learns of the leader before it knows the term.
         let term = consensus.term();
         if term > 0 {
             observed.see_term(term);

@@ -62,7 +62,7 @@ impl<R: Runtime> NodeAdmin<R> {
         });
         let answer = if knows_levels || self.driver.consensus.view().leads {
             match self.ask_other_leader(FINISH_UPGRADE, Bytes::new()).await? {
-                // This node had not heard of the leader or its version yet.
+                // This node had not learned of the leader or its version yet.
                 Some(FinishUpgradeAnswer::Refused { why, .. }) if why == UNKNOWN_REQUEST => {
                     refusal_for_old_leader(&self.driver)
                 }

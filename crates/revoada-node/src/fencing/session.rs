@@ -1,7 +1,7 @@
 //! The session of this node: it arms itself when its work asks for that, and renews its lease.
 //!
 //! Four loops run side by side, so that no slow API delays a renewal: one asks for work, one keeps the session, one keeps
-//! the guard running, and one tells the leader that the guard has a lease.
+//! the guard running, and one notifies the leader that the guard has a lease.
 
 use std::mem::discriminant;
 use std::time::Duration;
@@ -381,7 +381,7 @@ impl<R: Runtime> Fencing<R> {
         }
     }
 
-    /// Tells the leader that the guard has a lease of a new session.
+    /// Notifies the leader that the guard has a lease of a new session.
     pub(super) async fn start_sessions(&self) {
         loop {
             R::sleep(self.pause(false)).await;

@@ -74,7 +74,7 @@ fn a_node_asks_for_a_session_only_when_the_last_one_is_over() {
 }
 
 #[test]
-fn an_unused_session_is_left_and_one_that_is_over_is_not() {
+fn a_node_leaves_an_unused_session_only_while_its_guard_is_open() {
     let unused = SessionDemand {
         is_wanted: true,
         is_unused: true,

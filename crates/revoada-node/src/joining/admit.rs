@@ -101,7 +101,7 @@ pub(crate) fn find<'a>(roles: &'a Roles, node: &str) -> Result<&'a NodeRecord, L
     found.ok_or_else(|| LeaderRefusal::new(ErrorKind::NotFound, format!("no node is named {node}")))
 }
 
-/// Refuses to replace a node that is not known to be dead. A new leader does not know it of nodes that it has not heard.
+/// Refuses to replace a node that is not known to be dead. A new leader does not know that of nodes it has not seen.
 fn refuse_living<R: Runtime>(driver: &Driver<R>, record: &NodeRecord) -> Result<(), LeaderRefusal> {
     let seen = driver.view.borrow().get(&record.id).map(|peer| peer.membership);
     let seen = seen.or_else(|| (record.id == driver.me).then_some(MemberLiveness::Alive));

@@ -25,9 +25,9 @@ pub struct JoinRequest {
     pub address: SocketAddr,
     /// The proof that it holds a token. Without one, an operator must have admitted its key.
     pub proof: Option<JoinTokenProof>,
-    /// Its zone, if the machine has been told one.
+    /// Its zone, if one is configured.
     pub zone: Option<String>,
-    /// Its rack, if the machine has been told one.
+    /// Its rack, if one is configured.
     pub rack: Option<String>,
     /// Its clock, in milliseconds since 1970.
     pub clock_ms: u64,
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proof_is_worth_nothing_elsewhere() {
+    fn a_proof_is_valid_only_for_its_connection_cluster_node_and_token() {
         let (token, node) = (NodeKey::from_seed([1; 32]), NodeKey::from_seed([2; 32]).id());
         let (binding, cluster) = ([3; 32], Digest::from_bytes([4; 32]));
         let proof = JoinTokenProof::sign(&token, &binding, &cluster, &node);

@@ -15,7 +15,7 @@ use revoada_store::admin::joining::JoinContact;
 const PREFIX: &str = "revoada-join-";
 const VERSION: &str = "1-";
 
-/// A join token. Whoever has it can add one machine to the cluster.
+/// A join token. Its holder can add one machine to the cluster.
 #[derive(Clone)]
 pub struct JoinToken {
     /// The digest of the cluster file.
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_was_cut_or_mistyped_is_refused_as_such() {
+    fn a_truncated_or_mistyped_token_is_refused() {
         let text = token().to_string();
         for end in PREFIX.len()..text.len() {
             assert_eq!(

@@ -228,7 +228,7 @@ impl UntrustedNode {
         Ok((ContactedNode { name, id, address }, answer))
     }
 
-    /// Uses what a member has told, and stores it if it is new.
+    /// Applies a member's answer, and stores it if it is new.
     async fn learn<R: Runtime>(&self, transport: &NodeTransport<R>, mut received: UntrustedMembership) {
         {
             let mut known = self.known.write();

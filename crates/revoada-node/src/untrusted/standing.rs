@@ -1,8 +1,8 @@
 //! An untrusted node asks a member whether it was trusted or removed, and who the members are.
 //!
-//! It asks where it asked to join: that protocol proves its key, has one request and one answer, and reaches nothing else.
-//! The member delays the answer until something has changed. Rejected: the answer to a heartbeat, which only a leader with
-//! a majority gives.
+//! It asks where it asked to join: that protocol authenticates it, has one request and answer, and reaches nothing
+//! else. The member delays the answer until something has changed. Rejected: the answer to a heartbeat, which only a
+//! leader with a majority gives.
 
 use bytes::Bytes;
 use revoada_attest::NodeId;
@@ -50,7 +50,7 @@ pub(super) enum StandingAnswer {
     /// The leader of a recovered cluster has no record of it. If the node knows only an earlier epoch, the recovery has
     /// lost its join. Otherwise this leader is the one that is wrong, such as that of a former majority.
     Unknown { epoch: u64 },
-    /// This member cannot say, or cannot remove it, for this reason.
+    /// This member cannot answer, or cannot remove it, for this reason.
     Later(String),
 }
 

@@ -90,7 +90,7 @@ impl AccessControl {
     }
 
     /// Returns true if a node that does not replicate finds that the cluster has users: requests on its control socket
-    /// need no permission, so nothing else would tell it. It asks at most once in [`ACCESS_CONFIRMED_FOR`].
+    /// need no permission, so nothing else would reveal it. It asks at most once in [`ACCESS_CONFIRMED_FOR`].
     pub(crate) async fn finds_users(&self) -> bool {
         let now = Instant::now();
         {

@@ -320,7 +320,7 @@ impl<'a> NamedRoles<'a> {
     }
 }
 
-/// Names a binding `USER-ROLE-DIGEST`. The digest tells `a-b` with the role `c` from `a` with the role `b-c`.
+/// Names a binding `USER-ROLE-DIGEST`. The digest distinguishes `a-b` with role `c` from `a` with role `b-c`.
 fn binding_name(user: &str, role: &ResourceRef, attempt: usize) -> String {
     let digest = blake3::hash(format!("{user}/{}/{}/{attempt}", role.kind, role.name).as_bytes()).to_hex();
     let cut = |name: &str| {

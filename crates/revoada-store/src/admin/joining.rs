@@ -36,7 +36,7 @@ pub struct JoinPermitRequest {
     pub from: Vec<SourceRange>,
 }
 
-/// Whether a machine can still join with a permit.
+/// State of a permit, which decides if a machine can still join with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum JoinPermitState {

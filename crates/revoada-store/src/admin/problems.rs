@@ -12,7 +12,7 @@ use super::NodeStatus;
 pub struct NodeOutage {
     /// Time since which it is down, as RFC 3339.
     pub since: String,
-    /// What an operator does next.
+    /// The operator's next step.
     pub remedy: String,
 }
 
@@ -27,7 +27,7 @@ pub struct NodeQuarantine {
     /// has to end the quarantine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<String>,
-    /// How the quarantine ends, with the command that ends it now.
+    /// The way in which the quarantine ends, with the command that ends it now.
     pub remedy: String,
 }
 

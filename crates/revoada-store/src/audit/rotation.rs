@@ -1,7 +1,7 @@
 //! The files of the log of changes, each named after the number of its first line.
 //!
 //! The chain runs through all files. Each begins with a line that names the oldest line that is kept, so a verifier can
-//! tell rotation from a file that somebody deleted. Every group of lines opens the newest file again, which costs little
+//! distinguish rotation from a deleted file. Every group of lines opens the newest file again, which costs little
 //! beside its sync. Rejected: a file that stays open, which needs a second path to recover from a full disk.
 
 use std::fs::{self, DirBuilder, File};

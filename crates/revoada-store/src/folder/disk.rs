@@ -25,7 +25,7 @@ pub(super) struct FolderEntry {
     pub(super) file_type: FileType,
 }
 
-/// Error of a write, which tells if the write may still have happened.
+/// Error of a write, which indicates if the write may still have happened.
 #[derive(Debug)]
 pub(super) enum WriteFailed {
     /// Nothing has changed.

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_comes_back_as_it_was() {
+    fn a_resource_file_round_trips() {
         let file = file();
         assert_eq!(ResourceFile::parse(&file.render()), Ok(file));
     }
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_a_newer_format_is_refused_by_it() {
+    fn the_error_for_a_newer_file_format_names_both_versions() {
         let newer = String::from_utf8(file().render())
             .expect("the test's document is text")
             .replace("revoada 1", "revoada 2");

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_devices_are_told_apart_from_devices() {
+    fn reserved_device_names_are_escaped() {
         assert_eq!(place("con", "aux", "lpt1.txt"), "%63on/%61ux/%6cpt1.txt.resource");
         assert_eq!(place("CON", "nul", "COM9"), "%43_o_n/%6eul/%43_o_m9.resource");
         assert_eq!(
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_names_still_fit_and_stay_apart() {
+    fn the_longest_names_fit_in_a_file_name_and_stay_distinct() {
         let long = "É".repeat(126);
         let (one, other) = (
             place("K", "n", &format!("{long}a")),
@@ -164,7 +164,7 @@ mod tests {
         }
 
         #[test]
-        fn invariant_a_place_is_three_plain_names(name in "\\PC{1,80}", namespace in "\\PC{0,80}") {
+        fn invariant_a_path_has_three_safe_components(name in "\\PC{1,80}", namespace in "\\PC{0,80}") {
             let place = place("Kind", &namespace, &name);
             prop_assert_eq!(place.split('/').count(), 3);
             for part in place.split('/') {

@@ -112,7 +112,7 @@ impl WatchdogDevice {
     }
 }
 
-/// Returns true if the kernel says that nothing stops a device's timer (Linux: ABI/testing/sysfs-class-watchdog).
+/// Returns true if the kernel reports that nothing stops a device's timer (Linux: ABI/testing/sysfs-class-watchdog).
 fn has_no_way_out(class: &Path, device: &Path) -> bool {
     let name = device.file_name().filter(|name| *name != "watchdog");
     let folder = class.join(name.unwrap_or("watchdog0".as_ref()));

@@ -73,7 +73,7 @@ fn request(index: u64, bytes: usize) -> AppendEntriesRequest<Tokio> {
 const PIECE: usize = limits::APPEND_BYTES_MAX as usize;
 
 #[tokio::test]
-async fn a_follower_that_takes_long_for_much_is_waited_for() {
+async fn a_large_append_gets_a_longer_timeout() {
     // Longer than the timeout for a small request.
     let takes = Duration::from_millis(limits::APPEND_SILENCE_MS_MAX * 3 / 2);
     let follower = Follower::serve(move |mut connection| async move {
@@ -97,7 +97,7 @@ async fn a_follower_that_takes_long_for_much_is_waited_for() {
 }
 
 #[tokio::test]
-async fn what_is_on_its_way_to_a_follower_that_takes_nothing_is_bounded() {
+async fn bytes_in_flight_to_a_stalled_follower_are_bounded() {
     let follower = Follower::serve(|connection| async move {
         let _held = connection;
         std::future::pending::<()>().await;
@@ -126,7 +126,7 @@ async fn what_is_on_its_way_to_a_follower_that_takes_nothing_is_bounded() {
 }
 
 #[tokio::test]
-async fn a_link_that_is_silent_for_too_long_is_closed_with_what_waits_in_it() {
+async fn an_unanswered_append_times_out_and_closes_its_link() {
     let follower =
         Follower::serve(|mut connection| async move { while connection.frames.next().await.is_some() {} }).await;
     let link = follower.peers.link(id(2), LinkLane::Replication, SOON).await.unwrap();
@@ -154,7 +154,7 @@ fn commit(index: u64) -> AppendEntriesRequest<Tokio> {
 }
 
 #[tokio::test]
-async fn news_of_a_commit_goes_with_entries_that_follow_closely_and_alone_where_none_do() {
+async fn the_commit_index_is_sent_with_the_next_entries_or_alone_if_none_follow() {
     let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
     let follower = Follower::serve(move |mut connection| {
         let sender = sender.clone();

@@ -51,7 +51,7 @@ fn received(checkpoints: &Arc<CheckpointFolder>, bytes: &[u8]) -> Result<Checkpo
 }
 
 #[test]
-fn what_was_written_is_found_at_the_next_start() {
+fn a_written_checkpoint_is_loaded_at_the_next_start() {
     let dir = tempfile::tempdir().unwrap();
     let (checkpoints, none) = open(dir.path());
     assert!(none.is_none());
@@ -177,7 +177,7 @@ fn a_newer_format_is_refused() {
 }
 
 #[test]
-fn what_was_never_finished_is_removed_at_the_next_start() {
+fn an_unfinished_checkpoint_is_removed_at_the_next_start() {
     let dir = tempfile::tempdir().unwrap();
     open(dir.path()).0.write(meta(3), state(3)).unwrap();
     fs::write(dir.path().join("00000000000000000009.part"), b"half").unwrap();
@@ -190,7 +190,7 @@ fn what_was_never_finished_is_removed_at_the_next_start() {
 }
 
 #[test]
-fn an_older_checkpoint_stays_for_as_long_as_somebody_reads_it() {
+fn an_older_checkpoint_is_kept_while_it_has_a_reader() {
     let dir = tempfile::tempdir().unwrap();
     let (checkpoints, _) = open(dir.path());
     let held = checkpoints.write(meta(1), state(1)).unwrap();
@@ -239,7 +239,7 @@ fn a_received_checkpoint_counts_only_once_it_is_installed() {
 }
 
 #[test]
-fn what_arrives_damaged_is_refused_and_leaves_nothing() {
+fn a_damaged_transfer_is_refused_and_leaves_no_file() {
     let dir = tempfile::tempdir().unwrap();
     let (checkpoints, _) = open(dir.path());
     let whole = bytes_of(3);

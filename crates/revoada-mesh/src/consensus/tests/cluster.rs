@@ -23,7 +23,7 @@ async fn a_write_on_any_node_is_read_on_any_node() {
 }
 
 #[tokio::test]
-async fn the_death_of_the_leader_loses_nothing_and_it_comes_back_from_its_folder() {
+async fn a_stopped_leader_loses_no_write_and_rejoins_from_its_data_directory() {
     let nodes = Nodes::new(3);
     let mut running = nodes.bootstrap(1..=3).await;
     let dead = running.remove(leader(&running).await);
@@ -43,7 +43,7 @@ async fn the_death_of_the_leader_loses_nothing_and_it_comes_back_from_its_folder
 }
 
 #[tokio::test]
-async fn all_nodes_at_once_come_back_with_what_was_acknowledged() {
+async fn acknowledged_writes_survive_a_restart_of_all_nodes() {
     let nodes = Nodes::new(3);
     let running = nodes.bootstrap(1..=3).await;
     for n in 0..20 {
@@ -98,7 +98,7 @@ async fn a_dead_voter_is_replaced_by_a_learner_in_one_change() {
 }
 
 #[tokio::test]
-async fn a_joint_membership_that_was_left_behind_is_ended() {
+async fn an_abandoned_joint_membership_is_completed() {
     let nodes = Nodes::new(4);
     let running = nodes.bootstrap(1..=3).await;
     let standby = nodes.start(4).await;
@@ -206,13 +206,13 @@ async fn a_minority_neither_writes_nor_reads_the_newest() {
     );
     assert!(!matches!(write, Ok(Ok(_))), "{write:?}");
     assert!(!matches!(read, Ok(Ok(()))), "{read:?}");
-    // What asks for no quorum is served.
+    // A read that needs no quorum is served.
     assert_eq!(left.value("key").unwrap(), "1");
     left.stop().await;
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_as_commands_never_reaches_the_log() {
+async fn a_malformed_proposal_never_reaches_the_log() {
     let nodes = Nodes::new(3);
     let running = nodes.bootstrap(1..=3).await;
     let at = leader(&running).await;
@@ -251,7 +251,7 @@ async fn the_leader_hands_over_when_it_is_asked_to() {
 }
 
 #[tokio::test]
-async fn a_question_that_is_not_consensus_s_own_reaches_the_leader() {
+async fn a_request_with_an_extra_verb_reaches_the_leader() {
     let nodes = Nodes::new(3);
     let running = nodes.bootstrap(1..=3).await;
     let at = leader(&running).await;

@@ -96,7 +96,7 @@ async fn a_restart_finds_entries_vote_and_committed() {
 }
 
 #[tokio::test]
-async fn a_vote_counts_for_hellos_only_once_it_is_durable() {
+async fn the_position_reports_a_new_term_only_once_the_vote_is_durable() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = open(dir.path());
     let mut clone = store.clone();
@@ -109,7 +109,7 @@ async fn a_vote_counts_for_hellos_only_once_it_is_durable() {
 }
 
 #[tokio::test]
-async fn what_was_purged_stays_purged_after_a_restart() {
+async fn purged_entries_stay_purged_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = open(dir.path());
     append(&mut store, (0..9).map(|index| (1, index))).await;
@@ -126,7 +126,7 @@ async fn what_was_purged_stays_purged_after_a_restart() {
 }
 
 #[tokio::test]
-async fn an_installed_checkpoint_leaves_an_empty_log_that_knows_where_it_ends() {
+async fn a_purge_past_the_end_leaves_an_empty_log_that_keeps_its_last_log_id() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = open(dir.path());
     append(&mut store, (0..3).map(|index| (1, index))).await;
@@ -147,7 +147,7 @@ async fn an_installed_checkpoint_leaves_an_empty_log_that_knows_where_it_ends() 
 }
 
 #[tokio::test]
-async fn what_was_truncated_is_replaced_in_memory_and_on_disk() {
+async fn truncated_entries_are_replaced_in_memory_and_on_disk() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = open(dir.path());
     append(&mut store, (0..6).map(|index| (1, index))).await;
@@ -170,7 +170,7 @@ async fn what_was_truncated_is_replaced_in_memory_and_on_disk() {
 }
 
 #[tokio::test]
-async fn the_window_in_memory_is_bounded_and_what_left_it_is_read_from_disk() {
+async fn the_window_in_memory_is_bounded_and_evicted_entries_are_read_from_disk() {
     let dir = tempfile::tempdir().unwrap();
     let options = RaftLogOptions {
         segment_bytes: 1 << 20,
@@ -214,7 +214,7 @@ async fn the_window_in_memory_is_bounded_and_what_left_it_is_read_from_disk() {
 }
 
 #[tokio::test]
-async fn what_is_read_from_the_disk_does_not_hold_the_callers_thread() {
+async fn a_disk_read_does_not_block_the_callers_thread() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = open(dir.path());
     append(&mut store, (0..5).map(|index| (1, index))).await;
@@ -241,7 +241,7 @@ async fn what_is_read_from_the_disk_does_not_hold_the_callers_thread() {
 }
 
 #[tokio::test]
-async fn cutting_the_log_behind_a_checkpoint_waits_for_no_disk() {
+async fn a_purge_does_not_wait_for_a_sync() {
     let dir = tempfile::tempdir().unwrap();
     let faults = Arc::new("hang-sync=2".parse::<crate::log::ScriptedFaults>().unwrap());
     let options = RaftLogOptions {
@@ -260,7 +260,7 @@ async fn cutting_the_log_behind_a_checkpoint_waits_for_no_disk() {
     assert_eq!(held(&mut store).await, [(1, 3), (1, 4)]);
     let mut store = reopen(store, dir.path());
     assert_eq!(held(&mut store).await, [(1, 3), (1, 4)]);
-    // A log that takes nothing more says so.
+    // A closed log returns an error.
     store.engine().close().unwrap();
     store.purge(log_id(1, 3)).await.unwrap_err();
 }

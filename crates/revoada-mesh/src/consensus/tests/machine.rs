@@ -44,7 +44,7 @@ async fn turns_of_others(entries: u64, command: impl Fn(u64) -> ClusterCommand +
 }
 
 #[tokio::test]
-async fn others_have_their_turn_while_much_is_applied() {
+async fn applying_large_entries_yields_to_other_tasks() {
     let value = vec![7; limits::APPLY_BYTES_PER_TURN / 4];
     let turns = turns_of_others(40, |index| put(&format!("key-{index}"), &value)).await;
     assert!(turns >= 10, "{turns} turns");
@@ -59,7 +59,7 @@ async fn short_commands_yield_to_others_only_if_they_are_about_members() {
 }
 
 #[tokio::test]
-async fn a_checkpoint_that_was_written_keeps_nothing_of_the_state_in_memory() {
+async fn a_snapshot_builder_releases_the_state_after_writing_the_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = machine(dir.path());
     apply(&mut machine, 10, |index| put(&format!("key-{index}"), b"value")).await;
@@ -67,6 +67,6 @@ async fn a_checkpoint_that_was_written_keeps_nothing_of_the_state_in_memory() {
     let snapshot = builder.build_snapshot().await.unwrap();
     assert_eq!(snapshot.meta.last_log_id, Some(log_id(1, 10)));
     assert!(builder.state.is_none());
-    // What was given away cannot be written again.
+    // The released state cannot be written again.
     builder.build_snapshot().await.unwrap_err();
 }

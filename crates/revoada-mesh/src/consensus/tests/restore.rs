@@ -84,7 +84,7 @@ async fn a_restore_makes_a_new_secret_for_logins_and_no_snapshot_holds_the_one_i
 }
 
 #[tokio::test]
-async fn a_snapshot_brings_the_keys_of_etcds_clients_and_their_leases_back_in_several_entries() {
+async fn a_restore_larger_than_one_entry_recovers_etcd_keys_and_their_leases() {
     let nodes = Nodes::new(3);
     let node = alone(&nodes).await;
     let keyspace = RaftKeyspace::new(node.consensus.clone(), drawn());

@@ -18,7 +18,7 @@ pub(super) async fn alone(nodes: &Nodes) -> Running {
 }
 
 #[tokio::test]
-async fn what_waits_goes_together_and_is_answered_one_by_one() {
+async fn concurrent_commands_are_batched_and_each_gets_its_own_reply() {
     let nodes = Nodes::new(3);
     let node = alone(&nodes).await;
     let entries = node.log_stats().entries;
@@ -35,7 +35,7 @@ async fn what_waits_goes_together_and_is_answered_one_by_one() {
 }
 
 #[tokio::test]
-async fn a_refused_command_is_answered_beside_those_that_are_done() {
+async fn a_refused_command_does_not_fail_concurrent_commands() {
     let nodes = Nodes::new(3);
     let node = alone(&nodes).await;
     let refused = || ClusterCommand::Keyspace(KeyspaceOperation::Compact { revision: 1_000 });
@@ -59,7 +59,7 @@ async fn a_refused_command_is_answered_beside_those_that_are_done() {
 
 /// After Raft has panicked on a leader, the task that confirms its reads must not retry in a busy loop.
 #[tokio::test]
-async fn whoever_tries_again_waits_also_where_consensus_has_ended() {
+async fn a_retry_backs_off_even_after_consensus_has_stopped() {
     let nodes = Nodes::new(3);
     let node = alone(&nodes).await;
     let raft = node.raft.clone();
@@ -146,7 +146,7 @@ async fn without_a_leader_writes_and_reads_are_unavailable_after_a_while() {
 }
 
 #[tokio::test]
-async fn after_a_stop_writes_say_that_nothing_was_sent_or_that_it_is_unknown() {
+async fn a_write_after_a_stop_fails_as_unavailable_or_with_an_unknown_outcome() {
     let nodes = Nodes::new(3);
     let node = alone(&nodes).await;
     let consensus = node.consensus.clone();
@@ -163,7 +163,7 @@ async fn after_a_stop_writes_say_that_nothing_was_sent_or_that_it_is_unknown() {
 }
 
 #[tokio::test]
-async fn everything_is_there_after_a_restart_with_and_without_a_checkpoint() {
+async fn checkpointed_and_later_writes_survive_a_restart() {
     let nodes = Nodes::new(3);
     let node = alone(&nodes).await;
     for n in 0..10 {
@@ -174,7 +174,7 @@ async fn everything_is_there_after_a_restart_with_and_without_a_checkpoint() {
     let (position, voters) = (node.position(), node.view().voters);
     node.stop().await;
     let node = nodes.start(1).await;
-    // Who votes comes from log and checkpoint; nobody bootstrapped anything here.
+    // The voters come from the log and the checkpoint: this start did not bootstrap.
     let view = node.sees(|view| view.leads && view.applied > index + 1).await;
     assert_eq!(view.voters, voters);
     assert!(node.position() >= position);
@@ -185,7 +185,7 @@ async fn everything_is_there_after_a_restart_with_and_without_a_checkpoint() {
 }
 
 #[tokio::test]
-async fn a_stopped_consensus_lets_go_of_its_state() {
+async fn a_stopped_consensus_releases_its_state() {
     let nodes = Nodes::new(3);
     let node = alone(&nodes).await;
     let shared = Arc::downgrade(&node.shared);
@@ -201,7 +201,7 @@ async fn a_stopped_consensus_lets_go_of_its_state() {
 }
 
 #[tokio::test]
-async fn a_sole_voter_is_made_where_a_majority_was_lost() {
+async fn a_survivor_becomes_the_sole_voter_after_a_quorum_loss() {
     let nodes = Nodes::new(3);
     let mut running = nodes.bootstrap(1..=3).await;
     running[0].put("a", b"1").await;

@@ -172,7 +172,7 @@ fn write_image(image: &Image) -> tempfile::TempDir {
 /// `after`, with only some of the sectors in which it differs from `before`. Segments are written one after the
 /// other, so all before the torn one are as in `after`, and all behind it as in `before`. Segments that were removed
 /// meanwhile are there again: a removal that a write leads to begins when all of that write is durable, so no crash
-/// can both tear the write and find the segment gone (`a_segment_stays_until_what_makes_it_unneeded_is_durable`).
+/// can both tear the write and find the segment gone (`a_purged_segment_is_kept_until_its_successor_is_durable`).
 fn tear(before: &Image, after: &Image, which: prop::sample::Index, kept: &BTreeSet<usize>) -> Image {
     let changed: Vec<_> = after
         .iter()
@@ -234,7 +234,7 @@ proptest! {
         prop_assert_eq!(&found, &expected);
         prop_assert_eq!(recovered.metadata, expected.metadata);
 
-        // What was recovered can be built upon.
+        // The recovered log accepts further writes.
         append_later(&engine, more[extra..].to_vec()).wait().unwrap();
         engine.close().unwrap();
         let (engine, recovered) = open(folder.path(), subject.options.clone());

@@ -33,7 +33,7 @@ fn refused(error: &io::Error) -> &LogRequestRefused {
 }
 
 #[test]
-fn a_failed_sync_acknowledges_nothing_and_stops_the_engine_for_good() {
+fn a_failed_sync_acknowledges_nothing_and_stops_the_engine_permanently() {
     let folder = tempfile::tempdir().unwrap();
     let (faults, options) = scripted("fail-sync=2");
     let (engine, _) = open(folder.path(), options);
@@ -62,7 +62,7 @@ fn a_failed_sync_acknowledges_nothing_and_stops_the_engine_for_good() {
 }
 
 #[test]
-fn everything_that_waits_behind_a_failed_sync_is_answered_with_it() {
+fn a_failed_sync_fails_all_queued_appends() {
     let folder = tempfile::tempdir().unwrap();
     let (faults, options) = scripted("hang-sync=1,fail-sync=1");
     let (engine, _) = open(folder.path(), options);
@@ -104,7 +104,7 @@ fn a_hanging_sync_acknowledges_nothing_and_is_readable_meanwhile() {
 }
 
 #[test]
-fn a_full_disk_is_an_answer_and_nothing_before_it_is_lost() {
+fn a_full_disk_fails_the_append_and_keeps_earlier_entries() {
     let folder = tempfile::tempdir().unwrap();
     let (_, options) = scripted("full-disk=3");
     let (engine, _) = open(folder.path(), options);
@@ -120,7 +120,7 @@ fn a_full_disk_is_an_answer_and_nothing_before_it_is_lost() {
 }
 
 #[test]
-fn a_segment_stays_until_what_makes_it_unneeded_is_durable() {
+fn a_purged_segment_is_kept_until_its_successor_is_durable() {
     let folder = tempfile::tempdir().unwrap();
     let (_, options) = scripted("full-disk=3");
     let options = RaftLogOptions {
@@ -130,7 +130,7 @@ fn a_segment_stays_until_what_makes_it_unneeded_is_durable() {
     let (engine, _) = open(folder.path(), options);
     append(&engine, 0..1, "a").unwrap();
     purge_to(&engine, 0).unwrap();
-    // The first segment holds no entry any more, and is the only one that says so until the second one does.
+    // The first segment has no entries left, but holds the only record of the purge until the second is durable.
     let long = LogEntry {
         index: 1,
         payload: Bytes::from(vec![7; 1900]),
@@ -150,7 +150,7 @@ fn a_segment_stays_until_what_makes_it_unneeded_is_durable() {
 }
 
 #[test]
-fn no_room_for_the_next_segment_is_the_same() {
+fn a_full_disk_at_segment_creation_fails_the_append_and_keeps_earlier_entries() {
     let folder = tempfile::tempdir().unwrap();
     let (_, options) = scripted("full-allocate=2");
     let (engine, _) = open(
@@ -185,7 +185,7 @@ fn no_room_for_the_next_segment_is_the_same() {
 }
 
 #[test]
-fn a_write_in_two_parts_is_whole() {
+fn a_short_write_is_completed() {
     let folder = tempfile::tempdir().unwrap();
     let (_, options) = scripted("short-write=1");
     let (engine, _) = open(
@@ -200,7 +200,7 @@ fn a_write_in_two_parts_is_whole() {
 }
 
 #[test]
-fn a_full_queue_refuses_and_says_when_there_is_room() {
+fn a_full_queue_refuses_appends_and_notifies_when_it_is_writable() {
     let folder = tempfile::tempdir().unwrap();
     let (faults, options) = scripted("hang-sync=1");
     let (engine, _) = open(
@@ -267,7 +267,7 @@ fn a_change_that_is_refused_changes_nothing() {
 }
 
 #[test]
-fn lazy_metadata_costs_no_sync_and_rides_with_the_next() {
+fn lazy_metadata_causes_no_sync_and_is_written_with_the_next_append() {
     let folder = tempfile::tempdir().unwrap();
     let (faults, options) = scripted("");
     let (engine, _) = open(folder.path(), options);
@@ -282,7 +282,7 @@ fn lazy_metadata_costs_no_sync_and_rides_with_the_next() {
 }
 
 #[test]
-fn the_last_handle_may_go_inside_a_callback() {
+fn the_last_handle_can_be_dropped_inside_a_callback() {
     let folder = tempfile::tempdir().unwrap();
     let (engine, _) = open(folder.path(), RaftLogOptions::default());
     let held = engine.clone();
@@ -308,7 +308,7 @@ fn the_last_handle_may_go_inside_a_callback() {
 }
 
 #[test]
-fn a_panicking_callback_stops_the_engine_and_leaves_nobody_waiting() {
+fn a_panicking_callback_stops_the_engine_and_fails_pending_appends() {
     let folder = tempfile::tempdir().unwrap();
     let (faults, options) = scripted("hang-sync=1");
     let (engine, _) = open(folder.path(), options);
@@ -321,7 +321,7 @@ fn a_panicking_callback_stops_the_engine_and_leaves_nobody_waiting() {
 }
 
 #[test]
-fn a_fault_script_that_is_not_understood_is_named() {
+fn the_error_for_an_invalid_fault_script_names_the_item() {
     for script in ["fail-sync", "fail-sync=0", "fail-sync=x", "burn=1"] {
         let error = script.parse::<ScriptedFaults>().unwrap_err();
         assert_eq!(error.item, script);

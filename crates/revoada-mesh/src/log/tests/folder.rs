@@ -1,11 +1,11 @@
-//! What a folder may look like when it is opened, and what is left in it.
+//! Tests of opening a log folder in each possible state, and of the files that remain in it.
 
 use super::*;
 use crate::log::format::{SEGMENT_HEADER_FIXED_BYTES, record_bytes};
 use revoada_core::error::ErrorKind;
 
 #[test]
-fn what_was_acknowledged_is_there_after_a_restart() {
+fn acknowledged_entries_and_metadata_survive_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let (engine, recovered) = open(folder.path(), RaftLogOptions::default());
     assert_eq!((recovered.first_index, recovered.last), (0, None));
@@ -39,7 +39,7 @@ fn a_read_stops_at_its_limit_and_gives_at_least_one_entry() {
 }
 
 #[test]
-fn one_owner_at_a_time_and_the_other_is_named() {
+fn opening_a_locked_log_fails_with_the_owners_pid() {
     let folder = tempfile::tempdir().unwrap();
     let (engine, _) = open(folder.path(), small());
     let error = LogEngine::open(folder.path(), small()).unwrap_err();
@@ -81,7 +81,7 @@ fn a_newer_format_is_refused_by_its_number() {
 }
 
 #[test]
-fn a_file_of_another_kind_and_a_segment_of_another_log_are_told_apart() {
+fn a_wrong_format_and_a_segment_of_another_log_have_different_errors() {
     let folder = tempfile::tempdir().unwrap();
     drop(open(folder.path(), small()));
     let error = LogEngine::open(folder.path(), RaftLogOptions { identity: 7, ..small() }).unwrap_err();
@@ -158,7 +158,7 @@ fn a_missing_segment_is_named() {
 }
 
 #[test]
-fn a_purge_removes_files_and_keeps_what_their_records_said() {
+fn a_purge_removes_segments_and_keeps_their_metadata() {
     let folder = tempfile::tempdir().unwrap();
     let (engine, _) = open(folder.path(), small());
     put(&engine, 1, "vote").unwrap();
@@ -272,7 +272,7 @@ fn a_damaged_entry_is_named_when_it_is_read_and_when_the_log_is_opened() {
 }
 
 #[test]
-fn rot_in_the_very_last_write_is_found_once_the_engine_was_idle() {
+fn corruption_of_the_last_write_is_detected_after_a_clean_close() {
     let folder = tempfile::tempdir().unwrap();
     let (engine, _) = open(folder.path(), RaftLogOptions::default());
     append(&engine, 0..1, "a").unwrap();
@@ -284,7 +284,7 @@ fn rot_in_the_very_last_write_is_found_once_the_engine_was_idle() {
 }
 
 #[test]
-fn what_was_torn_does_not_come_back_behind_later_entries() {
+fn records_of_a_torn_write_do_not_reappear_after_later_appends() {
     let folder = tempfile::tempdir().unwrap();
     let (engine, _) = open(folder.path(), RaftLogOptions::default());
     append(&engine, 0..1, "a").unwrap();
@@ -319,7 +319,7 @@ fn what_was_torn_does_not_come_back_behind_later_entries() {
 }
 
 #[test]
-fn a_read_for_later_is_what_the_log_held_when_it_was_asked_for() {
+fn a_deferred_read_returns_the_entries_as_of_its_request() {
     let folder = tempfile::tempdir().unwrap();
     let (engine, _) = open(folder.path(), small());
     append(&engine, 0..200, "a").unwrap();
@@ -343,7 +343,7 @@ fn a_read_for_later_is_what_the_log_held_when_it_was_asked_for() {
     assert_ne!(thread, here);
     let (read, _) = ask(0..200).recv().unwrap();
     assert_eq!(read.unwrap(), entries(101..150, "a"));
-    // What is in memory needs no other thread.
+    // A read from memory needs no other thread.
     let (read, thread) = ask(300..400).recv().unwrap();
     assert_eq!((read.unwrap(), thread), (Vec::new(), here));
 }

@@ -35,7 +35,7 @@ async fn ends(stream: &mut (impl tokio::io::AsyncRead + Unpin)) {
 }
 
 #[tokio::test]
-async fn two_nodes_learn_who_the_other_is_and_what_it_says_of_itself() {
+async fn both_nodes_receive_the_peers_id_and_hello() {
     let (seen, mut accepted) = mpsc::channel(1);
     let handler: ConnectionHandler = Arc::new(move |connection| {
         let seen = seen.clone();
@@ -64,7 +64,7 @@ async fn a_node_of_another_cluster_is_refused_with_both_names() {
 }
 
 #[tokio::test]
-async fn a_caller_refuses_a_node_of_another_cluster_that_would_take_it() {
+async fn a_caller_refuses_a_node_of_another_cluster_even_if_that_node_accepts_it() {
     struct Anybody(TestGate);
     impl ConnectionGate for Anybody {
         fn hello(&self, to: &NodeId) -> Hello {
@@ -90,7 +90,7 @@ async fn a_caller_refuses_a_node_of_another_cluster_that_would_take_it() {
 }
 
 #[tokio::test]
-async fn a_key_that_nobody_knows_is_refused_in_both_directions() {
+async fn an_unknown_key_is_refused_in_both_directions() {
     let listening = listen(transport(1, 9), echo()).await;
     let (by, refusal) = refused_by_peer(call(&transport(7, 9), &listening).await);
     assert_eq!((by.as_str(), refusal.kind), ("node-1", NodeRefusalKind::UnknownKey));
@@ -101,14 +101,14 @@ async fn a_key_that_nobody_knows_is_refused_in_both_directions() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_reached_by_its_own_key_refuses_itself() {
+async fn a_node_refuses_a_peer_with_its_own_key() {
     let listening = listen(transport(1, 9), echo()).await;
     let refusal = refused_here(call(&transport(1, 9), &listening).await);
     assert_eq!(refusal.kind, NodeRefusalKind::SameKey);
 }
 
 #[tokio::test]
-async fn a_second_node_with_a_copied_key_is_refused_for_as_long_as_the_first_is_here() {
+async fn a_second_node_with_a_copied_key_is_refused_while_the_first_is_connected() {
     let listening = listen(transport(1, 9), echo()).await;
     let first = call(&transport(2, 9), &listening).await.unwrap();
     let mut hello = gated(2, 9).0.hello(&key(1).id());
@@ -129,7 +129,7 @@ async fn a_second_node_with_a_copied_key_is_refused_for_as_long_as_the_first_is_
 }
 
 #[tokio::test]
-async fn another_node_than_the_expected_one_is_refused() {
+async fn a_node_with_an_unexpected_id_is_refused() {
     let listening = listen(transport(1, 9), echo()).await;
     let result = transport(2, 9)
         .connect(listening.address, Some(key(3).id()), NodeProtocol::Raft, SOON)
@@ -220,7 +220,7 @@ async fn one_peer_holds_a_bounded_number_of_connections() {
 }
 
 #[tokio::test]
-async fn a_process_that_is_stopped_is_given_up_soon() {
+async fn a_handshake_with_a_silent_peer_times_out() {
     // Its kernel completes the connection, and nobody answers.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -233,7 +233,7 @@ async fn a_process_that_is_stopped_is_given_up_soon() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_unreachable() {
+async fn a_closed_port_is_reported_as_unreachable() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     drop(listener);
@@ -242,7 +242,7 @@ async fn nobody_there_is_unreachable() {
 }
 
 #[tokio::test]
-async fn a_node_that_may_be_here_no_longer_loses_the_connections_that_it_has() {
+async fn a_node_that_is_no_longer_trusted_loses_its_open_connections() {
     let (gate, one) = gated(1, 9);
     let two = transport(2, 9);
     let (listening, other) = (listen(one.clone(), echo()).await, listen(two.clone(), echo()).await);
@@ -273,7 +273,7 @@ async fn a_node_that_may_be_here_no_longer_loses_the_connections_that_it_has() {
 }
 
 #[tokio::test]
-async fn callers_who_say_nothing_keep_no_node_out() {
+async fn silent_connections_do_not_block_the_handshake_of_a_node() {
     let listening = listen(transport(1, 9), echo()).await;
     let mut silent = Vec::new();
     for _ in 0..limits::HANDSHAKES_MAX + 4 {

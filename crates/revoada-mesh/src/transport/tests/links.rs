@@ -79,7 +79,7 @@ async fn a_call_whose_link_breaks_before_the_answer_has_an_unknown_outcome() {
 }
 
 #[tokio::test]
-async fn a_late_answer_is_thrown_away_and_the_link_goes_on() {
+async fn a_late_answer_is_discarded_and_the_link_stays_usable() {
     let (_listening, link) = linked(|mut connection| async move {
         let late = next(&mut connection).await.unwrap();
         let timely = next(&mut connection).await.unwrap();

@@ -306,7 +306,7 @@ fn a_certificate_of_version_1_is_refused_between_a_leaf_and_a_root() {
 }
 
 #[test]
-fn only_a_server_that_is_trusted_itself_may_have_any_name() {
+fn the_name_check_is_skipped_only_for_a_directly_trusted_server_certificate() {
     let ca = TestAuthority::new("ca");
     let leaf = ca.sign_v1(&named("leaf"));
     server_under(&[&leaf], Some(&leaf), "10.0.0.9", true).unwrap();
@@ -353,7 +353,7 @@ fn a_trusted_certificate_must_be_valid_for_its_time_name_and_purpose() {
 }
 
 #[test]
-fn a_leaf_signs_nobody() {
+fn a_certificate_signed_by_a_leaf_is_refused() {
     let ca = TestAuthority::new("ca");
     let leaf = TestAuthority(named("leaf"), KeyPair::generate().unwrap());
     let certified = leaf.0.signed_by(&leaf.1, &Issuer::from_params(&ca.0, &ca.1)).unwrap();

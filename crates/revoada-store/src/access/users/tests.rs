@@ -51,7 +51,7 @@ async fn names(access: &AccessControl) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn adding_again_adds_only_what_is_missing_and_removing_takes_only_what_is_named() {
+async fn adding_a_user_is_idempotent_and_a_removal_deletes_only_the_named_parts() {
     let ((access, _), root) = (cluster(), root());
     let mut first = addition("alice", "view", None);
     first.keys = vec![KEY.to_owned(), format!("{KEY} again")];
@@ -84,7 +84,7 @@ async fn adding_again_adds_only_what_is_missing_and_removing_takes_only_what_is_
 }
 
 #[tokio::test]
-async fn bad_names_and_roles_that_name_nothing_are_refused_and_change_nothing() {
+async fn invalid_user_names_and_roles_are_refused_and_change_nothing() {
     let (access, _) = cluster();
     for request in [
         addition("a\nb", "view", None),
