@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_of_a_host_is_an_endpoint_and_nothing_else_is() {
+    fn an_endpoint_accepts_only_an_https_url_without_user_or_path() {
         let cases = [
             ("https://node-1:7070", Some("https://node-1:7070")),
             ("https://node-1/", Some("https://node-1:443")),

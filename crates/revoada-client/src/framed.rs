@@ -348,7 +348,7 @@ impl FramedCallQueue {
     fn deliver(&self, responses: &mut Vec<FrameResponse>) {
         let mut state = self.lock();
         for FrameResponse { id, answer } in responses.drain(..) {
-            // A call whose future was dropped has nobody to tell.
+            // Nobody waits for the result of a call whose future was dropped.
             if let Some(waiting) = state.waiting.remove(&id) {
                 let _ = waiting.answer.send(Ok(answer));
             }
@@ -368,7 +368,7 @@ impl FramedCallQueue {
                 CallConnectionEnd::Broken(error) if frame_end > written => LostCall::NotSent(Arc::clone(error)),
                 CallConnectionEnd::Broken(error) => LostCall::NoAnswer(Arc::clone(error)),
             };
-            // A call whose future was dropped has nobody to tell.
+            // Nobody waits for the result of a call whose future was dropped.
             let _ = answer.send(Err(lost));
         }
     }

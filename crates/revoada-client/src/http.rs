@@ -82,7 +82,7 @@ pub(super) struct OutgoingRequest {
     pub timeout: Duration,
 }
 
-/// A request that got no answer, before it is said which endpoint that was.
+/// A request that got no response. The caller adds the endpoint to the error.
 enum SendError {
     Connect(ClientError),
     Http(HttpFailure),

@@ -1,4 +1,4 @@
-//! Logins: the credentials of a user, and what a node tells about its cluster.
+//! Logins: a user's credentials, and the cluster information that a node returns.
 
 use std::sync::Arc;
 

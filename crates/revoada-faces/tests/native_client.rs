@@ -284,7 +284,7 @@ async fn an_answer_that_does_not_come_in_time_leaves_the_outcome_unknown() {
 }
 
 #[tokio::test]
-async fn something_that_is_not_the_native_api_is_told_apart() {
+async fn a_response_from_another_kind_of_server_is_a_bad_answer() {
     let (_folder, endpoint) = rude_node(|mut stream| async move {
         stream.read_exact(&mut [0; 16]).await.unwrap();
         stream
@@ -365,7 +365,7 @@ async fn a_reader_is_refused_in_frames_too() {
 }
 
 #[tokio::test]
-async fn a_framed_connection_that_breaks_tells_what_may_have_happened() {
+async fn a_broken_framed_connection_leaves_only_sent_writes_with_an_unknown_outcome() {
     let (ours, mut theirs) = duplex(256);
     let client = FramedClient::over(ours, "a pipe".to_owned(), QUICK.answer_timeout);
     // The pipe takes the first call whole; of the second it holds only a part.
@@ -394,7 +394,7 @@ async fn a_framed_connection_that_breaks_tells_what_may_have_happened() {
 }
 
 #[tokio::test]
-async fn after_a_farewell_nothing_unanswered_has_happened() {
+async fn a_request_unanswered_at_a_graceful_close_fails_as_unavailable() {
     let (ours, theirs) = duplex(64 * 1024);
     let client = FramedClient::over(ours, "a pipe".to_owned(), QUICK.answer_timeout);
     let (stop, stopping) = tokio::sync::oneshot::channel::<()>();

@@ -87,7 +87,7 @@ fn get(name: &str) -> Call {
     })
 }
 
-/// Answers a get by its name's length as a deletion at that revision, which is easily told apart.
+/// Answers a get with a deletion whose revision is the length of the name, so that responses are easy to distinguish.
 fn by_length(call: Call) -> BoxFuture<'static, Answer> {
     let Call::Get(GetResource { target, .. }) = call else {
         panic!("{call:?}")
@@ -214,7 +214,7 @@ async fn garbage_ends_its_own_connection_with_a_reason_and_no_other() {
 }
 
 #[tokio::test]
-async fn a_connection_that_ends_inside_a_frame_is_told_so() {
+async fn a_truncated_frame_closes_the_connection_with_an_error() {
     let mut peer = Peer::of(by_length, pending());
     peer.stream.write_all(&[9, 0, 0, 0, 1, 2]).await.unwrap();
     peer.stream.shutdown().await.unwrap();
@@ -227,7 +227,7 @@ async fn a_connection_that_ends_inside_a_frame_is_told_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn half_a_frame_is_given_up_after_a_while_and_an_idle_connection_is_not() {
+async fn a_partial_frame_times_out_and_an_idle_connection_does_not() {
     let mut idle = Peer::of(by_length, pending());
     let mut slow = Peer::of(by_length, pending());
     slow.stream.write_all(&[9, 0, 0, 0, 1]).await.unwrap();
@@ -242,7 +242,7 @@ async fn half_a_frame_is_given_up_after_a_while_and_an_idle_connection_is_not() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_takes_no_answers_is_given_up() {
+async fn a_peer_that_reads_no_responses_is_disconnected() {
     let big = |_: Call| -> BoxFuture<'static, Answer> {
         async {
             let document = vec![0; 200 * 1024].into();
@@ -267,7 +267,7 @@ async fn a_peer_that_takes_no_answers_is_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_begins_only_so_many_calls_at_once() {
+async fn a_connection_limits_its_calls_in_flight() {
     let begun = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&begun);
     let calls = move |_: Call| -> BoxFuture<'static, Answer> {
@@ -305,7 +305,7 @@ async fn an_answer_that_fits_into_no_frame_is_an_error_of_its_request_alone() {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_answers_what_it_began_and_says_farewell() {
+async fn a_stopping_node_finishes_calls_in_flight_and_closes_gracefully() {
     let (stop, stopping) = oneshot::channel::<()>();
     let (finish, finished) = oneshot::channel::<()>();
     let finished = std::sync::Mutex::new(Some(finished));

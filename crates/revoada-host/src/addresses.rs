@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_listens_on_all_addresses_has_the_one_that_its_route_has() {
+    fn a_node_that_listens_on_all_addresses_advertises_the_source_address_of_its_route() {
         let addresses = addresses("0.0.0.0:7100", &["127.0.0.1:7100", "127.0.0.1:7101"]);
         let local = "127.0.0.1:7100".parse().unwrap();
         assert_eq!(addresses.own(&addresses.found(), None), local);

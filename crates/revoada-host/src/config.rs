@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn backups_are_every_so_often_and_twenty_are_kept() {
+    fn the_backup_interval_is_validated_and_twenty_backups_are_kept_by_default() {
         let config = load(&format!("{LEAST}backup: {{ every: 6h, to: backups }}\n")).unwrap();
         let backup = config.backup.clone().unwrap();
         assert_eq!((backup.every, backup.keep), (Duration::from_secs(21_600), 20));
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn kubernetes_listens_where_upstream_does_unless_told_otherwise() {
+    fn kubernetes_listeners_default_to_the_upstream_ports() {
         let config = load(&format!("{LEAST}kubernetes: {{ address: 127.0.0.1:7443 }}\n")).unwrap();
         let kubernetes = config.kubernetes.unwrap();
         let expected = KubernetesConfig {
@@ -325,7 +325,7 @@ mod tests {
         assert!(error.to_string().contains("quorum"), "{error}");
     }
     #[test]
-    fn what_cannot_be_read_names_the_file() {
+    fn the_error_for_a_missing_or_invalid_config_names_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("node.yaml");
         let missing = NodeConfig::load(&path).unwrap_err();
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn an_advertised_address_and_a_socket_of_ones_own_are_used() {
+    fn a_configured_advertise_address_and_control_socket_are_used() {
         let config = load(&format!(
             "{LEAST}advertise: 10.0.0.1:7\ncontrol: run/c.sock\nhttp:\n  listen: 127.0.0.1:8\n"
         ))

@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_control_socket_is_the_owners_alone_and_takes_the_place_of_a_dead_one() {
+    async fn the_control_socket_has_mode_0600_and_replaces_a_stale_one() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("control.sock");
         let listener = bind_control(&path).unwrap();
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_control_socket_may_lie_deep() {
+    async fn the_control_socket_may_have_a_long_path() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("deep".repeat(40));
         std::fs::create_dir(&folder).unwrap();

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_served_is_refused_by_name() {
+    fn an_unsupported_declaration_is_refused_with_the_name_of_the_value() {
         assert_eq!(unserved(&declared(|_| {}), 3), None);
         let kubernetes = declared(|draft| draft.face = FabricFace::kubernetes());
         assert_eq!(unserved(&kubernetes, 3), None);
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_is_served_by_any_number_of_nodes_and_with_the_face_that_belongs_to_it() {
+    fn the_systemd_and_etcd_backends_are_supported_on_several_nodes() {
         let units = BackendConfig::SystemdDbus {
             user_units: None,
             auto_reload: true,

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_nodes_configuration_says_how_much_room_and_history_there_is() {
+    fn the_node_configuration_overrides_quota_and_auto_compaction() {
         let usual = EtcdOptions::default();
         let options = within(usual.clone(), &EtcdBounds::default());
         assert_eq!(

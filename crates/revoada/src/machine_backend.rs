@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_node_serves_a_machine_and_the_next_goes_on_when_it_ends() {
+    async fn one_node_serves_a_machine_and_another_takes_over_when_it_stops() {
         let folder = tempfile::tempdir().unwrap();
         let lock = folder.path().join("run/systemd.lock");
         let first = open(&lock, "node-1", true).await.unwrap();
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_takes_over_names_nobody_else_meanwhile() {
+    async fn a_node_reports_that_it_is_taking_over_while_it_opens_the_backend() {
         let folder = tempfile::tempdir().unwrap();
         let lock = folder.path().join("systemd.lock");
         let first = open(&lock, "node-1", true).await.unwrap();

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_in_a_file_is_named() {
+    fn the_error_for_an_invalid_rates_file_names_the_problem() {
         for (text, expected) in [
             ("crash: {}", "crash"),
             ("crashes: {mtbf: 7d, mtr: 5m}", "mtr"),

@@ -23,7 +23,7 @@ fn hello() -> Vec<Resource> {
 }
 
 #[tokio::test]
-async fn a_cluster_in_a_folder_is_found_again_with_everything_in_it() {
+async fn a_cluster_in_a_folder_keeps_its_resources_across_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = three().folder(folder.path()).start().await.unwrap();
     assert!(cluster.is_running());
@@ -75,7 +75,7 @@ async fn a_double_start_and_a_stop_before_the_start_are_errors_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_missing_part_an_incoherent_triple_and_a_face_that_is_not_served_are_told_apart() {
+async fn a_missing_part_an_invalid_declaration_and_an_unsupported_api_are_distinct_errors() {
     let part = |builder: ClusterBuilder| match builder.build() {
         Err(ClusterRuntimeError::MissingPart { part }) => part,
         Err(other) => panic!("{other:?}"),
@@ -150,7 +150,7 @@ async fn a_cluster_starts_from_a_declaration_and_from_a_file() {
 }
 
 #[tokio::test]
-async fn resources_rest_in_the_backend_that_was_opened_for_them() {
+async fn resources_are_stored_in_the_backend_given_to_the_builder() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("resources");
     let backend = FolderBackend::open(&FolderConfig { path: path.clone() }).unwrap();
@@ -171,7 +171,7 @@ async fn resources_rest_in_the_backend_that_was_opened_for_them() {
 }
 
 #[tokio::test]
-async fn a_declared_audit_writes_down_every_verb() {
+async fn a_declared_audit_log_records_an_apply_without_its_body() {
     let folder = tempfile::tempdir().unwrap();
     let strategy = FabricStrategy::prescribed_homelab().with_size(1);
     let audited = BackendSpec::new(BackendConfig::Openraft).with_audit(true);
@@ -254,7 +254,7 @@ async fn a_backend_that_is_not_served_and_too_few_nodes_are_refused_before_anyth
 }
 
 #[tokio::test]
-async fn an_opened_backend_goes_with_a_declaration_that_names_it_and_with_no_other() {
+async fn an_opened_backend_is_accepted_only_with_a_matching_declaration() {
     let memory = |topology: &str, nodes| {
         let mut draft = prescribed_for(topology, nodes).unwrap();
         draft.backend = BackendSpec::new(BackendConfig::Memory);

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_message_reads_back_and_nothing_else_is_one() {
+    fn every_message_round_trips_and_invalid_bytes_are_refused() {
         let bytes = Bytes::from_static(b"\x00text");
         for message in [
             Message::Input(bytes.clone()),

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_subjects_common_name_is_found_and_nothing_else() {
+    fn only_the_subjects_common_name_is_read_from_a_certificate() {
         let named = certificate(&[
             (DnType::OrganizationName, "an organization"),
             (DnType::CommonName, "root"),

@@ -143,19 +143,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_older_than_the_age_is_forgotten_once_an_age() {
+    fn periodic_compaction_runs_once_per_retention_period() {
         let done = minutes(AutoCompaction::Periodic(MINUTE * 10), 45);
         assert_eq!(done, [(10, 1), (20, 91), (30, 191), (40, 291)]);
     }
 
     #[test]
-    fn a_long_age_passes_once_and_then_every_hour_forgets() {
+    fn periodic_compaction_with_a_long_retention_runs_hourly_after_the_first_period() {
         let done = minutes(AutoCompaction::Periodic(MINUTE * 180), 320);
         assert_eq!(done, [(180, 1), (240, 541), (300, 1_141)]);
     }
 
     #[test]
-    fn so_many_revisions_are_kept() {
+    fn revision_compaction_keeps_the_configured_number_of_revisions() {
         let done = minutes(AutoCompaction::Revisions(120), 21);
         assert_eq!(done, [(15, 31), (20, 81)]);
     }

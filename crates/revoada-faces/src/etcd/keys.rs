@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_reaches_what_its_client_named_and_nothing_of_others() {
+    fn a_range_covers_only_the_requested_keys_of_etcd_clients() {
         let others = [&b"\0resource\0x"[..], b"", b"d", b"f", b"\xff"];
         for range in [
             range(b"", b"\0"),

@@ -78,7 +78,7 @@ pub fn cheap() -> EtcdOptions {
 }
 
 #[tokio::test]
-async fn each_call_asks_for_a_user_for_root_or_for_a_permission_as_etcds_does() {
+async fn each_call_requires_a_user_root_or_a_permission_as_in_etcd() {
     let face = face_with(cheap()).service();
     let mut lease = LeaseClient::new(face.clone());
     let mut kv = KvClient::new(face.clone());
@@ -185,7 +185,7 @@ async fn each_call_asks_for_a_user_for_root_or_for_a_permission_as_etcds_does() 
 }
 
 #[tokio::test]
-async fn a_certificates_name_logs_in_where_that_is_wanted_and_no_token_came() {
+async fn a_certificates_common_name_authenticates_if_enabled_and_no_token_is_sent() {
     for wanted in [true, false] {
         let options = EtcdOptions {
             certificate_names: wanted,
@@ -224,7 +224,7 @@ async fn kept_alive(face: &EtcdApiService, asking: &Request<()>, id: i64) -> Res
 }
 
 #[tokio::test]
-async fn a_lease_is_kept_alive_by_who_may_write_its_keys_and_by_nobody_else() {
+async fn a_lease_keep_alive_requires_write_permission_on_its_keys() {
     let face = face_with(cheap()).service();
     with_users(&face).await;
     let mut kv = KvClient::new(face.clone());
@@ -267,7 +267,7 @@ async fn a_lease_is_kept_alive_by_who_may_write_its_keys_and_by_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_lock_takes_nobodys_lease_from_them() {
+async fn locks_and_campaigns_refuse_a_lease_whose_keys_the_user_may_not_write() {
     let face = face_with(cheap()).service();
     with_users(&face).await;
     let grant = pb::LeaseGrantRequest { id: 0, ttl: 60 };
@@ -316,7 +316,7 @@ async fn a_lock_takes_nobodys_lease_from_them() {
 }
 
 #[tokio::test]
-async fn a_token_may_come_as_http_has_it() {
+async fn a_bearer_token_is_accepted_in_the_authorization_header() {
     let face = face_with(cheap()).service();
     with_users(&face).await;
     let request = by(&face, "eve", ()).await;
@@ -328,7 +328,7 @@ async fn a_token_may_come_as_http_has_it() {
 }
 
 #[tokio::test]
-async fn a_password_longer_than_what_is_hashed_of_it_is_refused() {
+async fn a_password_longer_than_72_bytes_is_refused() {
     const TEXT: &str = "bcrypt: password length exceeds 72 bytes";
     let mut auth = AuthClient::new(face_with(cheap()).service());
     let user = |length: usize| pb::AuthUserAddRequest {
@@ -348,7 +348,7 @@ async fn a_password_longer_than_what_is_hashed_of_it_is_refused() {
 }
 
 #[tokio::test]
-async fn who_was_made_without_a_password_is_given_none_by_a_change_of_it() {
+async fn a_password_change_gives_no_password_to_a_user_created_without_one() {
     let face = face_with(cheap()).service();
     with_users(&face).await;
     let mut auth = AuthClient::new(face.clone());

@@ -22,7 +22,7 @@ use tonic::{Code, Status};
 use crate::support::{assert_status, create, face, keys, next, put, range, watching};
 
 #[tokio::test]
-async fn a_put_is_read_with_its_numbers_and_every_answer_has_a_header() {
+async fn a_put_is_read_back_with_its_revisions_version_and_response_header() {
     let mut kv = KvClient::new(face());
     let first = kv.put(put("a", "1")).await.unwrap().into_inner();
     let header = first.header.unwrap();
@@ -317,7 +317,7 @@ async fn a_transaction_compares_and_does_one_branch_nested_ones_too() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_the_past_from_its_revision_and_then_what_happens_whole_revisions_at_once() {
+async fn a_watch_replays_history_and_then_streams_each_revision_in_one_response() {
     let face = face();
     let mut kv = KvClient::new(face.clone());
     for value in ["1", "2"] {
@@ -354,7 +354,7 @@ async fn a_watch_tells_the_past_from_its_revision_and_then_what_happens_whole_re
 }
 
 #[tokio::test]
-async fn watches_of_one_stream_are_filtered_cancelled_asked_and_told_of_compaction() {
+async fn a_watch_stream_supports_filters_cancellation_and_progress_and_reports_compaction() {
     let face = face();
     let mut kv = KvClient::new(face.clone());
     for value in ["1", "2", "3"] {
@@ -419,7 +419,7 @@ async fn watches_of_one_stream_are_filtered_cancelled_asked_and_told_of_compacti
 }
 
 #[tokio::test]
-async fn a_lease_is_granted_kept_alive_told_and_takes_its_keys_with_it() {
+async fn a_lease_is_granted_kept_alive_queried_and_revoked_with_its_keys() {
     let face = face();
     let (mut kv, mut lease) = (KvClient::new(face.clone()), LeaseClient::new(face));
     let granted = lease
@@ -560,7 +560,7 @@ fn with_token<T>(message: T, token: &str) -> tonic::Request<T> {
 }
 
 #[tokio::test]
-async fn once_it_is_enabled_each_user_may_do_what_its_roles_may_and_nobody_else_anything() {
+async fn enabled_authentication_limits_users_to_their_roles_and_refuses_anonymous_clients() {
     let face = face();
     let (mut auth, mut kv) = (AuthClient::new(face.clone()), KvClient::new(face.clone()));
     let status = auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap_err();

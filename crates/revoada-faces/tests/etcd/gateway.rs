@@ -243,7 +243,7 @@ async fn a_request_above_the_limit_is_refused_whether_it_ends_or_not() {
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_after_its_request_and_takes_others() {
+async fn a_watch_accepts_several_requests_and_continues_after_the_request_body_ends() {
     let face = face();
     let (requests, body) = mpsc::unbounded::<Result<Bytes, std::io::Error>>();
     let ask = |part: &'static str| requests.unbounded_send(Ok(part.into())).unwrap();

@@ -165,7 +165,7 @@ async fn an_operator_changes_everything_on_a_node_that_does_not_replicate() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_yet_to_catch_up_judges_by_the_present_users() {
+async fn a_lagging_node_authorizes_requests_against_the_current_users() {
     let (cluster, member) = cluster();
     with_users(&member).await;
     let of_eve = [
@@ -204,7 +204,7 @@ async fn a_node_that_has_yet_to_catch_up_judges_by_the_present_users() {
 }
 
 #[tokio::test]
-async fn a_watch_from_before_a_node_has_caught_up_shows_nothing_to_a_stranger() {
+async fn a_watch_created_on_a_lagging_node_leaks_no_event_to_an_anonymous_client() {
     let (cluster, member) = cluster();
     with_users(&member).await;
     let keyspace = LaggingKeyspace::of(&cluster);
@@ -280,7 +280,7 @@ async fn a_follower_that_lacks_a_revocation_refuses_the_former_root() {
 }
 
 #[tokio::test]
-async fn a_follower_that_lacks_the_start_of_authentication_lets_no_stranger_end_it() {
+async fn a_follower_that_missed_auth_enable_refuses_an_anonymous_auth_disable() {
     let (cluster, member) = cluster();
     let follower = follower_at(&cluster, &cluster.view_at_hand());
     with_users(&member).await;
@@ -293,7 +293,7 @@ async fn a_follower_that_lacks_the_start_of_authentication_lets_no_stranger_end_
 }
 
 #[tokio::test]
-async fn a_follower_that_lacks_the_start_of_authentication_exports_nothing_to_a_stranger() {
+async fn a_follower_that_missed_auth_enable_refuses_an_anonymous_export() {
     let (cluster, member) = cluster();
     let follower = follower_at(&cluster, &cluster.view_at_hand());
     with_users(&member).await;

@@ -64,7 +64,7 @@ fn login_secret(keyspace: &MemoryKeyspace) -> Vec<u8> {
     let view = keyspace.view_at_hand();
     let record = &view.get(revoada_core::keyspace::space::ETCD_USERS).unwrap().value;
     let at = record.windows(6).position(|window| window == b"secret").unwrap();
-    // A list of 32 numbers, whose first ones tell it from all others.
+    // A list of 32 numbers, whose first ones distinguish it from all others.
     record[at + 6..at + 6 + 16].to_vec()
 }
 
@@ -224,7 +224,7 @@ async fn an_empty_password_locks_the_account_until_another_one_is_set() {
 }
 
 #[tokio::test]
-async fn who_names_no_key_unlocks_and_resigns_nothing() {
+async fn unlock_resign_and_proclaim_refuse_an_empty_key() {
     let face: EtcdApiService = face();
     let mut kv = KvClient::new(face.clone());
     kv.put(put("key", "one")).await.unwrap();

@@ -40,7 +40,7 @@ fn alarm(action: AlarmAction, member_id: u64, alarm: AlarmType) -> AlarmRequest 
 }
 
 #[tokio::test]
-async fn a_full_keyspace_raises_an_alarm_that_refuses_puts_until_it_is_ended() {
+async fn a_full_keyspace_raises_an_alarm_that_refuses_puts_until_it_is_disarmed() {
     let options = EtcdOptions {
         quota_bytes: Some(40_000),
         ..EtcdOptions::default()
@@ -100,7 +100,7 @@ async fn a_full_keyspace_raises_an_alarm_that_refuses_puts_until_it_is_ended() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_called_corrupt_changes_nothing() {
+async fn a_corrupt_alarm_refuses_writes_and_allows_reads() {
     let face = face();
     let mut kv = KvClient::new(face.clone());
     kv.put(put("a", "1")).await.unwrap();
@@ -167,7 +167,7 @@ async fn digests_are_of_a_revision_that_can_be_read() {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_what_etcdctl_takes_for_whole_and_what_we_restore() {
+async fn a_snapshot_has_the_checksum_that_etcdctl_expects_and_can_be_restored() {
     let face = face();
     let mut kv = KvClient::new(face.clone());
     for n in 0..2_000 {
@@ -234,7 +234,7 @@ async fn a_snapshot_is_what_etcdctl_takes_for_whole_and_what_we_restore() {
 }
 
 #[tokio::test]
-async fn a_downgrade_is_judged_as_etcd_judges_it_and_told_by_the_status() {
+async fn a_downgrade_is_validated_as_in_etcd_and_reported_in_the_status() {
     let face = face();
     let ask = |action: DowngradeAction, version: &str| {
         let mut maintenance = maintenance(&face);
@@ -273,7 +273,7 @@ async fn a_downgrade_is_judged_as_etcd_judges_it_and_told_by_the_status() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_leads_compacts_what_is_too_old() {
+async fn the_leader_compacts_revisions_older_than_the_retention() {
     let options = EtcdOptions {
         auto_compaction: Some(AutoCompaction::Periodic(Duration::from_secs(10))),
         ..EtcdOptions::default()
@@ -312,7 +312,7 @@ async fn who_leads_compacts_what_is_too_old() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_keyspace_takes_puts_again_by_itself_where_nobody_would_end_its_alarm() {
+async fn a_full_keyspace_with_automatic_recovery_accepts_puts_again_once_space_is_free() {
     let options = EtcdOptions {
         quota_bytes: Some(40_000),
         recovers: true,

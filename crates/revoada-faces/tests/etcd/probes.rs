@@ -74,7 +74,7 @@ async fn calls_are_counted_with_their_duration_and_streams_when_they_end() {
 }
 
 #[tokio::test]
-async fn what_is_not_served_never_looks_as_if_it_was_done() {
+async fn unknown_paths_return_404_and_unknown_services_return_unimplemented() {
     let face = face();
     for path in [
         "/",
@@ -140,7 +140,7 @@ async fn an_alarm_makes_a_member_unhealthy_unless_it_is_excluded() {
 }
 
 #[tokio::test]
-async fn grpcs_own_health_is_told() {
+async fn the_grpc_health_service_reports_serving() {
     let mut health = HealthClient::new(face());
     let server = HealthCheckRequest::default();
     let serving = ServingStatus::Serving as i32;

@@ -68,7 +68,7 @@ async fn received(answers: &mut Streaming<WatchResponse>, watches: usize, events
 }
 
 #[tokio::test]
-async fn a_thousand_watchers_of_one_key_and_of_a_thousand_are_each_told_all_of_it_once() {
+async fn a_thousand_watchers_of_one_key_or_of_distinct_keys_receive_each_event_once() {
     let face = face();
     let mut of_one = Vec::new();
     let mut of_many = Vec::new();
@@ -98,7 +98,7 @@ async fn a_thousand_watchers_of_one_key_and_of_a_thousand_are_each_told_all_of_i
 #[tokio::test]
 async fn a_stream_that_does_not_read_falls_behind_and_misses_nothing() {
     let face = face();
-    // More bytes than a queue holds, however few batches they come in: 20 watches are told of 700 times 16 KiB.
+    // More bytes than a queue holds, however few batches they come in: 20 watches receive 700 times 16 KiB.
     let (asks, mut answers) = stream(&face, vec![create("a", "b"); 20]).await;
     settle(&asks, &mut answers).await;
     let mut kv = KvClient::new(face.clone());
@@ -123,7 +123,7 @@ async fn a_stream_that_does_not_read_falls_behind_and_misses_nothing() {
 }
 
 #[tokio::test]
-async fn what_gathers_for_a_stream_is_one_answer_to_each_of_its_watches() {
+async fn queued_events_are_batched_into_few_responses_per_watch() {
     let face = face();
     let (asks, mut answers) = stream(&face, vec![create("a", ""); 20]).await;
     settle(&asks, &mut answers).await;
@@ -149,7 +149,7 @@ async fn what_gathers_for_a_stream_is_one_answer_to_each_of_its_watches() {
 }
 
 #[tokio::test]
-async fn progress_never_overtakes_what_was_not_told() {
+async fn a_progress_notification_never_overtakes_pending_events() {
     let face = face();
     let (asks, mut answers) = stream(&face, vec![create("a", ""); 20]).await;
     settle(&asks, &mut answers).await;
@@ -176,7 +176,7 @@ async fn progress_never_overtakes_what_was_not_told() {
 }
 
 #[tokio::test]
-async fn a_watch_that_is_behind_what_was_compacted_is_told_so() {
+async fn a_watch_that_falls_behind_a_compaction_is_cancelled_with_the_compact_revision() {
     let face = face();
     let (asks, mut answers) = stream(&face, vec![create("a", ""); 20]).await;
     settle(&asks, &mut answers).await;
@@ -200,7 +200,7 @@ async fn a_watch_that_is_behind_what_was_compacted_is_told_so() {
 }
 
 #[tokio::test]
-async fn a_watch_that_was_cancelled_leaves_nothing_to_the_next_of_its_number() {
+async fn a_reused_watch_id_receives_no_events_of_the_cancelled_watch() {
     let face = face();
     let numbered = WatchCreateRequest {
         watch_id: 5,
@@ -223,7 +223,7 @@ async fn a_watch_that_was_cancelled_leaves_nothing_to_the_next_of_its_number() {
 }
 
 #[tokio::test]
-async fn a_watch_from_a_revision_to_come_is_told_from_there() {
+async fn a_watch_from_a_future_revision_starts_at_that_revision() {
     let face = face();
     let later = WatchCreateRequest {
         start_revision: 5,
@@ -244,7 +244,7 @@ async fn a_watch_from_a_revision_to_come_is_told_from_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_watch_that_wants_it_hears_of_progress() {
+async fn an_idle_watch_with_progress_notify_receives_progress_notifications() {
     let options = EtcdOptions {
         progress_interval: Duration::from_secs(5),
         ..EtcdOptions::default()
@@ -266,7 +266,7 @@ async fn a_silent_watch_that_wants_it_hears_of_progress() {
 }
 
 #[tokio::test]
-async fn a_client_that_asks_nothing_more_is_told_its_watches_all_the_same() {
+async fn a_watch_continues_after_the_client_closes_its_request_stream() {
     let face = face();
     let (asks, mut answers) = stream(&face, vec![create("a", "")]).await;
     drop(asks);
@@ -275,7 +275,7 @@ async fn a_client_that_asks_nothing_more_is_told_its_watches_all_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_progress_is_told_to_a_watch_that_has_not_begun() {
+async fn a_watch_receives_no_progress_until_its_start_revision_is_next() {
     let options = EtcdOptions {
         progress_interval: Duration::from_secs(5),
         ..EtcdOptions::default()
@@ -315,7 +315,7 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
     assert_status(&status, Code::Unavailable, "etcdserver: no leader");
     let status = open().await.unwrap_err();
     assert_status(&status, Code::Unavailable, "etcdserver: no leader");
-    // So does every other call; who does not ask for it is told what is known here.
+    // Every other call that requires a leader fails too; without `hasleader`, a serializable read is served locally.
     let stale = || pb::RangeRequest {
         serializable: true,
         ..range("a", "")
@@ -329,7 +329,7 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
 }
 
 #[tokio::test]
-async fn a_range_that_is_none_and_a_number_that_is_taken_are_refused() {
+async fn a_watch_of_an_empty_range_is_refused() {
     let face = face();
     let (asks, mut answers) = stream(&face, vec![create("a", "")]).await;
     ask(&asks, RequestUnion::CreateRequest(create("b", "a")));

@@ -123,7 +123,7 @@ fn config_map(name: &str, value: &str) -> Value {
 }
 
 #[tokio::test]
-async fn every_route_that_shows_something_answers_with_the_contracts_shape() {
+async fn the_read_only_cluster_routes_return_the_documented_responses() {
     let bench = bench();
     let status = bench.get("/v1/status").await;
     assert_eq!(
@@ -240,7 +240,7 @@ async fn an_envelope_carries_several_documents_in_several_formats() {
 }
 
 #[tokio::test]
-async fn what_is_large_is_applied_listed_and_converted_too() {
+async fn large_requests_are_applied_listed_and_converted_up_to_the_size_limit() {
     let bench = bench();
     let documents: Vec<_> = (0..200)
         .map(|index| config_map(&format!("item-{index:03}"), &"x".repeat(1024)).to_string())
@@ -295,7 +295,7 @@ async fn too_many_documents_are_refused_however_they_are_sent() {
 }
 
 #[tokio::test]
-async fn everything_and_the_kinds_of_everything_are_listed() {
+async fn all_resources_and_all_kinds_are_listed() {
     let bench = bench();
     let documents =
         "kind: B\nmetadata: {name: b}\n---\napiVersion: x.y/v1\nkind: A\nmetadata: {name: a, namespace: home}\n";
@@ -423,7 +423,7 @@ async fn a_kind_without_its_group_is_found_while_it_is_unambiguous() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_what_is_there_then_what_changes_and_ends_when_the_node_stops() {
+async fn a_watch_sends_existing_resources_then_changes_and_ends_when_the_node_stops() {
     let (stop, stopping) = watch::channel(false);
     let bench = bench_with(|face| for_operator(face.with_stopping(stopping)));
     bench.apply("one").await;
@@ -551,7 +551,7 @@ async fn a_reader_looks_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn nobody_is_answered_whom_the_listener_did_not_name() {
+async fn a_request_without_an_authenticated_caller_gets_401() {
     let bench = bench_with(NativeFace::router);
     for path in [
         "/v1/status",
@@ -627,7 +627,7 @@ fn endless() -> impl futures::Stream<Item = std::io::Result<Vec<u8>>> + Send + '
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_that_does_not_come_is_given_up() {
+async fn a_request_body_that_never_arrives_times_out() {
     let bench = bench();
     for path in ["/v1/resources", "/v1/snapshot"] {
         let silent = futures::stream::pending::<std::io::Result<Vec<u8>>>();
@@ -637,7 +637,7 @@ async fn a_body_that_does_not_come_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_node_that_could_not_start_says_why() {
+async fn a_node_that_could_not_start_reports_the_cause() {
     let reason = Failure {
         causes: vec!["in use".to_owned()],
         ..Failure::invalid("cannot listen on 127.0.0.1:7070")
@@ -721,7 +721,7 @@ impl StoreBackend for Foreign {
 }
 
 #[tokio::test]
-async fn a_kind_is_found_by_its_name_where_the_core_group_has_none_and_names_none_of_its_namespace() {
+async fn a_kind_without_group_and_namespace_is_found_in_a_backend_that_rejects_the_core_group() {
     let backend = Foreign(MemoryBackend::new());
     let document = "apiVersion: one.example/v1\nkind: Thing\nmetadata: {name: x, namespace: default}\n";
     let thing = Resource::parse(document.into(), ResourceFormat::Yaml).unwrap();
@@ -751,7 +751,7 @@ async fn a_kind_is_found_by_its_name_where_the_core_group_has_none_and_names_non
 }
 
 #[tokio::test]
-async fn a_change_is_done_whole_though_its_caller_hangs_up() {
+async fn a_write_completes_after_its_caller_disconnects() {
     let backend = Arc::new(Foreign(MemoryBackend::new()));
     let resources =
         ResourceOperations::new(testing::backends(Arc::clone(&backend) as _).of(&AuthenticatedCaller::local(0)));

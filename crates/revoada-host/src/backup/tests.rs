@@ -82,7 +82,7 @@ fn writers_in_another_script_or_with_long_names_stay_apart() {
 }
 
 #[test]
-fn only_a_writers_own_oldest_go_and_never_the_newest() {
+fn pruning_deletes_only_the_writers_oldest_backups_and_never_the_newest() {
     let dir = tempfile::tempdir().unwrap();
     let (mine, theirs) = (folder(dir.path(), "a"), folder(dir.path(), "b"));
     let other_cluster = BackupFolder::new(dir.path(), "home", &Digest::from_bytes([1; 32]), "a");
@@ -111,7 +111,7 @@ fn only_a_writers_own_oldest_go_and_never_the_newest() {
 }
 
 #[test]
-fn what_is_not_whole_gets_no_name_and_replaces_nothing() {
+fn a_truncated_or_corrupt_backup_is_discarded_and_replaces_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let folder = folder(dir.path(), "a");
     let good = make(&folder, 1_000, 1);
@@ -135,7 +135,7 @@ fn what_is_not_whole_gets_no_name_and_replaces_nothing() {
 }
 
 #[test]
-fn what_a_dead_process_left_is_removed_and_what_another_writes_is_not() {
+fn a_writer_deletes_its_own_abandoned_files_and_keeps_those_in_progress() {
     let dir = tempfile::tempdir().unwrap();
     let (mine, theirs) = (folder(dir.path(), "a"), folder(dir.path(), "b"));
     let left = dir.path().join(".home-abababab.a.1-0.part");
@@ -155,7 +155,7 @@ fn what_a_dead_process_left_is_removed_and_what_another_writes_is_not() {
 }
 
 #[test]
-fn a_backup_that_begins_is_not_taken_for_an_abandoned_one() {
+fn concurrent_backups_do_not_delete_each_others_temporary_files() {
     let dir = tempfile::tempdir().unwrap();
     let begin = || {
         for _ in 0..200 {
@@ -172,7 +172,7 @@ fn a_backup_that_begins_is_not_taken_for_an_abandoned_one() {
 }
 
 #[test]
-fn the_last_folder_of_a_path_is_made_once_and_none_above_it() {
+fn the_backup_folder_is_created_once_and_its_parents_are_not() {
     let dir = tempfile::tempdir().unwrap();
     let backups = dir.path().join("backups");
     assert!(make_folder(&backups).unwrap());
@@ -183,7 +183,7 @@ fn the_last_folder_of_a_path_is_made_once_and_none_above_it() {
 }
 
 #[test]
-fn a_folder_that_went_away_is_named_and_not_made() {
+fn a_missing_backup_folder_is_reported_and_not_created() {
     let dir = tempfile::tempdir().unwrap();
     let away = dir.path().join("away");
     let error = folder(&away, "a").begin().unwrap_err();
@@ -196,7 +196,7 @@ fn a_folder_that_went_away_is_named_and_not_made() {
 }
 
 #[test]
-fn health_tells_a_failure_and_an_age() {
+fn the_health_check_fails_when_a_backup_is_overdue() {
     let every = Duration::from_secs(3_600);
     let standing = BackupStatus::new(folder(Path::new("/b"), "a"), every, 20, 0);
     assert!(standing.check(1_000).ok);
@@ -206,7 +206,7 @@ fn health_tells_a_failure_and_an_age() {
 }
 
 #[test]
-fn the_next_is_due_from_the_newest_on_and_failures_are_tried_again_ever_later() {
+fn the_next_backup_is_due_one_interval_after_the_newest_and_retries_back_off() {
     let every = Duration::from_secs(60);
     assert_eq!(next_due_ms(None, every, 5), 0);
     assert_eq!(next_due_ms(Some(0), every, 10_000), 50_000);

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn room_and_history_are_said_as_people_write_them() {
+    fn quota_and_auto_compaction_are_parsed_with_units_and_round_trip() {
         let hour = CompactionRule::OlderThan(Duration::from_secs(3_600));
         for (text, quota, compacted) in [
             ("", None, None),
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_quota_and_no_age_is_refused_with_one_that_is() {
+    fn an_invalid_quota_or_compaction_age_is_refused_with_a_hint() {
         for quota in ["8", "8GB", "0GiB", "GiB", "-1GiB", "99999999999TiB"] {
             let error = read(&format!("quota: {quota}\n")).unwrap_err();
             assert!(error.contains("such as 8GiB"), "{error}");

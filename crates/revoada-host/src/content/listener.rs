@@ -24,7 +24,7 @@ use crate::listen::{ListenerOrigins, http_server, take_over};
 
 /// Interval at which a node looks whether its cluster can have a registry.
 pub(super) const LEVEL_LOOK_EVERY: Duration = Duration::from_millis(500);
-/// The header by which agents tell their cluster's registry from that of another one on the machine.
+/// The header by which agents distinguish their cluster's registry from another cluster's on the same machine.
 const CLUSTER_HEADER: HeaderName = HeaderName::from_static("x-revoada-cluster");
 
 /// Answers the request of the client at an address.

@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_comes_names_exactly_those_that_are_there() {
+    fn a_joining_member_must_list_exactly_the_existing_members() {
         let urls = ["http://10.0.0.1:2380", "http://10.0.0.2:2380"];
         let members = urls.map(|url| (url.to_owned(), vec![url.to_owned()]));
         let group = InitialCluster {

@@ -200,7 +200,7 @@ mod tests {
     const TWO: &[(&str, &str)] = &[("a", "http://10.0.0.1:2380"), ("b", "http://10.0.0.2:2380")];
 
     #[test]
-    fn a_group_is_its_token_and_its_members() {
+    fn the_cluster_digest_and_member_ids_depend_on_the_token_and_the_members() {
         let one = group("t", TWO);
         assert_eq!(one.digest(), group("t", TWO).digest());
         assert_ne!(one.digest(), group("u", TWO).digest());
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_down_is_read_again() {
+    fn a_saved_member_identity_and_cluster_file_are_loaded_unchanged() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(MemberIdentity::load(dir.path()).unwrap(), None);
         let group = group("t", TWO);

@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_url_in_the_place_of_an_authority_is_replaced_by_what_is_as_long() {
+    async fn a_url_in_the_authority_header_is_replaced_by_a_placeholder_of_equal_length() {
         let url = b"http://127.0.0.1:2379";
         let after = [0x82, 0x87];
         let sent = |value: &[u8]| {
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_to_be_told_is_left_as_it_is() {
+    async fn input_that_cannot_be_decoded_passes_through_unchanged() {
         let cut = [PREFACE, &frame(HEADERS, END_HEADERS, &literal(b"http://a"))[..12]].concat();
         let in_parts = [PREFACE, &frame(HEADERS, 0, &literal(b"http://a"))].concat();
         let garbage = [PREFACE, &frame(HEADERS, END_HEADERS, &[0x41, 0x7f, 0xff])].concat();

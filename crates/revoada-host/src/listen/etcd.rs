@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_listener_takes_what_it_is_for() {
+    fn each_listener_accepts_only_its_kind_of_request() {
         let request = |path: &str, kind: &str| {
             let request = Request::builder().uri(path).header(header::CONTENT_TYPE, kind);
             request.body(Body::empty()).unwrap()

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_serves_pages_of_its_own() {
+    fn a_listener_accepts_its_own_origins_and_refuses_others() {
         let node = listener("", &["node-1", "10.0.0.1"]);
         let plain = node.on("127.0.0.1:2379".parse().unwrap(), None);
         let served =

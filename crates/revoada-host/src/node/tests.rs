@@ -178,7 +178,7 @@ async fn a_folder_has_one_owner_at_a_time() {
 }
 
 #[tokio::test]
-async fn nobody_else_on_the_machine_looks_into_the_folder_whoever_made_it() {
+async fn the_data_folder_gets_mode_0700_even_if_it_already_exists() {
     let dir = tempfile::tempdir().unwrap();
     let options = options(dir.path());
     let folder = options.config.folder.clone();
@@ -210,7 +210,7 @@ async fn a_node_exits_when_only_another_configuration_lets_it_start() {
 }
 
 #[tokio::test]
-async fn a_node_whose_backend_cannot_be_opened_says_so_with_its_reason() {
+async fn a_node_whose_backend_cannot_be_opened_reports_the_cause() {
     let dir = tempfile::tempdir().unwrap();
     let options = options(dir.path());
     let mut draft = prescribed_for("solo", 1).unwrap();
@@ -556,7 +556,7 @@ async fn a_rotation_of_the_cas_begins_on_any_node() {
 
 #[cfg(feature = "kubernetes")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recovered_node_that_cannot_open_the_keys_of_kubernetes_says_so_in_the_history() {
+async fn a_recovered_node_that_cannot_decrypt_the_kubernetes_keys_records_it_in_the_history() {
     let dir = tempfile::tempdir().unwrap();
     let slot: ServiceSlot = Arc::new(RwLock::new(Router::new()));
     let all = three(dir.path());

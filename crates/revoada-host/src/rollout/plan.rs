@@ -113,7 +113,7 @@ pub(super) fn advance(record: &RolloutRecord, cluster: &RolloutClusterView) -> R
     match record.phase {
         RolloutPhase::Preparing => choose_first(&mut next, cluster),
         RolloutPhase::Trial => {
-            // A first node that has left the cluster, or runs another program by now, has proved nothing.
+            // A first node that has left the cluster, or runs another program by now, has not passed the trial.
             let has_passed =
                 |node: &RolloutNodeView| record.turns.contains(&node.id) && node.state == RolloutNodeState::Upgraded;
             next.phase = match cluster.nodes.iter().any(has_passed) {

@@ -50,7 +50,7 @@ impl NodeRollout {
         features.iter().cloned().chain([own]).collect()
     }
 
-    /// Returns the routes and the task. A node without content only says that it takes part in no rollout.
+    /// Returns the routes and the task. A node without content only reports that it takes part in no rollout.
     pub fn start(&self, node: RolloutSurroundings<'_>) -> StartedRollout {
         let service = node.content.map(|content| {
             Arc::new(RolloutService {

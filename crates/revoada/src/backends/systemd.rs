@@ -89,7 +89,7 @@ mod tests {
     use crate::{Bridges, open_declared, system};
 
     #[tokio::test]
-    async fn a_machine_is_given_back_when_the_last_of_its_nodes_has_failed() {
+    async fn the_machine_lock_is_released_when_the_last_node_closes_its_backend() {
         let folder = tempfile::tempdir().unwrap();
         let address = format!("unix:path={}", folder.path().join("no-bus").display());
         let mut draft = prescribed_for("quorum-3m", 3).unwrap();

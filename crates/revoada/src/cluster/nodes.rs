@@ -282,7 +282,7 @@ impl EmbeddedNodes {
         let (done, wait) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             for join in joins {
-                // A node that panicked has said so already.
+                // A node that panicked has already printed its message.
                 drop(join.join());
             }
             done.send(()).unwrap_or_default();
@@ -296,7 +296,7 @@ impl Drop for EmbeddedNodes {
         self.stop.cancel();
         for thread in self.threads.get_mut() {
             if let Some(join) = thread.join.take() {
-                // A node that panicked has said so already.
+                // A node that panicked has already printed its message.
                 drop(join.join());
             }
         }

@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_command_is_given_its_input_and_gives_its_output_and_its_code() {
+    async fn a_command_receives_stdin_and_returns_stdout_stderr_and_its_exit_code() {
         let (here, there) = tokio::io::duplex(1 << 16);
         let running = tokio::spawn(run_script("cat; echo no >&2; exit 7", there));
         let mut caller = messages(here);
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_asked_for_is_written_down_before_it_is_done() {
+    async fn logs_and_exec_requests_are_audited_even_if_they_fail_and_without_the_command() {
         let folder = tempfile::tempdir().unwrap();
         let lock = folder.path().join("machine.lock");
         // Another node serves the machine, so both requests fail here.

@@ -240,7 +240,7 @@ fn a_drained_node_that_replicates_nothing_is_not_the_one_that_is_asked() {
 }
 
 #[test]
-fn a_change_that_is_waited_for_leaves_the_declared_shape_and_one_that_is_so_already_is_no_error() {
+fn an_awaited_role_change_restores_the_desired_topology_and_a_repeated_one_is_no_error() {
     let cluster = Cluster::up(&["--nodes", "5"]);
     let status = cluster.whole();
     let voter = |status: &Value| {
@@ -291,7 +291,7 @@ fn a_change_that_is_waited_for_leaves_the_declared_shape_and_one_that_is_so_alre
 }
 
 #[test]
-fn a_recovered_node_serves_when_the_command_returns_and_takes_the_others_in_as_they_come() {
+fn a_recovered_node_serves_when_the_command_returns_and_the_others_rejoin() {
     let cluster = Cluster::up(&["--topology", "quorum-3m", "--nodes", "3"]);
     cluster.whole();
     assert_eq!(cluster.apply(&config_map("before")).code, 0);
@@ -367,7 +367,7 @@ fn a_recovered_node_serves_when_the_command_returns_and_takes_the_others_in_as_t
 }
 
 #[test]
-fn a_cluster_with_the_face_etcd_says_where_its_clients_find_it_and_answers_there() {
+fn a_cluster_with_the_etcd_api_prints_its_endpoints_and_serves_them() {
     let cluster = Cluster::up(&["--face", "etcd", "--topology", "solo", "--nodes", "1"]);
     let record: Value = serde_json::from_slice(&std::fs::read(cluster.path("cluster/cluster.json")).unwrap()).unwrap();
     let address = record["nodes"][0]["etcd"].as_str().unwrap();
@@ -553,7 +553,7 @@ fn the_first_node_of_a_grown_cluster_does_not_start_it_again_after_it_has_lost_i
     cluster.json(&["up", "--detach", "--yes", "--topology", "quorum-3m", "--nodes", "3"]);
     cluster.whole();
     let folder = cluster.path("cluster/nodes/node-1");
-    // First only the addresses that it remembers tell of the others, and then only its seeds.
+    // It finds the other nodes first only by its stored addresses, and then only by its seeds.
     for (stopped, lost) in [("down", "log"), ("kill node-1", "addresses")] {
         cluster.json(&Vec::from_iter(stopped.split(' ')));
         for entry in ["log", "checkpoints", "node.log", lost].map(|name| folder.join(name)) {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{Cluster, PATIENCE, Ran, config_map, node};
 
 #[test]
-fn what_an_empty_list_prints_is_applied_and_changes_nothing() {
+fn applying_the_output_of_an_empty_list_changes_nothing() {
     let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
     for format in ["json", "yaml", "hcl"] {
         let listed = cluster.run(&["list", "all", "-o", format]);
@@ -48,7 +48,7 @@ fn a_drop_in_keeps_the_name_that_an_older_version_stored_for_its_unit() {
 }
 
 #[test]
-fn a_kind_is_found_by_what_kubectl_accepts_and_everything_is_listed() {
+fn kinds_are_found_by_kubectls_spellings_and_list_all_returns_every_resource() {
     let cluster = Cluster::up(&["--topology", "solo", "--nodes", "1"]);
     let service = |version: &str| json!({"apiVersion": version, "kind": "Service", "metadata": {"name": "web"}});
     for document in [config_map("hello"), service("v1"), service("example.com/v1")] {

@@ -91,7 +91,7 @@ const DECLARATION: &str = "apiVersion: revoada.dev/v1\nkind: Cluster\nname: lab\
                            face: {kind: pure-raft}\ntopology: {kind: quorum-3m}\n";
 
 #[test]
-fn a_coherent_declaration_has_an_id_and_a_digest_and_exits_0() {
+fn a_valid_declaration_has_an_id_and_a_digest_and_exits_0() {
     let folder = Folder::new();
     let file = folder.write("cluster.yaml", DECLARATION);
     let ran = folder.run(&["check", &file, "-o", "json"]);
@@ -103,7 +103,7 @@ fn a_coherent_declaration_has_an_id_and_a_digest_and_exits_0() {
 }
 
 #[test]
-fn a_declaration_with_errors_exits_1_with_all_findings() {
+fn an_invalid_declaration_exits_1_and_lists_all_errors() {
     let folder = Folder::new();
     let text = DECLARATION.replace("quorum-3m", "phalanxx") + "colour: red\n";
     let ran = folder.run_with(&["check", "-", "-o", "json"], text.as_bytes());
@@ -161,7 +161,7 @@ fn commands_that_need_a_valid_declaration_print_each_error_once() {
 }
 
 #[test]
-fn programs_are_looked_for_where_a_declaration_has_them() {
+fn check_reports_components_missing_from_the_declared_folder() {
     let folder = Folder::new();
     let text = DECLARATION.replace("kind: pure-raft", "kind: kubernetes, programs: /nowhere");
     let file = folder.write("cluster.yaml", &text);
@@ -174,7 +174,7 @@ fn programs_are_looked_for_where_a_declaration_has_them() {
 }
 
 #[test]
-fn what_is_no_declaration_at_all_and_what_cannot_be_read_exit_2() {
+fn check_exits_2_for_a_malformed_or_unreadable_file() {
     let folder = Folder::new();
     let file = folder.write("cluster.json", "{");
     assert_eq!(folder.run(&["check", &file]).code, 2);
@@ -192,7 +192,7 @@ fn what_is_no_declaration_at_all_and_what_cannot_be_read_exit_2() {
 }
 
 #[test]
-fn a_file_that_cannot_be_applied_as_a_declaration_says_why() {
+fn apply_explains_why_a_file_is_not_a_usable_declaration() {
     let folder = Folder::new();
     let refused = |arguments: &[&str]| {
         let ran = folder.run(arguments);
@@ -276,7 +276,7 @@ fn chain() -> (Vec<u8>, String) {
 }
 
 #[test]
-fn a_chain_is_verified_offline_and_a_changed_byte_and_a_cut_tail_are_told_apart() {
+fn offline_verification_of_a_chain_distinguishes_corruption_from_truncation() {
     let folder = Folder::new();
     let (bytes, keys) = chain();
     let trust = folder.write("keys", keys);
@@ -457,7 +457,7 @@ fn a_bad_second_document_is_named_before_a_cluster_is_looked_for() {
 }
 
 #[test]
-fn without_a_cluster_a_command_exits_3_and_says_what_to_type() {
+fn without_a_cluster_a_command_exits_3_and_suggests_up() {
     let folder = Folder::new();
     for arguments in [
         &["status"][..],
@@ -538,7 +538,7 @@ fn an_argument_that_is_not_utf_8_is_refused_and_a_path_that_is_not_is_read() {
 }
 
 #[test]
-fn a_reader_that_went_away_is_no_error_and_a_full_disk_is_one() {
+fn a_broken_pipe_on_stdout_is_no_error_and_a_full_disk_is_one() {
     let folder = Folder::new();
     let mut child = command(folder.0.path())
         .args(["completions", "zsh"])
@@ -667,7 +667,7 @@ fn manual_pages_and_completions_are_generated() {
 }
 
 #[test]
-fn an_up_that_cannot_be_meant_leaves_no_folder_behind() {
+fn an_up_with_invalid_arguments_leaves_no_folder_behind() {
     let folder = Folder::new();
     let wrong = [
         ["--node-arg", "colour=red"],
@@ -691,7 +691,7 @@ fn an_up_that_cannot_be_meant_leaves_no_folder_behind() {
 }
 
 #[test]
-fn what_changes_is_shown_in_two_formats_only() {
+fn top_accepts_json_output_and_refuses_name_output() {
     let folder = Folder::new();
     let ran = folder.run(&["top", "-o", "name"]);
     assert_eq!(ran.code, 2, "{}", ran.stderr);

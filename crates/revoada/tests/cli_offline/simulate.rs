@@ -64,7 +64,7 @@ fn a_declaration_is_simulated_the_same_each_time_and_compared() {
 }
 
 #[test]
-fn what_cannot_be_simulated_is_refused_before_anything_runs() {
+fn invalid_input_is_refused_before_the_simulation_starts() {
     let folder = Folder::new();
     let file = folder.write("cluster.yaml", DECLARATION);
     let incoherent = folder.write("incoherent.yaml", DECLARATION.replace("quorum-3m", "phalanxx"));
@@ -107,7 +107,7 @@ fn what_cannot_be_simulated_is_refused_before_anything_runs() {
 }
 
 #[test]
-fn the_picture_replaces_nothing_but_a_file_that_is_not_read() {
+fn the_svg_overwrites_only_a_regular_file_that_is_not_an_input() {
     let folder = Folder::new();
     let file = folder.write("cluster.yaml", DECLARATION);
     let other = folder.write("other.yaml", DECLARATION);

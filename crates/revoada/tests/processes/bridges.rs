@@ -43,7 +43,7 @@ fn in_etcd(etcd: &RealEtcd, patient: bool) -> BackendSpec {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_serves_what_rests_in_an_etcd_and_says_when_that_is_gone() {
+async fn a_cluster_serves_resources_stored_in_etcd_and_reports_when_etcd_is_down() {
     let mut etcd = match RealEtcd::start() {
         Ok(etcd) => etcd,
         Err(missing) => return not_run("a cluster in front of etcd", &missing),
@@ -88,7 +88,7 @@ async fn a_cluster_serves_what_rests_in_an_etcd_and_says_when_that_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_etcd_has_to_be_there_does_not_start_without_it() {
+async fn a_node_that_requires_its_etcd_does_not_start_without_it() {
     let mut etcd = match RealEtcd::start() {
         Ok(etcd) => etcd,
         Err(missing) => return not_run("a node that needs its etcd", &missing),
@@ -451,7 +451,7 @@ async fn a_migration_to_nomad_resets_stopped_and_scaled_jobs_and_one_back_duplic
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_migration_that_was_interrupted_goes_on_where_it_was() {
+async fn an_interrupted_migration_resumes() {
     let etcd = match RealEtcd::start() {
         Ok(etcd) => etcd,
         Err(missing) => return not_run("an interrupted migration", &missing),
@@ -500,7 +500,7 @@ async fn a_migration_that_was_interrupted_goes_on_where_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_others_made_in_kubernetes_is_told_before_it_is_overwritten_and_what_is_there_is_not_copied_again() {
+async fn a_migration_to_kubernetes_reports_overwrites_in_its_plan_and_skips_unchanged_resources() {
     let Some(server) = api_server::Kubernetes::start("resources into Kubernetes").await else {
         return;
     };
@@ -508,7 +508,7 @@ async fn what_others_made_in_kubernetes_is_told_before_it_is_overwritten_and_wha
     let config = FolderConfig {
         path: dir.path().join("old"),
     };
-    // As a person writes them: Kubernetes puts them into a namespace, and says so in each.
+    // As a person writes them, without a namespace: Kubernetes adds one to each.
     let resources = ["mine", "theirs"].map(|name| {
         let document = format!("kind: ConfigMap\nmetadata: {{name: {name}}}\ndata: {{answer: \"42\"}}\n");
         Resource::parse(document.into(), ResourceFormat::Yaml).unwrap()
@@ -526,7 +526,7 @@ async fn what_others_made_in_kubernetes_is_told_before_it_is_overwritten_and_wha
         )
         .await
     };
-    // An address alone is spoken to as whom `KUBECONFIG` says.
+    // A bare address uses the credentials from `KUBECONFIG`.
     put_kubeconfig(&server, dir.path());
     let plan = json(&migrate(&[&server.url().replace("https://", "kube://"), "--plan"]).await);
     assert_eq!(

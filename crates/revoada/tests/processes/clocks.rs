@@ -67,7 +67,7 @@ impl Drop for Threads {
     fn drop(&mut self) {
         self.stop.cancel();
         for thread in self.threads.drain(..) {
-            // A node that panicked has said so.
+            // A node that panicked has already printed its message.
             drop(thread.join());
         }
     }

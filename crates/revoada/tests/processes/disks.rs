@@ -67,7 +67,7 @@ fn assert_honest(kinds: &[ErrorKind]) {
 }
 
 #[tokio::test]
-async fn with_failing_syncs_on_a_majority_nothing_is_acknowledged_and_the_nodes_say_why() {
+async fn with_failing_syncs_on_a_majority_nothing_is_acknowledged_and_the_nodes_report_the_cause() {
     let mut cluster = TestCluster::start("quorum-3m", 3).await;
     let (faulty, sound) = with_faults(&mut cluster, "fail-sync=30").await;
     let load = Load::start(&cluster.sockets(), 2, "before");
@@ -181,7 +181,7 @@ async fn a_node_whose_disk_is_full_leaves_once_and_serves_again_within_ten_secon
 }
 
 #[tokio::test]
-async fn a_node_on_a_read_only_folder_ends_with_an_error_that_names_it() {
+async fn a_node_on_a_read_only_folder_exits_with_an_error_that_names_it() {
     if let Some(reason) = OwnDisk::missing() {
         return not_run("a node on a read-only folder", &reason);
     }
@@ -205,7 +205,7 @@ async fn a_node_on_a_read_only_folder_ends_with_an_error_that_names_it() {
 }
 
 #[tokio::test]
-async fn a_disk_that_stands_still_or_is_slow_is_waited_for_and_a_full_one_is_named_at_the_start() {
+async fn a_node_waits_for_a_frozen_or_slow_disk_and_reports_a_full_one_at_startup() {
     const WRITES: u32 = 10;
     if let Some(reason) = OwnDisk::missing_slowness() {
         return not_run("a slow and a frozen disk", &reason);

@@ -1,9 +1,8 @@
-//! SIGKILL at every failpoint of production: when a node is about to write something, or has written it and told
-//! nobody.
+//! SIGKILL at every production failpoint: just before a node writes something, or after the write and before any
+//! acknowledgement.
 //!
-//! A process kills itself there, so that the moment is exact; what runs is the program that was built with the tests, which
-//! is the only one that has failpoints. Each test goes through some of the names, and the last says that all were gone
-//! through.
+//! The process kills itself there, so the moment is exact. It runs the program that was built with the tests, the only
+//! one that has failpoints. Each test covers a group of failpoints, and one test checks that the groups cover them all.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt as _;
@@ -293,7 +292,7 @@ async fn write_large(cluster: &TestCluster, bytes: usize) {
 
 #[tokio::test]
 #[ignore = "long: cargo xtask test --long"]
-async fn a_node_that_dies_while_it_writes_cuts_or_takes_over_a_checkpoint_has_everything() {
+async fn a_node_that_dies_while_it_checkpoints_purges_its_log_or_installs_a_checkpoint_loses_nothing() {
     let mut cluster = armable("cluster-3m-nw", 5);
     cluster.start_all();
     // Workers replicate as well, and the cluster goes on without them.
@@ -379,7 +378,7 @@ async fn more_entries(load: &Load) {
 }
 
 #[tokio::test]
-async fn a_deposed_leader_that_dies_while_it_cuts_its_log_has_what_the_others_have() {
+async fn a_deposed_leader_that_dies_while_it_truncates_its_log_converges_with_the_others() {
     let mut cluster = armable("quorum-3m", 3);
     cluster.start_all();
     cluster.settled().await;
@@ -433,7 +432,7 @@ async fn left_alone_with_a_write(cluster: &mut TestCluster, content: &str) -> (u
 }
 
 #[test]
-fn every_failpoint_is_died_at() {
+fn every_failpoint_is_in_exactly_one_test_group() {
     let groups = [BIRTHS, WRITES, VOTES, ROLES, CHECKPOINTS, CUTS, INSTALLS, TRUNCATIONS];
     let named: Vec<Failpoint> = groups.concat();
     let distinct: BTreeSet<Failpoint> = named.iter().copied().collect();

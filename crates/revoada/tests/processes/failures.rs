@@ -6,7 +6,7 @@ use revoada::store::admin::{ClusterEventKind, NodeStatus, RoleRequest};
 use crate::support::{PATIENCE, TestCluster, until};
 
 #[tokio::test]
-async fn a_status_right_after_a_kill_claims_no_redundancy_that_is_not_there() {
+async fn the_status_right_after_a_kill_reports_the_reduced_redundancy() {
     let mut cluster = TestCluster::start("quorum-3m", 3).await;
     let (followers, _) = cluster.followers_and_workers().await;
     let leader = cluster.leader().await;

@@ -118,7 +118,7 @@ fn falsify(chance: &mut Chance, reported: &mut [ClientOperation]) {
 }
 
 #[test]
-fn what_porcupine_finds_is_found_by_ours_and_nothing_is_found_in_true_histories() {
+fn our_checker_finds_every_violation_that_porcupine_finds_and_both_accept_valid_histories() {
     const HISTORIES: u64 = 60;
     let (mut found, mut by_ours_alone) = (0, 0);
     for seed in 0..HISTORIES {
@@ -130,8 +130,8 @@ fn what_porcupine_finds_is_found_by_ours_and_nothing_is_found_in_true_histories(
             Err(missing) => return not_run("the agreement of two checkers", &missing),
         }
         falsify(&mut chance, &mut reported);
-        // What a condition met that did not hold was not told, and ours looks no further where it may have been a write
-        // that nobody saw. Of everything else it knows the revisions too: it may find more, and never less.
+        // A failed condition does not report the value that it met, and our checker stops where that may be a write
+        // that nobody saw. For all other operations it also has the revisions: it may find more, and never less.
         reported.retain(|operation| operation.outcome != ClientOperationOutcome::Mismatch);
         let (ours, porcupine) = (by_ours(&reported), judged_by_porcupine(&reported).unwrap());
         assert!(porcupine || !ours, "seed {seed}: porcupine alone found what is wrong");
@@ -143,7 +143,7 @@ fn what_porcupine_finds_is_found_by_ours_and_nothing_is_found_in_true_histories(
 }
 
 #[tokio::test]
-async fn what_clients_are_told_while_leaders_die_is_linearizable() {
+async fn client_histories_are_linearizable_while_leaders_die() {
     let mut cluster = TestCluster::start("cluster-3m-nw", 5).await;
     let recorder = Recorder::start(&cluster.sockets(), 6, 1, Duration::ZERO);
     for round in 0..3 {

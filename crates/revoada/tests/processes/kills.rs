@@ -174,7 +174,7 @@ async fn a_voter_that_was_replaced_before_the_leader_was_takes_writes_when_it_is
         lose(&mut cluster, victim).await;
     }
     cluster.nodes[voter].start();
-    // No log comes to it any more, and its own says that it votes.
+    // It no longer receives log entries, and its own log still lists it as a voter.
     cluster
         .apply_patiently(voter, "written", "by whom nobody speaks with")
         .await;

@@ -24,7 +24,7 @@ fn noise(length: usize) -> Vec<u8> {
     bytes
 }
 
-/// Sends bytes and waits for the node to end the connection, whatever it says before.
+/// Sends bytes and waits for the node to close the connection, whatever it sends first.
 async fn send_and_be_hung_up(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: &[u8]) -> Vec<u8> {
     // The node may hang up before it has read everything.
     drop(stream.write_all(bytes).await);
@@ -47,7 +47,7 @@ async fn garbage_for_nodes(address: SocketAddr) {
             b"GET / HTTP/1.1\r\nhost: x\r\n\r\n",
         )
         .await;
-        // The handshake succeeds for any key; what is said after it does not.
+        // The handshake succeeds for any key; the messages after it are refused.
         for protocol in [&b"revoada-raft/2"[..], b"revoada-forward/2", b"revoada-gossip/2"] {
             let too_long = [&FRAME_TOO_LONG[..], &noise(100)].concat();
             send_and_be_hung_up(mesh_tls(address, &stranger, protocol).await, &too_long).await;
@@ -143,7 +143,7 @@ async fn listeners_under_garbage_go_on_serving_the_others() {
 }
 
 #[tokio::test]
-async fn the_https_port_lets_in_the_clusters_token_and_nobody_else() {
+async fn the_https_port_accepts_the_clusters_token_and_refuses_wrong_ones() {
     let cluster = TestCluster::start("solo", 1).await;
     let node = &cluster.nodes[0];
     let url = format!("https://{}", node.config.http.as_ref().unwrap().listen);

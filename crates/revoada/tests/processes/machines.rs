@@ -91,7 +91,7 @@ impl Drop for Shell {
     }
 }
 
-/// The node that serves this machine, as its lock says.
+/// Reads the name of the node that serves this machine from the lock file.
 fn owner(shell: &Shell, backend: &str) -> String {
     shell.run(&format!("cut -d ' ' -f 1 /run/revoada/{backend}.lock"))
 }
@@ -131,7 +131,7 @@ fn a_pod_stays_when_the_node_that_serves_its_machine_is_killed_and_is_deleted_wi
             world.import("podman", &[]).await;
             let shell = Shell::new(&world.folder);
             shell.run("revoada up --detach --face bare-metal-supervisor --topology quorum-3m --nodes 3");
-            // It does not end when it is told to, so that its whole period passes: the 30 s of Kubernetes.
+            // It ignores the request to stop, so its whole grace period passes: the 30 s of Kubernetes.
             shell.put(
                 "pod.yaml",
                 "kind: Pod\nmetadata: {name: p}\nspec:\n  containers: [{name: a, image: 'localhost/bb:1', command: [sleep, '4000']}]\n",

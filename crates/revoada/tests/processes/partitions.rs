@@ -146,7 +146,7 @@ async fn under_load(what: &str, seed: u64, disturb: impl AsyncFnOnce(&Hosts, &Te
 }
 
 #[tokio::test]
-async fn two_voters_that_do_not_hear_each_other_and_hear_all_others_do_no_harm() {
+async fn a_partial_partition_between_two_voters_does_no_harm() {
     under_load("a partial partition", 11, async |hosts, cluster, recorder| {
         let (followers, _) = cluster.followers_and_workers().await;
         let leader = cluster.leader().await;
@@ -194,7 +194,7 @@ async fn a_voter_that_only_cannot_reach_the_leader_refuses_to_recover() {
 }
 
 #[tokio::test]
-async fn a_leader_that_hears_all_and_is_heard_by_nobody_is_replaced() {
+async fn a_leader_that_can_receive_but_not_send_is_replaced() {
     under_load("a one-way cut", 12, async |hosts, cluster, recorder| {
         let mute = cluster.leader().await;
         hosts.silence(mute);

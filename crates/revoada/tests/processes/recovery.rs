@@ -281,7 +281,7 @@ async fn machines_join_after_a_recovery_that_has_lost_changes_of_the_members() {
     for machine in [&first, &second] {
         machine.kill();
     }
-    // Both have heard of blocks that never reached their logs.
+    // Both have learned of blocks that never reached their logs.
     for machine in [&second, &third] {
         let path = machine.folder.join("directory.json");
         let mut listed: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();

@@ -7,7 +7,7 @@ use revoada::store::admin::{ClusterStatus, QuorumState, RoleRequest};
 use crate::support::{PATIENCE, Site, TestCluster, until};
 
 #[tokio::test]
-async fn a_change_that_is_waited_for_is_over_when_it_is_answered() {
+async fn an_awaited_role_change_is_complete_when_the_request_returns() {
     let cluster = TestCluster::start_steady("cluster-3m-nw", 5).await;
     let (followers, workers) = cluster.followers_and_workers().await;
     let leader = cluster.leader().await;
@@ -153,7 +153,7 @@ async fn a_request_during_an_election_waits_for_the_new_leader() {
 }
 
 #[tokio::test]
-async fn a_change_whose_shape_cannot_be_had_says_what_is_in_the_way() {
+async fn a_role_request_reports_why_the_desired_topology_is_unreachable() {
     let mut cluster = TestCluster::start("quorum-3m", 3).await;
     let (followers, _) = cluster.followers_and_workers().await;
     let leader = cluster.leader().await;

@@ -113,7 +113,7 @@ async fn a_voter_restored_from_an_older_copy_is_refused_by_name_and_replaced() {
 
 #[tokio::test]
 #[ignore = "long: cargo xtask test --long"]
-async fn an_emptied_voter_that_nobody_can_replace_votes_again_in_the_end() {
+async fn an_emptied_voter_without_a_replacement_eventually_votes_again() {
     let mut cluster = TestCluster::start("quorum-3m", 3).await;
     let (followers, _) = cluster.followers_and_workers().await;
     let victim = followers[0];

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_its_owners_until_it_is_over_or_the_password_changes() {
+    fn a_token_is_valid_until_it_expires_or_the_password_changes() {
         let mut users = AuthStore::nobody(Some([7; 32]));
         users.add_user("a.b", None).unwrap();
         let ttl = Duration::from_secs(300);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_is_used_lives_on_until_it_is_not() {
+    fn each_use_of_a_token_restarts_its_ttl() {
         let mut users = AuthStore::nobody(Some([7; 32]));
         users.add_user("a", None).unwrap();
         let (used, ttl) = (UsedTokens::default(), Duration::from_secs(3));

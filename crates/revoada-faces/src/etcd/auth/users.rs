@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn it_can_be_turned_on_only_where_somebody_could_turn_it_off() {
+    fn authentication_requires_a_root_user_with_the_root_role() {
         let mut users = AuthStore::nobody(None);
         assert_eq!(users.enable([1; 32]), Err(refusal::ROOT_USER_MISSING));
         users.add_user(ROOT, None).unwrap();
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_named() {
+    fn invalid_changes_of_users_and_roles_return_their_specific_errors() {
         let mut users = users();
         assert_eq!(users.add_user("eve", None), Err(refusal::USER_EXISTS));
         assert_eq!(users.add_user("", None), Err(refusal::USER_EMPTY));

@@ -326,7 +326,7 @@ mod tests {
     };
 
     #[test]
-    fn fragments_have_every_event_once_and_only_the_last_ends() {
+    fn fragments_hold_each_event_once_and_all_but_the_last_are_flagged() {
         let head = WatchResponse {
             watch_id: 7,
             ..WatchResponse::default()
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_cut_between_revisions_alone() {
+    fn batches_are_split_only_between_revisions() {
         let large = ETCD_WATCH_BATCH_BYTES / 2;
         let events: Vec<_> = [1, 1, 1, 2, 3, 3].map(|revision| put(revision, large)).into();
         let batches = EventBatch::of(events);

@@ -303,7 +303,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_index_finds_whom_asking_everybody_finds(
+        fn the_index_finds_the_same_watchers_as_a_linear_scan(
             steps in prop::collection::vec((any_range(), 0..6_i64, prop::bool::weighted(0.7)), 0..120),
         ) {
             let mut index = WatcherIndex::default();

@@ -24,7 +24,7 @@ fn hello(protocols: &[&[u8]]) -> Vec<u8> {
 }
 
 #[test]
-fn callers_are_told_apart_by_their_first_bytes() {
+fn peer_port_clients_are_classified_by_their_first_bytes() {
     let node = hello(&[NodeProtocol::Raft.name()]);
     assert_eq!(judge(&node), Some(PeerPortClient::Node));
     assert_eq!(judge(&hello(&[b"http/1.1"])), Some(PeerPortClient::OverTls));
@@ -98,7 +98,7 @@ fn cluster_file_of(member: &StartingMember) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn members_that_know_urls_alone_make_one_cluster_file() {
+async fn members_that_have_only_peer_urls_agree_on_one_cluster_file() {
     let dir = tempfile::tempdir().unwrap();
     let shown = self_signed(dir.path(), vec!["localhost".to_owned()], 1).unwrap();
     let rules = TlsRules::default();
@@ -135,7 +135,7 @@ async fn members_that_know_urls_alone_make_one_cluster_file() {
 }
 
 #[tokio::test]
-async fn who_shows_no_certificate_of_a_peer_learns_nothing_and_tells_nothing() {
+async fn members_without_a_client_certificate_cannot_bootstrap_over_mutual_tls() {
     let dir = tempfile::tempdir().unwrap();
     let shown = self_signed(dir.path(), vec!["localhost".to_owned()], 1).unwrap();
     let server = ServerTls {
@@ -202,7 +202,7 @@ async fn a_peer_whose_common_name_is_not_allowed_is_refused() {
 }
 
 #[tokio::test]
-async fn a_member_that_lost_its_key_is_told_so() {
+async fn a_member_that_lost_its_key_fails_as_already_bootstrapped() {
     let (mut members, group) = three(PeerTls::default).await;
     let all = members.iter().map(|member| member.found(&group));
     futures::future::join_all(all)
@@ -243,7 +243,7 @@ async fn a_member_of_another_group_is_waited_for() {
 }
 
 #[tokio::test]
-async fn callers_who_say_nothing_keep_nobody_out() {
+async fn idle_connections_do_not_block_the_bootstrap() {
     let member = StartingMember::new(1, PeerTls::default()).await;
     let address = member.url[0].trim_start_matches("http://").to_owned();
     let mut silent = Vec::new();

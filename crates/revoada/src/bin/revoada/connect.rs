@@ -663,7 +663,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_by_one_node_counts_more_than_the_silence_of_another() {
+    fn a_refusal_by_one_node_takes_precedence_over_an_unreachable_node() {
         let failed = |kind| NodeProbeFailure {
             name: "https://a:1".to_owned(),
             error: ClientError::Refused(Failure::new(kind, "no")),

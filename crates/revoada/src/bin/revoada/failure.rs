@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_went_away_is_no_error() {
+    fn a_broken_pipe_on_stdout_is_no_error() {
         let error = CliError::stdout(&io::ErrorKind::BrokenPipe.into());
         assert_eq!(
             (error.code(), error.text(false), error.text(true)),

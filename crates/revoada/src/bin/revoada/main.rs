@@ -196,7 +196,7 @@ fn refuse(error: &clap::Error) -> ExitCode {
         failure.failure.causes = lines.map(str::to_owned).collect();
         say(&failure.text(true));
     } else {
-        // Whoever closed stderr does not want to know.
+        // A closed stderr is not an error.
         let _ = error.print();
     }
     ExitCode::from(2)
@@ -215,6 +215,6 @@ fn wants_json() -> bool {
 }
 
 fn say(text: &str) {
-    // Whoever closed stderr does not want to know; the exit code says the rest.
+    // A closed stderr is not an error; the exit code still reports the failure.
     let _ = std::io::stderr().lock().write_all(text.as_bytes());
 }

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cause_that_says_the_same_again_is_said_once() {
+    fn a_cause_that_repeats_the_message_is_printed_once() {
         let mut failure = Failure::new(ErrorKind::Unavailable, "this node could not start");
         failure.causes = vec!["this node could not start".to_owned(), "no space left".to_owned()];
         let error = ClientError::Refused(failure.clone());

@@ -20,7 +20,7 @@ const QUORUM_LOOKS: Backoff = Backoff::new(Duration::from_millis(20), Duration::
 /// The time after the first quorum in which the node still starts: the services that need a quorum, such as the scheduler.
 const START_AFTER_QUORUM: Duration = Duration::from_secs(2);
 
-/// Releases the pages soon after the cluster has a quorum: founding or joining a cluster is a part of its start.
+/// Releases the pages soon after the cluster has a quorum: bootstrapping or joining is part of the node's start.
 pub fn release_when_ready(node: &RunningNode) {
     // The task must not keep the services of a stopped node alive.
     let (admin, mut pauses) = (Arc::downgrade(&node.admin), QUORUM_LOOKS);

@@ -322,7 +322,7 @@ async fn no_client_of_etcd_sees_a_revision_go_back_when_a_backup_is_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_that_etcd_made_begins_a_new_cluster_with_the_same_revisions() {
+async fn a_snapshot_from_etcd_is_migrated_into_a_new_cluster_with_the_same_revisions() {
     let etcd = match RealEtcd::start() {
         Ok(etcd) => etcd,
         Err(missing) => return not_run("a snapshot of etcd's brought here", &missing),
@@ -395,7 +395,7 @@ async fn a_snapshot_that_etcd_made_begins_a_new_cluster_with_the_same_revisions(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_migration_whose_etcd_is_killed_in_the_middle_goes_on_where_it_was() {
+async fn a_migration_resumes_after_its_source_etcd_was_killed() {
     const KEYS: usize = 6_400;
     let mut etcd = match RealEtcd::start() {
         Ok(etcd) => etcd,
@@ -607,7 +607,7 @@ async fn a_node_without_data_is_at_fault_only_while_no_other_makes_backups() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_makes_backups_and_its_health_tells_of_one_that_fails() {
+async fn a_node_makes_periodic_backups_and_its_health_reports_a_failed_one() {
     let mut cluster = TestCluster::prepare("quorum-3m", 3);
     let backups = tempfile::tempdir().unwrap();
     let to = backups.path().join("backups");
@@ -671,7 +671,7 @@ async fn a_node_makes_backups_and_its_health_tells_of_one_that_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_without_a_quorum_or_a_folder_says_so_and_loses_nothing() {
+async fn a_backup_without_a_quorum_or_a_folder_fails_and_keeps_the_last_backup() {
     let mut cluster = TestCluster::start("quorum-3m", 3).await;
     let backups = tempfile::tempdir().unwrap();
     let to = backups.path().to_str().unwrap();
@@ -742,7 +742,7 @@ async fn a_backup_without_a_quorum_or_a_folder_says_so_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_on_a_full_disk_says_so_and_leaves_what_is_there() {
+async fn a_backup_on_a_full_disk_reports_the_error_and_keeps_the_last_backup() {
     let probe = ["unshare", "-m", "mount", "-t", "tmpfs", "tmpfs", "/tmp"];
     if let Some(missing) = missing(&["unshare", "mount", "head"], &probe) {
         return not_run("a backup on a full disk", &missing);

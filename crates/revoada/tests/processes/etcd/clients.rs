@@ -1,5 +1,5 @@
 //! etcd's own client packages (`clientv3`, `concurrency`, `namespace`, `ordering`, `mirror`) in a program of `peers/`, which
-//! prints what it saw; what that has to be is said here.
+//! prints its observations; the expected values are asserted here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;

@@ -95,7 +95,7 @@ impl Etcdctl {
         serde_json::from_str(&message).unwrap_or_else(|error| panic!("etcdctl {words:?}: {error}: {message}"))
     }
 
-    /// Runs a command that has to fail, and say this.
+    /// Runs a command that must fail with a message that contains `why`.
     pub async fn refused(&self, words: &[&str], why: &str) {
         let (succeeded, message) = self.try_with(words, "").await;
         assert!(!succeeded && message.contains(why), "etcdctl {words:?}: {message}");

@@ -108,7 +108,7 @@ async fn etcdctl_holds_leases_locks_and_elections() {
 }
 
 #[tokio::test]
-async fn etcdctl_asks_members_and_their_state() {
+async fn etcdctl_lists_members_and_reports_endpoint_status_and_health() {
     let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let ctl = match Etcdctl::of(&cluster) {
         Ok(ctl) => ctl,
@@ -179,7 +179,7 @@ async fn etcdctl_checks_the_performance_of_a_cluster() {
 }
 
 #[tokio::test]
-async fn etcdctl_asks_for_passwords_where_they_are_wanted() {
+async fn etcdctl_needs_a_password_once_authentication_is_enabled() {
     let cluster = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let mut ctl = match Etcdctl::of(&cluster) {
         Ok(ctl) => ctl,

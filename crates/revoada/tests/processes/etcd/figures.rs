@@ -1,4 +1,4 @@
-//! Figures by etcd's names, as Prometheus reads them: what alerts and dashboards of etcd look at says what is so.
+//! Prometheus metrics under etcd's names: those that etcd's alerts and dashboards use have correct values.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,7 +36,8 @@ async fn scraped(address: SocketAddr) -> Result<Samples, String> {
     Ok(samples)
 }
 
-/// What the alerts of etcd's mixin use (`contrib/mixin/mixin.libsonnet` and `alerts/alerts.libsonnet` in its repository).
+/// Metrics in the alerts of etcd's mixin (`contrib/mixin/mixin.libsonnet` and `alerts/alerts.libsonnet` in its
+/// repository).
 const ALERTS: [&str; 12] = [
     "etcd_disk_backend_commit_duration_seconds_bucket",
     "etcd_disk_wal_fsync_duration_seconds_bucket",
@@ -51,7 +52,7 @@ const ALERTS: [&str; 12] = [
     "grpc_server_handled_total",
     "grpc_server_handling_seconds_bucket",
 ];
-/// What its dashboard uses besides (`dashboards/targets.libsonnet`).
+/// Further metrics in its dashboard (`dashboards/targets.libsonnet`).
 const DASHBOARD: [&str; 6] = [
     "etcd_network_client_grpc_received_bytes_total",
     "etcd_network_client_grpc_sent_bytes_total",
@@ -103,7 +104,7 @@ async fn each_member_serves_what_the_mixin_of_etcd_uses_and_counts_failures_of_o
 }
 
 #[tokio::test]
-async fn alerts_and_dashboards_of_etcd_find_their_figures() {
+async fn the_metrics_for_etcds_alerts_and_dashboards_are_served() {
     const PUTS: u32 = 20;
     let mut cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
     let endpoints = cluster.etcd_endpoints();

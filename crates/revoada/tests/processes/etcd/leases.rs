@@ -1,4 +1,4 @@
-//! Leases expire by the leader's own time, whatever the clocks show, and whoever leads next.
+//! Leases expire by the leader's own timer, regardless of wall clocks and of leader changes.
 
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ async fn ends(channel: &Channel) {
 }
 
 #[tokio::test]
-async fn a_lease_lives_as_long_as_it_says_by_whichever_node_and_clock() {
+async fn a_lease_expires_by_its_ttl_through_any_node_despite_clock_skew() {
     let library = match library_for_clocks() {
         Ok(library) => library,
         Err(missing) => return not_run("leases beside wrong clocks", &missing),
@@ -96,7 +96,7 @@ async fn a_lease_lives_as_long_as_it_says_by_whichever_node_and_clock() {
 }
 
 #[tokio::test]
-async fn leases_have_their_whole_time_again_when_nobody_led_for_longer_than_that() {
+async fn the_ttl_of_a_lease_restarts_after_an_outage_longer_than_the_ttl() {
     let mut cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
     let endpoints = cluster.etcd_endpoints();
     let id = grant(&open(&endpoints[0]).await).await;
@@ -113,7 +113,7 @@ async fn leases_have_their_whole_time_again_when_nobody_led_for_longer_than_that
 
 /// Each node counts from its own start, so times of the leader before mean nothing to the next one.
 #[tokio::test]
-async fn leases_have_their_whole_time_again_by_a_leader_that_has_run_for_longer() {
+async fn a_lease_survives_a_failover_to_a_leader_with_a_longer_uptime() {
     let mut cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
     let (leader, _) = cluster.settled().await;
     let endpoints = cluster.etcd_endpoints();

@@ -219,7 +219,7 @@ impl Drop for Members {
     }
 }
 
-/// The program under the name `etcd`, without what the tests' own environment says.
+/// The program under the name `etcd`, without the settings in the tests' own environment.
 fn as_etcd() -> Command {
     use std::os::unix::process::CommandExt as _;
     let mut command = Command::new(program());
@@ -394,7 +394,7 @@ async fn the_members_that_a_forced_new_cluster_left_out_stop_also_if_they_are_a_
     members.has_recorded(0, TransitionKind::Evict, 2).await;
     // A commit is durable with the next write.
     put_and_get(&members, 0, "a", 0);
-    // They do not hear of their removal at their start, and continue as a cluster of their own.
+    // They do not learn of their removal at their start, and continue as a cluster of their own.
     members.kill(0);
     members.start(1, &all, "existing");
     members.start(2, &all, "existing");
@@ -403,7 +403,7 @@ async fn the_members_that_a_forced_new_cluster_left_out_stop_also_if_they_are_a_
     for member in [1, 2] {
         assert!(members.ended(member).await.success());
     }
-    // Now they hear of it before they vote.
+    // Now they learn of it before they vote.
     let served = members.ready_lines(1);
     members.start(1, &all, "existing");
     members.start(2, &all, "existing");
@@ -485,7 +485,7 @@ async fn revoadas_commands_read_the_declaration_of_a_member() {
 }
 
 #[tokio::test]
-async fn a_log_in_a_folder_of_its_own_is_never_begun_anew() {
+async fn a_member_with_a_wal_dir_refuses_to_restart_without_the_flag() {
     let mut members = match Members::new(1, &[], "http") {
         Ok(members) => members,
         Err(missing) => return not_run("--wal-dir", &missing),
@@ -510,7 +510,7 @@ async fn a_log_in_a_folder_of_its_own_is_never_begun_anew() {
 }
 
 #[tokio::test]
-async fn certificates_that_are_made_serve_peers_and_clients() {
+async fn members_bootstrap_and_replicate_with_peer_auto_tls() {
     let mut members = match Members::new(3, &["--peer-auto-tls"], "https") {
         Ok(members) => members,
         Err(missing) => return not_run("members by auto TLS", &missing),
@@ -523,7 +523,7 @@ async fn certificates_that_are_made_serve_peers_and_clients() {
 }
 
 #[tokio::test]
-async fn a_member_ends_by_the_signal_that_it_was_sent() {
+async fn a_member_shuts_down_on_sigterm_and_exits_by_that_signal() {
     let mut members = match Members::new(1, &["--log-format=console"], "http") {
         Ok(members) => members,
         Err(missing) => return not_run("how a member ends", &missing),
@@ -625,7 +625,7 @@ async fn a_peer_port_with_tls_logs_the_address_of_a_client_without() {
 }
 
 #[tokio::test]
-async fn a_member_that_was_added_ends_where_no_other_answers() {
+async fn a_joining_member_exits_if_no_peer_is_reachable() {
     let mut members = match Members::new(2, &[], "http") {
         Ok(members) => members,
         Err(missing) => return not_run("a member without others", &missing),

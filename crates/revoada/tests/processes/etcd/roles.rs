@@ -19,7 +19,7 @@ fn number(member: &Value) -> String {
     format!("{:x}", member["ID"].as_u64().unwrap())
 }
 
-/// The members once so many vote, so many learn, and `holds` says yes.
+/// Waits for these numbers of voters and learners and until `holds` is true, and returns the members.
 async fn settled(ctl: &Etcdctl, (voters, learners): (usize, usize), holds: impl Fn(&[Value]) -> bool) -> Vec<Value> {
     until("the members are as they were asked for", PATIENCE, async || {
         let members = members(ctl).await;

@@ -1,4 +1,4 @@
-//! The Rust crate `etcd-client`, in a program of `peers/`, which prints what it saw; what that has to be is said here.
+//! The Rust crate `etcd-client`. A program in `peers/` prints its observations; the expected values are asserted here.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -35,7 +35,7 @@ async fn run(cluster: &TestCluster, program: &Path, scenario: &str) -> Vec<Value
 
 #[tokio::test]
 #[ignore = "long: needs REVOADA_PEERS"]
-async fn everything_that_the_rust_crate_etcd_client_asks_is_answered() {
+async fn the_rust_crate_etcd_client_works_with_every_service() {
     let program = match peer("etcd-client-rs", "etcd-client-rs") {
         Ok(program) => program,
         Err(missing) => return not_run("the Rust crate etcd-client", &missing),

@@ -14,7 +14,7 @@ async fn revoada(words: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&message).into_owned())
 }
 
-/// Asserts that a file is a whole snapshot, and gives what is said of it.
+/// Asserts that a file is a complete snapshot, and returns the output of `snapshot inspect`.
 pub async fn assert_whole(file: &Path) -> Value {
     let (succeeded, message) = revoada(&["snapshot", "inspect", file.to_str().unwrap(), "-o", "json"]).await;
     assert!(succeeded, "{message}");
@@ -54,7 +54,7 @@ async fn etcdctl_saves_no_resource_and_a_restore_of_its_file_deletes_none() {
 }
 
 #[tokio::test]
-async fn a_restore_that_disables_authentication_says_so() {
+async fn a_restore_warns_if_it_disables_authentication() {
     let cluster = TestCluster::start_with_etcd("solo", 1).await;
     let ctl = match Etcdctl::of(&cluster) {
         Ok(ctl) => ctl,
@@ -77,7 +77,7 @@ async fn a_restore_that_disables_authentication_says_so() {
 }
 
 #[tokio::test]
-async fn what_etcdctl_saved_is_whole_and_is_restored_into_another_cluster() {
+async fn a_snapshot_saved_by_etcdctl_is_valid_and_is_restored_into_another_cluster() {
     let source = TestCluster::start_steady_with_etcd("quorum-3m", 3).await;
     let target = TestCluster::start_with_etcd("solo", 1).await;
     let (mut from, to, etcdutl) = match (Etcdctl::of(&source), Etcdctl::of(&target), peer("etcdutl", "etcd")) {
@@ -102,7 +102,7 @@ async fn what_etcdctl_saved_is_whole_and_is_restored_into_another_cluster() {
 
     let shown = assert_whole(&file).await;
     assert_eq!(shown["revision"], newest, "{shown}");
-    // It is ours, which etcd's own tool says no to, and does not take for an empty one of its own.
+    // The file has our format. etcdutl must refuse it, and not read it as an empty database.
     let status = Command::new(&etcdutl)
         .args(["snapshot", "status", name])
         .output()

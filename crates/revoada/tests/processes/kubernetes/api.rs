@@ -33,7 +33,7 @@ pub type Connect = Arc<dyn Fn(SocketAddr) -> std::io::Result<std::net::TcpStream
 pub struct Api {
     from: Connect,
     address: SocketAddr,
-    /// None where a certificate says who calls.
+    /// None if a client certificate identifies the caller.
     token: Option<String>,
     /// The TLS server name, if it is not the address.
     name: Option<ServerName<'static>>,
@@ -67,7 +67,7 @@ impl Api {
         }
     }
 
-    /// A client with what a kubeconfig says.
+    /// Builds a client from a kubeconfig.
     pub fn of_kubeconfig(text: &str) -> Self {
         let config: Value = serde_saphyr::from_str(text).unwrap();
         let pem = |value: &Value| BASE64_STANDARD.decode(value.as_str().unwrap()).unwrap();
@@ -120,7 +120,7 @@ impl Api {
         }
     }
 
-    /// Creates an object, or says why not, by one attempt.
+    /// Makes one attempt to create an object.
     pub async fn try_create(&self, path: &str, object: &Value) -> Result<(), String> {
         match self.call("POST", path, Some(object)).await? {
             (StatusCode::CREATED, _) => Ok(()),

@@ -1,4 +1,4 @@
-//! What a cluster costs while nobody wants anything of it.
+//! The resource usage of an idle cluster.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -37,7 +37,7 @@ const POD_TEMPLATE: ResourceDialect = ResourceDialect {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: needs REVOADA_PEERS"]
-async fn a_bridge_to_a_kubernetes_on_revoada_does_all_that_one_to_another_does() {
+async fn the_kubernetes_bridge_passes_the_conformance_suite_against_a_kubernetes_on_revoada() {
     let cluster = TestCluster::start_with_etcd("quorum-3m", 3).await;
     let control_plane = match ControlPlane::start(&cluster).await {
         Ok(started) => started,

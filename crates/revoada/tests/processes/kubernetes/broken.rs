@@ -27,7 +27,7 @@ pub fn pretend(folder: &Path, name: &str, version: &str, does: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: needs REVOADA_PEERS"]
-async fn what_is_wrong_with_a_program_is_told_and_the_cluster_goes_on() {
+async fn failing_components_are_reported_and_the_cluster_keeps_running() {
     let server = match peer(KUBE_APISERVER, "kubernetes") {
         Ok(server) => server,
         Err(missing) => return not_run("a Kubernetes whose programs do not work", &missing),

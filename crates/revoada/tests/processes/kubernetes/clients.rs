@@ -1,5 +1,5 @@
-//! What people use: kubectl of six versions, Helm 3 and 4, and the client for Python, with real Pods, on a machine that is no
-//! control plane.
+//! Common clients: six versions of kubectl, Helm 3 and 4, and the Python client, with real Pods, on a machine outside
+//! the control plane.
 
 use std::fs;
 
@@ -91,7 +91,7 @@ apps.delete_namespaced_deployment("web", "default")
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: cargo xtask test --long"]
-async fn everybody_uses_the_cluster_with_the_client_that_they_have() {
+async fn kubectl_helm_and_the_python_client_work_with_the_cluster() {
     let clients = KUBECTLS.map(|version| format!("kubectl-{version}"));
     let clients = clients
         .iter()

@@ -259,7 +259,7 @@ async fn the_control_plane_of_a_kubernetes_moves_to_a_worker_by_itself() {
     let (seen, expected) = (after.intersection(&before).count(), before.len() - 1);
     assert_eq!(seen, expected, "more moved than had to: {before:?}, {after:?}");
 
-    // A node that is drained runs nothing any more once that is said to be done.
+    // A node runs nothing once its drain is reported as complete.
     let leader = cluster.leader().await;
     let drained = after.iter().find(|name| *name != cluster.nodes[leader].name()).unwrap();
     let client = cluster.nodes[leader].client();

@@ -66,7 +66,7 @@ impl Drop for Witness {
     }
 }
 
-/// Creates the database. Nothing but the class of its volume says that it must not run twice.
+/// Creates the database. Only the class of its volume marks it as something that must not run twice.
 async fn create_database(api: &Api, witness: &Path) {
     api.create("/api/v1/namespaces", &namespace("load")).await;
     let class = json!({
@@ -166,7 +166,7 @@ async fn a_pod_never_runs_twice_while_thirty_machines_are_lost() {
     reported("five nodes are ready");
     let witness = Witness::new();
     let api = world.api_at(0);
-    // The API servers ask only once the leader has told them to.
+    // The API servers call the webhook only once the leader has registered it.
     until("bindings are reviewed", PATIENCE, async || {
         let path = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/fencing.revoada.dev";
         api.get(path).await.map(drop)

@@ -14,7 +14,7 @@ use crate::support::{program, until};
 const LINES: usize = 3_000_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_the_clusters_data_has_others_answer() {
+async fn a_node_without_a_replica_forwards_requests_for_kubeconfigs_cas_and_logs() {
     let programs = tempfile::tempdir().unwrap();
     for name in [KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER] {
         pretend(programs.path(), name, "1.36.1", "exec sleep 1000");

@@ -1,4 +1,4 @@
-//! A Kubernetes whose quota is used up: it says so, and takes writes again once something was deleted.
+//! A Kubernetes whose quota is used up reports it, and accepts writes again once something was deleted.
 
 use revoada::core::payloads::{KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER};
 use revoada::node::config::Quota;
@@ -30,7 +30,7 @@ async fn room(cluster: &TestCluster) -> Result<Option<String>, String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: needs REVOADA_PEERS"]
-async fn a_full_kubernetes_says_so_and_takes_writes_again_once_there_is_room() {
+async fn a_kubernetes_over_its_quota_reports_it_and_accepts_writes_again_after_deletions() {
     let server = match peer(KUBE_APISERVER, "kubernetes") {
         Ok(server) => server,
         Err(missing) => return not_run("a Kubernetes whose quota is used up", &missing),

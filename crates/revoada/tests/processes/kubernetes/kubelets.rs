@@ -24,7 +24,7 @@ const PROGRAMS: [&str; 5] = [
 /// A rotation of the CAs has three steps, each of which restarts all components.
 const PATIENCE_WITH_AUTHORITIES: Duration = Duration::from_secs(900);
 
-/// The kubelets of all nodes that say how they are, once they are as `is` says.
+/// Waits until the kubelets of all nodes that report one satisfy `is`.
 async fn kubelets(
     cluster: &TestCluster,
     what: &str,

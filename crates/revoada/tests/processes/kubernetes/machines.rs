@@ -139,7 +139,7 @@ pub fn deployment() -> Value {
     })
 }
 
-/// The nodes that are ready, as Kubernetes says, and whether they are said to be control plane.
+/// Returns the nodes that Kubernetes reports as ready, and for each whether it is marked as control plane.
 pub async fn ready_nodes(api: &Api) -> Result<BTreeMap<String, bool>, String> {
     let nodes = api.get("/api/v1/nodes").await?;
     let is_ready = |node: &&Value| {
@@ -295,7 +295,7 @@ async fn a_machine_of_the_control_plane_loses_power_and_pods_do_not_notice() {
     let lost: Vec<_> = expected.difference(&listed).collect();
     assert!(lost.is_empty(), "acknowledged and lost: {lost:?}");
 
-    // The worker that was promoted is said to be control plane, and its containers are those that were there.
+    // The promoted worker is marked as control plane, and keeps its containers.
     let successor = servers.iter().find(|name| !nodes[*name]).unwrap();
     until("Kubernetes knows of the promotion", PATIENCE, async || {
         let now = ready_nodes(&api).await?;

@@ -184,8 +184,8 @@ async fn all_at_once(world: &mut World, api: &Api, written: usize) -> Duration {
     took
 }
 
-/// The median and the largest, in seconds. Whether they are what is promised the benchmark says: a computer that does other things
-/// meanwhile takes longer.
+/// Returns the median and the maximum, in seconds. The benchmark checks them against the targets, because a busy
+/// machine takes longer.
 fn shown(what: &str, times: &[Duration]) -> Value {
     let mut times: Vec<f64> = times.iter().map(Duration::as_secs_f64).collect();
     times.sort_by(f64::total_cmp);

@@ -18,7 +18,7 @@ const PROGRAMS: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-
 /// Duration of each of the two phases in which both CAs are trusted.
 const OVERLAP_S: u64 = 15;
 
-/// Upstream's programs as those of another version: what they say of it is all that differs.
+/// Writes wrappers around upstream's components that differ only in the version that they report.
 pub fn provide(folder: &Path, names: &[&str], real: &Path, version: &str) {
     for name in names {
         let real = real.join(name);
@@ -33,7 +33,7 @@ pub fn provide(folder: &Path, names: &[&str], real: &Path, version: &str) {
     }
 }
 
-/// All programs of the control plane, once it is whole and each of them is as `is` says.
+/// Waits until the control plane is complete and each component satisfies `is`, and returns the components.
 async fn programs(cluster: &TestCluster, what: &str, is: impl Fn(&ProgramSeen) -> bool) -> Vec<ProgramSeen> {
     until(what, PATIENCE, async || {
         let (_, status) = cluster.look_from_leader().await?;
@@ -51,7 +51,7 @@ async fn programs(cluster: &TestCluster, what: &str, is: impl Fn(&ProgramSeen) -
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: needs REVOADA_PEERS"]
-async fn programs_and_authorities_are_replaced_while_everything_runs() {
+async fn components_are_upgraded_and_cas_are_rotated_under_load() {
     let real = PROGRAMS.map(|name| peer(name, "kubernetes"));
     if let Some(missing) = real.iter().find_map(|found| found.as_ref().err()) {
         return not_run("a Kubernetes whose programs and authorities are replaced", missing);

@@ -1,4 +1,4 @@
-//! What a released version leaves behind, with the program under test: its stored files, and clusters of both programs.
+//! Compatibility with released versions: their stored files, and clusters that mix them with the program under test.
 //!
 //! The archives in `tests/released` were written by the released programs. Rejected: files that a test writes in an old
 //! format by itself, which prove that two of our functions agree and nothing about what users have.

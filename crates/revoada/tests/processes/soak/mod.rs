@@ -5,8 +5,8 @@
 //! and the chain is verified. Rejected: faults on top of each other. Most effects of one fault would then be attributed
 //! to another; the simulation is for that.
 //!
-//! It is one more test of real processes, and ignored but on demand; what it came to goes to where `REVOADA_SOAK_TELLS`
-//! says, since the runner of tests says things of its own on stdout.
+//! It is a test of real processes that runs only on demand. It writes its result to the path in `REVOADA_SOAK_TELLS`,
+//! because the test runner prints its own output on stdout.
 
 mod faults;
 mod picture;

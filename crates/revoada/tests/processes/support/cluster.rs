@@ -83,7 +83,7 @@ impl NodeProcess {
         Endpoint::socket(self.config.control_socket())
     }
 
-    /// Writes the configuration and starts the process; it says nothing of whether it serves.
+    /// Writes the configuration and starts the process, without waiting until it serves.
     pub fn start(&mut self) {
         assert!(self.process.is_none(), "{} runs already", self.config.name);
         fs::write(&self.config_file, serde_json::to_vec_pretty(&self.config).unwrap()).unwrap();
@@ -239,7 +239,7 @@ impl NodeProcess {
         last
     }
 
-    /// Waits until its control socket says why it does not serve: the message and its causes, on one line.
+    /// Waits until its control socket reports why it does not serve; returns the message and its causes on one line.
     pub async fn excuse(&self, containing: &str) -> String {
         let client = self.client();
         until(
@@ -448,7 +448,7 @@ impl TestCluster {
             .expect("a status names nodes of the cluster file")
     }
 
-    /// The running node that says of itself that it leads, and what it sees.
+    /// Returns the running node that reports itself as the leader, and its view of the cluster.
     pub async fn look_from_leader(&self) -> Result<(usize, ClusterStatus), String> {
         let mut seen = Vec::new();
         for (number, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.is_running()) {
@@ -540,7 +540,7 @@ impl TestCluster {
         self.nodes[node].client().apply(&config_map(name, content)).await
     }
 
-    /// Applies through a node, and makes another attempt while it says that nothing can have happened.
+    /// Applies through a node, and retries while the error guarantees that the write had no effect.
     pub async fn apply_patiently(&self, node: usize, name: &str, content: &str) -> u64 {
         until(
             &format!("{name} is applied by {}", self.nodes[node].name()),

@@ -1,7 +1,7 @@
 //! A disk of a node's own, which the kernel can make full, slow, or stand still.
 //!
 //! It is mounted in a namespace that a process of its own holds, so that nothing of it is left when the test is killed.
-//! Rejected: faults scripted in the program. What the kernel says of a full disk, and when, nobody would have thought of.
+//! Rejected: faults scripted in the program. They would miss which errors the kernel returns for a full disk, and when.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, ErrorKind, Seek as _, SeekFrom, Write as _};

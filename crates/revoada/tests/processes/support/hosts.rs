@@ -138,7 +138,7 @@ impl Hosts {
         self.rules(&[drops(side, &others, ""), drops(&others, side, "")]);
     }
 
-    /// Drops every frame between two hosts that go on to hear all others.
+    /// Drops every frame between two hosts, which still reach all others.
     pub fn cut_between(&self, one: usize, other: usize) {
         self.rules(&[drops(&[one], &[other], ""), drops(&[other], &[one], "")]);
     }

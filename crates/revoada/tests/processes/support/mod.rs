@@ -42,7 +42,7 @@ pub use strace::{Strace, Sync};
 pub use tools::{judged_by_porcupine, left_out, library_for_clocks, missing, not_run, peer};
 pub use up_folder::UpTempDir;
 
-/// Failpoints that every node reaches, whoever leads, as soon as anything is written.
+/// Failpoints that every node reaches on any write, regardless of which node leads.
 pub const WRITES: &[Failpoint] = &[
     Failpoint::BeforeAppend,
     Failpoint::AfterAppend,

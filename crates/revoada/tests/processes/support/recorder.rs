@@ -119,7 +119,7 @@ impl Recorder {
 }
 
 impl Recorded {
-    /// Asserts that both checkers find it linearizable. Where one of them is not there, this is said.
+    /// Asserts that both checkers find the history linearizable. A missing checker is reported.
     pub fn assert_linearizable(&self, test: &str) {
         assert!(self.has_read_a_write(), "{test}: no read returned a written value");
         let (ours, porcupine) = (self.by_ours(), judged_by_porcupine(&self.operations));

@@ -16,7 +16,7 @@ const CALLS: &str = "trace=pwritev2,fdatasync,fsync,sync_file_range";
 /// One tracer, which writes into a file.
 pub struct Strace {
     tracer: Child,
-    /// It says so of each thread that is new, and would end at once if nobody could hear it.
+    /// Kept open: strace logs each new thread to stderr, and would exit at once if the pipe were closed.
     _says: BufReader<ChildStderr>,
     file: PathBuf,
 }
@@ -117,7 +117,7 @@ fn took(call: &str) -> Option<Duration> {
 }
 
 #[test]
-fn whole_split_and_failed_calls_are_told_apart() {
+fn complete_split_and_failed_syscalls_are_distinguished() {
     let text = "\
 7     100.000001 pwritev2(9, [{iov_base=\"x\", iov_len=1}], 1, 0, RWF_DSYNC) = 1 <0.000010>
 7     100.100000 pwritev2(9, [{iov_base=\"x\", iov_len=1}], 1, 0, 0) = 1 <0.000010>

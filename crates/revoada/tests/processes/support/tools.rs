@@ -1,4 +1,4 @@
-//! What a test needs of the machine it runs on, and what is said when it is not there.
+//! A test's requirements on its machine, and the report when one is missing.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -7,16 +7,16 @@ use std::process::{Command, Stdio};
 
 use revoada_sim::client_history::{self, ClientOperation};
 
-/// Says that a test did not run, and why. With `CI` set that is a failure: nothing is skipped in silence.
+/// Reports that a test did not run, and why. With `CI` set that is a failure: nothing is skipped silently.
 pub fn not_run(test: &str, reason: &str) {
     assert!(std::env::var_os("CI").is_none(), "{test} was not run: {reason}");
     left_out(test, reason);
 }
 
-/// The same for a requirement that no installation meets: whoever runs all tests decides if the test may be missing.
+/// The same for a requirement that no installation meets: the test runner decides if the test may be skipped.
 pub fn left_out(test: &str, reason: &str) {
     println!("not run: {test}: {reason}");
-    // Whoever runs all tests asks for a list of these.
+    // The test runner collects the skipped tests in this file.
     if let Some(list) = std::env::var_os("REVOADA_NOT_RUN") {
         let mut list = OpenOptions::new().create(true).append(true).open(list).unwrap();
         writeln!(list, "{test}\t{reason}").unwrap();

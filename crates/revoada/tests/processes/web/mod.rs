@@ -42,7 +42,7 @@ async fn a_change_of_role_is_on_the_page_within_half_a_second() {
 }
 
 #[tokio::test]
-async fn a_node_without_an_https_listener_says_how_to_get_one() {
+async fn ui_explains_how_to_add_a_missing_https_listener() {
     let mut cluster = TestCluster::prepare("solo", 1);
     cluster.nodes[0].config.http = None;
     cluster.start_all();

@@ -121,7 +121,7 @@ pub async fn run(context: &CommandContext, arguments: &ApplyArguments) -> Comman
     if let Err(mut error) = applying.send_all(&work, arguments).await {
         let is_open = applying.is_interrupted || error.kind() == ErrorKind::OutcomeUnknown;
         let stored = applying.results.len();
-        // Everything may be stored, although the answer that said so is missing. It does not run because of that.
+        // Everything may be stored although the response was lost. Stored work is not necessarily running.
         if !(is_open && if_revision.is_none() && stored == total && !work.has_pods) {
             if is_open && !dry_run {
                 error

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_says_what_comes_next_and_what_it_waits_for() {
+    fn a_ca_rotation_shows_its_next_step_and_the_components_that_it_waits_for() {
         let authority = |signs| AuthorityStatus {
             name: "kubernetes".to_owned(),
             signs,

@@ -33,7 +33,7 @@ const RESTART_LIMIT: Duration = Duration::from_secs(200);
 const REFUSAL_LASTS: Duration = Duration::from_secs(1);
 /// Time for which a node that was due to restart may seem dead: it closes its port meanwhile.
 const RETURN_LIMIT: Duration = Duration::from_secs(30);
-/// Time for which a node may be down before the command says so.
+/// Time for which a node may be down before the command reports it.
 const OUTAGE_SILENT_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -59,7 +59,7 @@ pub fn declaration_among(paths: &[PathBuf]) -> Result<Option<&Path>, CliError> {
 /// Changes the declaration of the cluster to that of a file.
 pub async fn run(context: &CommandContext, file: &Path, dry_run: bool, yes: bool) -> CommandOutcome {
     context.out.must_fit_value()?;
-    // A file that is wrong needs no cluster to say so.
+    // An invalid file is reported without contacting a cluster.
     let read = declaration_file::accept(check::read_existing(file)?)?;
     let next = declaration_file::with_absolute_paths(read, file, Some(&in_force(context).await?))?;
     let request = DeclarationRequest::dry_run(&next);

@@ -1,4 +1,4 @@
-//! `health`: checks the cluster, and tells the result by its exit code too.
+//! `health`: checks the cluster, and also reports the result in its exit code.
 
 use revoada_core::text::counted;
 use revoada_store::HealthCheck;

@@ -280,7 +280,7 @@ fn adopt_token(folders: &MachineFolders) -> Result<(), CliError> {
     folders.write(&path, &token, FileReaders::Owner)
 }
 
-/// Says how to start a node that systemd does not run.
+/// Explains how to start a node that systemd does not run.
 pub fn note_reboots(folders: &MachineFolders, boots: bool) {
     if !boots {
         let config = folders.config();

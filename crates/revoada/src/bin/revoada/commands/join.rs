@@ -185,7 +185,7 @@ pub async fn run(context: &CommandContext, arguments: &JoinArguments) -> Command
 
 /// Copies the configuration of a removed node before its files are deleted.
 fn keep_settings(folders: &MachineFolders, config: &NodeConfig) -> Result<(), CliError> {
-    // Without its cluster file, nothing tells which cluster the settings are for.
+    // Without the cluster file, it is unknown which cluster the settings belong to.
     let Ok(cluster) = read_cluster(config) else {
         return Ok(());
     };

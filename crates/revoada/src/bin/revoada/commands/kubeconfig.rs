@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kubeconfig_is_good_for_its_cluster_and_its_time() {
+    fn a_kubeconfig_is_valid_only_for_its_cluster_and_until_it_expires() {
         let text = r#"
 current-context: ada@lab
 contexts:

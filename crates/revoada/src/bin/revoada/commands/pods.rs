@@ -183,7 +183,7 @@ pub async fn exec(context: &CommandContext, arguments: &ExecArguments) -> Comman
         tokio::select! {
             message = running.next() => match message? {
                 Some(Message::Output(bytes)) => context.out.bytes(&bytes)?,
-                // Whoever closed stderr does not want to know.
+                // A closed stderr is not an error.
                 Some(Message::Errors(bytes)) => drop(io::stderr().lock().write_all(&bytes)),
                 Some(Message::Ended(code)) => return Ok(CommandExit::Code(u8::try_from(code).unwrap_or(1))),
                 Some(Message::Failed(why)) => {

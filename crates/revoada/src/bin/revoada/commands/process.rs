@@ -166,7 +166,7 @@ pub async fn start_and_wait(
         }
         match client.status().await {
             Ok(_) => return Ok(pid),
-            // It answers, and says why it cannot boot; while it is only starting it says that.
+            // The node responds with the reason why it cannot boot, or reports that it is still starting.
             Err(error) if Instant::now() >= deadline => {
                 let mut failure = CliError::from(error);
                 failure.failure.message =

@@ -97,8 +97,8 @@ impl ReshapedCluster<'_> {
         Ok(true)
     }
 
-    /// Stops the nodes that were removed while they were down, and takes them out of the record. They have not heard of it,
-    /// so `up` has started them.
+    /// Stops the nodes that were removed while they were down, and deletes them from the record. They missed their
+    /// removal, so `up` has started them.
     async fn retire_removed(&mut self, status: &ClusterStatus) -> Result<(), CliError> {
         let is_absent = |node: &&NodeEntry| status.nodes.iter().all(|seen| seen.id != node.id);
         let mut absent: Vec<&NodeEntry> = self.record.nodes.iter().filter(is_absent).collect();

@@ -73,7 +73,7 @@ they are still there after an hour; --wait waits for them too."
 
 /// Time limit for the removal of a node whose successor has to catch up.
 const REMOVED_WITHIN: Duration = Duration::from_secs(30);
-/// Time after which a command says what it waits for.
+/// Time after which a command prints what it waits for.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 /// Interval between two looks at its progress.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
@@ -284,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_granted_and_not_done_is_never_said_to_be_so() {
+    fn a_granted_role_request_is_reported_as_pending_until_it_is_done() {
         let granted = |index, done| GrantedRoleRequest {
             node: "node-1".to_owned(),
             index,

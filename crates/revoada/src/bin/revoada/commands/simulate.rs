@@ -482,7 +482,7 @@ mod tests {
     use crate::output::assert_fits;
 
     #[test]
-    fn years_are_finite_and_some() {
+    fn the_number_of_years_is_positive_and_bounded() {
         for text in ["0", "-1", "NaN", "inf", "1e9", "ten", ""] {
             assert!(years(text).is_err(), "{text}");
         }

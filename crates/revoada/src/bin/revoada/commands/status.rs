@@ -450,7 +450,7 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
     }
 
     #[test]
-    fn clients_of_etcd_are_told_of_every_node_that_serves_them() {
+    fn the_endpoints_for_etcdctl_list_every_node_that_serves_the_etcd_api() {
         let mut status = example();
         assert_eq!(for_etcdctl(&status), "");
         for (node, port) in status.nodes.iter_mut().zip(1..3) {
@@ -472,7 +472,7 @@ node-3  worker         active  alive  standby  0    1m01s  0.1.0
     }
 
     #[test]
-    fn a_backend_that_is_another_system_is_told_with_how_it_is() {
+    fn an_external_backend_is_shown_with_its_health() {
         let mut status = example();
         status.backend = Some(revoada_store::HealthCheck {
             name: "nomad-http".to_owned(),
@@ -564,7 +564,7 @@ node-3  2026-12-24T03:00:01.250Z  quarantined (flapping: down 4 times within 10
     }
 
     #[test]
-    fn what_is_wrong_with_the_cluster_is_told_above_the_nodes() {
+    fn cluster_warnings_are_shown_above_the_nodes() {
         let mut status = example();
         status.warnings = vec![revoada_store::HealthCheck {
             name: "clocks".to_owned(),

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_namespace_those_that_name_none_are_meant() {
+    fn the_namespace_filter_defaults_to_resources_without_a_namespace() {
         let namespaces = |namespace: Option<&str>, all_namespaces| NamespaceFilterArguments {
             namespace: namespace.map(str::to_owned),
             all_namespaces,

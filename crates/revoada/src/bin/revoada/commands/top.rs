@@ -225,7 +225,7 @@ mod tests {
     use crate::commands::status::tests::example;
 
     #[test]
-    fn only_changes_are_told() {
+    fn only_status_changes_are_printed() {
         let mut seen = PrintedStatus::default();
         let mut status = example();
         assert_eq!(seen.changes(&status).len(), 4);

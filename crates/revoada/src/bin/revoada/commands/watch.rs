@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_that_was_cut_in_two_is_asked_for_again_and_told_once() {
+    fn a_partly_received_revision_is_requested_again_without_duplicate_events() {
         let mut position = WatchProgress::after(Some(5));
         assert!(position.is_new(&line(LineType::Added, 6, "a")));
         assert_eq!(position.resume_after(), Some(5));

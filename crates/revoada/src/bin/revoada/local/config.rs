@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_sections_of_a_config_take_is_known_before_there_is_a_cluster() {
+    fn node_arguments_are_validated_before_a_cluster_exists() {
         let folder = LocalClusterFolder::new(Path::new("/nowhere")).unwrap();
         let check = |arguments: &[&str]| {
             check_arguments(&folder, &arguments.iter().map(ToString::to_string).collect::<Vec<_>>())
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_was_added_by_hand_is_missed() {
+    fn fields_that_a_rewrite_of_the_config_would_drop_are_detected() {
         let edited = "name: a\nbackup: { every: 6h, to: /srv }\n";
         assert_eq!(lost_fields(edited, "name: b\nzone: c\n"), ["backup"]);
         assert_eq!(lost_fields("", "name: b\n"), [""; 0]);

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_up_is_told_who_runs_and_one_after_it_is_let_in() {
+    fn a_second_up_fails_with_the_pid_of_the_lock_holder_until_the_lock_is_released() {
         let dir = tempfile::tempdir().unwrap();
         let folder = LocalClusterFolder::new(dir.path()).unwrap();
         let held = UpLock::take(&folder).unwrap();

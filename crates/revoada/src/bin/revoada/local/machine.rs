@@ -316,7 +316,7 @@ impl MachineFolders {
             let hint = format!("`{}` lets the machine join again", self.command("join"));
             return CliError::new(ErrorKind::Unavailable, message).hint(hint);
         }
-        // An untrusted node says what to do instead.
+        // An untrusted node returns a hint at what to do instead.
         if let [only] = failures
             && let ClientError::Refused(failure) = &only.error
             && failure.kind == ErrorKind::Denied
@@ -338,7 +338,7 @@ impl MachineFolders {
             .iter()
             .any(|failed| matches!(failed.error, ClientError::Refused(_)))
         {
-            // It answers, says what is wrong, and tries again by itself.
+            // The node responds, reports the problem, and retries by itself.
             error.failure.message = "this machine's node is not serving at the moment".to_owned();
             error.hint = None;
         }

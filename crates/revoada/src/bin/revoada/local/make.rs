@@ -4,7 +4,7 @@
 //! Everything is made in `.forming` and synced; its `cluster.json`, written last there, says that it is complete. Then
 //! the parts move to their places, `cluster.json` last again. A next `up` that finds a complete `.forming` moves what
 //! is left in it; an incomplete one it throws away, since no node has ever run from it. Rejected: making each part in
-//! its place, where half a key file cannot be told from a damaged one.
+//! its place, where a half-written key file is indistinguishable from a damaged one.
 
 use std::fs;
 use std::io;
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn an_up_that_was_cut_off_before_it_was_complete_leaves_nothing_that_counts() {
+    fn the_incomplete_files_of_an_interrupted_up_are_discarded() {
         let (_dir, folder) = folder();
         fs::create_dir_all(folder.forming().join("nodes/node-1")).unwrap();
         fs::write(folder.forming().join("nodes/node-1/node.key"), "").unwrap();

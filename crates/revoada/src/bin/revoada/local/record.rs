@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_of_a_newer_build_is_refused_and_one_that_is_none_is_named() {
+    fn a_record_of_a_newer_version_is_refused_and_a_malformed_one_is_named_in_the_error() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cluster.json");
         assert!(LocalClusterRecord::read_file(&path).unwrap().is_none());

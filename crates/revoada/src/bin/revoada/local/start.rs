@@ -112,7 +112,7 @@ fn enter_own_session() -> io::Result<()> {
     }
     let error = io::Error::last_os_error();
     match error.raw_os_error() {
-        // Before Linux 5.11. All files of our own are closed by exec anyway; those of whoever called us then are not.
+        // Before Linux 5.11. Exec closes our own files anyway; those inherited from the parent then stay open.
         Some(libc::ENOSYS | libc::EINVAL) => Ok(()),
         _ => Err(error),
     }

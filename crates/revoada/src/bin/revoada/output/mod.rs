@@ -1,4 +1,4 @@
-//! What goes to stdout, in the format that was asked for, and nothing else.
+//! A command's output on stdout: the result in the requested format, and nothing else.
 //!
 //! All of stdout passes through [`FormattedOutput`]: it is the one place that knows the format, that writes whole documents,
 //! and that notices a reader who went away. Rejected: `println!`, which panics on a closed pipe and on a full disk.
@@ -219,6 +219,6 @@ fn unwritable(error: &serde_json::Error) -> CliError {
 
 /// Prints a line for people, on stderr.
 pub fn note(text: impl AsRef<str>) {
-    // Whoever closed stderr does not want to know; the command goes on.
+    // A closed stderr is not an error; the command continues.
     let _ = writeln!(io::stderr().lock(), "{}", text.as_ref());
 }

@@ -1,4 +1,4 @@
-//! Requests of etcd's KV service, and what their answers say.
+//! Requests to etcd's KV service, and the interpretation of their responses.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! What etcd guarantees of writes, reads and watches (etcd, *API guarantees*), on five real nodes whose leaders are killed and
-//! whose network falls apart, by the checkers of the simulation and by porcupine.
+//! etcd's guarantees for writes, reads and watches (etcd, *API guarantees*), on five real nodes under leader kills and
+//! network partitions. The checkers of the simulation and porcupine verify the histories.
 
 mod asking;
 mod watchers;
@@ -59,7 +59,7 @@ fn plans() -> Vec<Plan> {
             wants: full,
             ..plan.clone()
         },
-        // One that goes on where a bookmark says that it can.
+        // A watch that resumes from the revision of a progress notification.
         Plan {
             asks: true,
             answers_max: Some(25),
@@ -225,7 +225,7 @@ impl WatchObservations {
 }
 
 #[tokio::test]
-async fn what_etcd_guarantees_of_writes_and_watches_holds_while_leaders_are_killed() {
+async fn etcds_write_and_watch_guarantees_hold_while_leaders_are_killed() {
     let mut cluster = TestCluster::start_with_etcd("cluster-3m-nw", 5).await;
     let clients = Clients::start(cluster.etcd_endpoints(), 21);
     for _ in 0..3 {
@@ -243,7 +243,7 @@ async fn what_etcd_guarantees_of_writes_and_watches_holds_while_leaders_are_kill
 }
 
 #[tokio::test]
-async fn what_etcd_guarantees_of_writes_and_watches_holds_while_the_network_falls_apart() {
+async fn etcds_write_and_watch_guarantees_hold_during_network_partitions() {
     if let Some(reason) = Hosts::missing() {
         return not_run("the etcd face in partitions", &reason);
     }

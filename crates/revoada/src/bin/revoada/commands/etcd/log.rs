@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn an_output_that_is_full_takes_the_line_from_no_other() {
+    fn a_full_log_output_does_not_keep_a_line_from_the_others() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etcd.log");
         let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_zaps() {
+    fn log_lines_have_zaps_json_and_console_formats() {
         let line = logged(false);
         let object: Map<String, Value> = serde_json::from_str(&line).unwrap();
         let keys: Vec<&str> = object.keys().map(String::as_str).collect();

@@ -143,7 +143,7 @@ fn end_by(signal: Option<rustix::process::Signal>) -> ExitCode {
 #[allow(unsafe_code, reason = "no safe function restores a signal's default")]
 fn restore(signal: rustix::process::Signal) {
     // SAFETY: `signal(2)` with the default action touches no memory of this process, and nothing here relies on the
-    // handler that it takes away: the runtime that installed it is gone.
+    // handler that it removes: the runtime that installed it is gone.
     unsafe {
         libc::signal(signal.as_raw(), libc::SIG_DFL);
     }
@@ -193,7 +193,7 @@ fn refuse(error: &FlagError) -> ExitCode {
             (format!("{line}\n"), 1)
         }
     };
-    // Whoever closed stderr does not want to know.
+    // A closed stderr is not an error.
     let _ = std::io::stderr().write_all(text.as_bytes());
     ExitCode::from(code)
 }

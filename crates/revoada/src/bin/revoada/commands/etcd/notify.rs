@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn systemd_hears_of_it() {
+    fn readiness_is_sent_to_systemds_notify_socket() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();

@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn one_listens_on_addresses() {
+    fn a_listen_url_needs_an_ip_address_or_localhost() {
         let bind = |text: &str| EtcdUrl::parse(text).unwrap().bind();
         assert_eq!(bind("http://localhost:1"), Ok("127.0.0.1:1".parse().unwrap()));
         assert_eq!(bind("http://0.0.0.0:1"), Ok("0.0.0.0:1".parse().unwrap()));

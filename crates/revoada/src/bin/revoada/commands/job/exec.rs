@@ -71,7 +71,7 @@ fn handle(context: &CommandContext, message: Message) -> Result<Option<CommandEx
         message => serde_json::from_slice(&message.into_data()).unwrap_or_default(),
     };
     context.out.bytes(&frame_bytes(&frame["stdout"]["data"]))?;
-    // Whoever closed stderr does not want to know.
+    // A closed stderr is not an error.
     drop(io::stderr().lock().write_all(&frame_bytes(&frame["stderr"]["data"])));
     let code = u8::try_from(frame["result"]["exit_code"].as_i64().unwrap_or_default()).unwrap_or(1);
     Ok((frame["exited"] == true).then_some(CommandExit::Code(code)))

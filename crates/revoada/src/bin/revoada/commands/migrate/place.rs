@@ -556,7 +556,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_told_by_how_it_is_written() {
+    fn a_migration_source_or_target_is_recognized_by_its_syntax() {
         let etcd = |members: &str, prefix: Option<&str>| MigrationPlace::Etcd {
             members: members.to_owned(),
             prefix: prefix.map(str::to_owned),

@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn sides_differ_by_what_is_missing_what_is_different_and_what_is_only_there() {
+    fn a_diff_lists_missing_changed_and_extra_resources() {
         let wanted = resources(&[("A", "same", ""), ("A", "other", "x: 1"), ("A", "new", "")]);
         let there = resources(&[("A", "same", ""), ("A", "other", "x: 2"), ("A", "old", "")]);
         let found = difference(&wanted, &there);
@@ -548,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn the_target_says_what_is_somebody_elses_and_what_is_alike_though_it_is_said_otherwise() {
+    fn a_dry_run_on_the_target_classifies_resources_as_new_overwritten_or_unchanged() {
         let wanted = resources(&[
             ("A", "alike", ""),
             ("A", "new", ""),
@@ -584,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_with_its_namespace_or_its_kind_is_not_judged_before() {
+    fn a_resource_waits_for_its_namespace_and_its_crd() {
         let mut pod = resources(&[("Pod", "a", "")]).pop_first().unwrap().1;
         pod.reference.namespace = "prod".to_owned();
         let waits_for = |pod: &Resource, kind, name| {

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_given_up_when_its_heartbeat_ends_or_its_trial_does_not() {
+    fn a_program_is_killed_when_its_heartbeat_stops_or_its_trial_times_out() {
         let silent = "the new program did not serve for 60 s, and was killed".to_owned();
         assert_eq!(verdict(0), (60, silent.clone()));
         assert_eq!(verdict(80), (80, silent));

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_in_the_folder_before_it_is_written_and_then_that_alone() {
+    fn a_drawing_creates_no_file_until_it_is_written_and_leaves_no_temporary_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("x.svg");
         let drawing = DrawingFile::at(&path, &[]).unwrap();

@@ -164,7 +164,7 @@ pub fn nothing_to_undo(status: &RolloutStatus) -> Option<String> {
     ))
 }
 
-/// Remembers what a command has told of a rollout.
+/// Tracks the rollout progress that a command has already printed.
 #[derive(Default)]
 pub struct RolloutReporter {
     phase: Option<RolloutPhase>,
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_is_told_once() {
+    fn each_change_is_reported_once() {
         let trying = |served_ms| {
             let states = [RolloutNodeState::Trying { served_ms }, RolloutNodeState::Unknown];
             example(RolloutPhase::Trial, states)

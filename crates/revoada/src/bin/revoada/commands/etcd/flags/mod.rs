@@ -182,7 +182,7 @@ impl EtcdFlagValues {
                 continue;
             };
             let name = name.to_ascii_lowercase().replace('_', "-");
-            // Images set it to say what is in them (etcd: `configFromCmdLine`).
+            // Container images set it to their etcd version (etcd: `configFromCmdLine`).
             if name == "version" {
                 self.warnings
                     .push(format!("cannot set special environment variable {variable}"));
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_gos() {
+    fn flags_are_parsed_like_gos_flag_package() {
         let given = read(
             &[
                 "-name",
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_fills_what_no_flag_says() {
+    fn environment_variables_set_flags_that_are_not_on_the_command_line() {
         let given = read(
             &["--name=a"],
             &[("ETCD_DATA_DIR", "d"), ("ETCD_NONSENSE", "1"), ("HOME", "/")],
@@ -405,7 +405,7 @@ mod tests {
         assert!(given.warnings[0].contains("ETCD_NONSENSE"), "{:?}", given.warnings);
         let conflict = read(&["--name=a"], &[("ETCD_NAME", "b")]).unwrap_err();
         assert!(conflict.to_string().contains("shadowed"), "{conflict}");
-        // Images of etcd say by it what is in them.
+        // Container images of etcd set this variable to their version.
         let versioned = read(&["--name=a"], &[("ETCD_VERSION", "v3.6.16")]).unwrap();
         assert_eq!(versioned.switch("version"), Ok(false));
         assert!(
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_config_file_counts_alone() {
+    fn a_config_file_makes_flags_and_environment_variables_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etcd.yaml");
         let text = "name: f\nquota-backend-bytes: 42\nlog-outputs: [stderr, x.log]\nclient-transport-security:\n  \
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn a_config_file_may_have_what_etcd_overlooks_unless_that_would_open_access() {
+    fn a_config_file_may_have_fields_that_etcd_ignores_unless_that_would_open_access() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etcd.yaml");
         let of = |text: &str| {
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_is_warned_of_and_what_would_be_missed_is_refused() {
+    fn flags_without_effect_cause_a_warning_and_unsupported_ones_are_refused() {
         let given = read(
             &["--max-wals=9", "--enable-pprof", "--pre-vote=true", "--max-snapshots=5"],
             &[],
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_checked_of_flags_that_say_nothing_here_as_well() {
+    fn values_of_flags_without_effect_are_still_validated() {
         for (name, value, why) in [
             ("max-wals", "abc", "parse error"),
             ("enable-pprof", "yes", "parse error"),
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_is_besides_a_server_is_refused_with_what_does_it() {
+    fn the_gateway_and_grpc_proxy_subcommands_are_refused_with_an_alternative() {
         for program in ["gateway", "grpc-proxy"] {
             let refused = read(&[program, "start", "--endpoints=a:1"], &[])
                 .unwrap_err()

@@ -7,7 +7,7 @@ pub enum FlagTreatment {
     Honoured,
     /// It is ignored, which does no harm; the reason.
     Ignored(&'static str),
-    /// It is not supported, and whoever sets it relies on it; the reason.
+    /// The flag is unsupported, and a user who sets it relies on its effect. Holds the reason.
     Refused(&'static str),
 }
 
@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_stand_in_order_and_switches_have_booleans() {
+    fn flags_are_sorted_and_only_switches_have_boolean_defaults() {
         assert!(FLAGS.is_sorted_by_key(|flag| flag.name));
         for flag in FLAGS {
             assert_eq!(

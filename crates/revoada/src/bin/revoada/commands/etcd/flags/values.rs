@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_are_gos() {
+    fn integers_are_parsed_with_gos_syntax() {
         for (text, number) in [
             ("8589934592", 8 << 30),
             ("8_589_934_592", 8 << 30),

@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_set_is_etcds_default() {
+    fn unset_flags_have_etcds_defaults() {
         let settings = settings(&[]).unwrap();
         assert_eq!(settings.data_dir, Path::new("default.etcd"));
         assert_eq!(
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_said_in_etcds_words() {
+    fn invalid_settings_are_refused_with_etcds_messages() {
         let cluster = "--initial-cluster=a=http://localhost:2380,b=http://localhost:2381";
         settings(&["--name=a", cluster]).unwrap().group.unwrap();
         for (arguments, expected) in [
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn roots_make_clients_show_certificates_and_made_ones_believe_anyone() {
+    fn a_trusted_ca_requires_client_certificates_and_auto_tls_trusts_any_peer() {
         let dir = tempfile::tempdir().unwrap();
         let file = |name: &str| dir.path().join(name);
         let flag = |flag: &str, name: &str| format!("--{flag}={}", file(name).display());
@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn the_face_is_told_what_the_flags_say() {
+    fn flags_are_validated_and_converted_to_etcd_api_options() {
         let options = |arguments: &[&str]| settings(arguments).map(|settings| settings.options);
         assert_eq!(
             options(&["--quota-backend-bytes=0"]).unwrap().quota_bytes,
