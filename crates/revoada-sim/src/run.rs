@@ -181,7 +181,7 @@ pub(crate) fn cluster_file(options: &SimulationOptions, pace: ClusterPace) -> Si
     ] {
         *cadence = pace.stretched(*cadence);
     }
-    let declaration = ClusterDeclaration::validate(draft).expect("what is prescribed is proved");
+    let declaration = ClusterDeclaration::validate(draft).expect("a prescribed declaration is valid");
     let initial_members = keys
         .iter()
         .enumerate()

@@ -22,7 +22,7 @@ fn draft(topology: &str) -> DraftDeclaration {
 }
 
 fn declaration(topology: &str) -> ClusterDeclaration {
-    ClusterDeclaration::validate(draft(topology)).expect("coherent")
+    ClusterDeclaration::validate(draft(topology)).expect("valid")
 }
 
 fn cluster_file(topology: &str, count: u8) -> ClusterFile {
@@ -73,7 +73,7 @@ fn the_first_voters_are_spread_as_the_strategy_places_them() {
     for (placement, expected) in cases {
         let mut draft = draft("quorum-3m");
         draft.strategy.placement = placement;
-        let declaration = ClusterDeclaration::validate(draft).expect("coherent");
+        let declaration = ClusterDeclaration::validate(draft).expect("valid");
         let cluster_file = ClusterFile::validate(declaration, standing.clone(), None).expect("a cluster file");
         assert_eq!(voters(&cluster_file), expected, "{placement:?}");
     }
@@ -84,7 +84,7 @@ fn a_declared_witness_is_an_initial_voter_and_must_be_an_initial_member() {
     let mut draft = draft("pair");
     draft.topology = Arc::new(Pair::with_witness("node-4"));
     draft.strategy.consensus.size = 3;
-    let declaration = ClusterDeclaration::validate(draft).expect("coherent");
+    let declaration = ClusterDeclaration::validate(draft).expect("valid");
     let cluster_file = ClusterFile::validate(declaration.clone(), initial_members(4), None).expect("a cluster file");
     assert_eq!(voters(&cluster_file), "node-1 node-2 node-4");
     let error = ClusterFile::validate(declaration, initial_members(3), None).expect_err("no witness");

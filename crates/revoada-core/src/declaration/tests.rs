@@ -83,5 +83,5 @@ fn codes(file: &Value) -> String {
 }
 
 fn validated(file: &Value) -> ClusterDeclaration {
-    judged(file).into_result().expect("coherent")
+    judged(file).into_result().expect("valid")
 }

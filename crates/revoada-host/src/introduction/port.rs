@@ -101,8 +101,8 @@ impl IntroductionServer {
         self.known.write().pins = Some(pins.clone());
     }
 
-    /// Sets the identity of a member that was introduced before, as the node with this key. `cluster_file` is its cluster
-    /// file, if it is an initial member.
+    /// Sets the identity of a member that was introduced before, as the node with this key. Only an initial member has a
+    /// `cluster_file`.
     pub fn returned(&self, pins: &MemberIdentity, node: NodeId, cluster_file: Option<&ClusterFile>) {
         self.pinned(pins);
         let Some((cluster_file, group)) =
@@ -125,7 +125,7 @@ impl IntroductionServer {
     }
 
     /// Answers an initial member with this member's own identity.
-    fn found(&self, word: &InitialMemberMessage) -> Result<InitialMemberMessage, IntroductionRefusal> {
+    fn meet_initial_member(&self, word: &InitialMemberMessage) -> Result<InitialMemberMessage, IntroductionRefusal> {
         let known = self.known.read();
         let later = || refuse(IntroductionRefusalKind::Later, "this member is starting");
         let mine = known.initial_member.as_ref().ok_or_else(later)?;
@@ -236,7 +236,7 @@ fn router(introductions: Arc<IntroductionServer>) -> Router {
     Router::new()
         .route(
             FOUND,
-            post(async |State(us): Us, Json(word): Json<InitialMemberMessage>| answer(us.found(&word))),
+            post(async |State(us): Us, Json(word): Json<InitialMemberMessage>| answer(us.meet_initial_member(&word))),
         )
         .route(
             JOIN,

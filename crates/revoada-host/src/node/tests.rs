@@ -274,7 +274,7 @@ async fn a_node_alone_boots_serves_stops_and_boots_again() {
         };
         timeout(SOON, bootstrapped)
             .await
-            .expect("a cluster of one forms by itself");
+            .expect("a single node bootstraps by itself");
         stop.cancel();
         assert!(matches!(
             timeout(SOON, node).await.unwrap().unwrap(),
@@ -526,7 +526,7 @@ async fn bootstrap(all: &[NodeOptions]) -> Vec<NodeServices> {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(SOON, bootstrapped).await.expect("the cluster forms");
+    timeout(SOON, bootstrapped).await.expect("the cluster bootstraps");
     nodes
 }
 

@@ -17,7 +17,7 @@ const TOPOLOGIES: [&str; 5] = ["solo", "quorum-3m", "cluster-3m-nw", "mesh-all-p
 
 fn declared(topology: &str, nodes: usize) -> ClusterDeclaration {
     let draft = prescribed_for(topology, nodes).expect("it is prescribed");
-    ClusterDeclaration::validate(draft).expect("it is coherent")
+    ClusterDeclaration::validate(draft).expect("it is valid")
 }
 
 fn options(nodes: usize, faults: Faults) -> Options {

@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn the_prescribed_cluster_takes_as_long_as_was_measured() {
         let draft = prescribed_for("cluster-3m-nw", 5).expect("it is prescribed");
-        let declaration = ClusterDeclaration::validate(draft).expect("it is coherent");
+        let declaration = ClusterDeclaration::validate(draft).expect("it is valid");
         let cluster_file = super::super::cluster_file_of(&declaration, 5, 0).expect("five nodes are enough");
         let timing = Timing::of(&cluster_file);
         // docs/benchmarks.md: kill-leader, write gap p50; kill-control-plane, p50.

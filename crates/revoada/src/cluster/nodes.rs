@@ -102,7 +102,7 @@ impl EmbeddedNodes {
                 }
                 cluster_file
             }
-            Err(_) => found(declaration, &folder, nodes)?,
+            Err(_) => create_cluster_file(declaration, &folder, nodes)?,
         };
         let reserved: std::io::Result<Vec<_>> = cluster_file
             .initial_members()
@@ -338,7 +338,11 @@ fn spawn(options: NodeOptions, stop: CancellationToken) -> Result<EmbeddedNodeTh
 }
 
 /// Creates the keys and the cluster file. That file is written last: without it the folder contains no cluster.
-fn found(declaration: &ClusterDeclaration, folder: &Path, nodes: usize) -> Result<ClusterFile, ClusterRuntimeError> {
+fn create_cluster_file(
+    declaration: &ClusterDeclaration,
+    folder: &Path,
+    nodes: usize,
+) -> Result<ClusterFile, ClusterRuntimeError> {
     let unusable = |source| ClusterRuntimeError::Folder {
         path: folder.to_owned(),
         source,

@@ -52,16 +52,16 @@ topology = { "kind" = "cluster-3m-nw" }
     let whole = check(CONTRACT.as_bytes(), None)
         .expect("YAML")
         .into_result()
-        .expect("coherent");
+        .expect("valid");
     for text in [short, hcl] {
         let other = check(text.as_bytes(), None)
             .expect("a document")
             .into_result()
-            .expect("coherent");
+            .expect("valid");
         assert_eq!(other.digest(), whole.digest());
         assert_eq!(other.canonical_json(), whole.canonical_json());
     }
-    let prescribed = ClusterDeclaration::validate(prescribed_for("cluster-3m-nw", 5).expect("five")).expect("coherent");
+    let prescribed = ClusterDeclaration::validate(prescribed_for("cluster-3m-nw", 5).expect("five")).expect("valid");
     assert_eq!(prescribed, whole);
 }
 
@@ -450,7 +450,7 @@ proptest! {
             prop_assert_eq!(again.id(), declaration.id());
         }
         let stored = check_existing(declaration.canonical_json().as_bytes(), None).expect("JSON").into_result();
-        prop_assert_eq!(stored.expect("coherent").canonical_json(), declaration.canonical_json());
+        prop_assert_eq!(stored.expect("valid").canonical_json(), declaration.canonical_json());
     }
 
     #[test]

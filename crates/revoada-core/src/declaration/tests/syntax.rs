@@ -156,7 +156,7 @@ fn the_format_is_recognised_by_name_and_by_content() {
         let again = check(declaration.render(format).as_bytes(), None)
             .expect("recognised")
             .into_result();
-        assert_eq!(again.expect("coherent").digest(), declaration.digest(), "{format}");
+        assert_eq!(again.expect("valid").digest(), declaration.digest(), "{format}");
     }
 }
 
@@ -224,7 +224,7 @@ fn a_yaml_number_that_begins_with_a_zero_is_octal() {
              topology: {{kind: quorum-3m}}\nstrategy: {{standbys: {number}}}\n"
         );
         let declaration = check(text.as_bytes(), None).expect("YAML").into_result();
-        assert_eq!(declaration.expect("coherent").strategy().standbys, 8, "{number}");
+        assert_eq!(declaration.expect("valid").strategy().standbys, 8, "{number}");
     }
 }
 

@@ -546,7 +546,7 @@ fn a_draft_built_in_code_is_validated_like_a_file() {
     wrong.strategy.membership.phi_threshold = f64::NAN;
     wrong.strategy.consensus.heartbeat = Duration::MAX;
     wrong.strategy.consensus.size = 4;
-    let error = ClusterDeclaration::validate(wrong).expect_err("not coherent");
+    let error = ClusterDeclaration::validate(wrong).expect_err("not valid");
     let codes: Vec<&str> = error.findings.iter().map(|finding| finding.code.name()).collect();
     assert_eq!(
         codes.join(" "),
@@ -559,7 +559,7 @@ fn a_draft_built_in_code_is_validated_like_a_file() {
             .starts_with("the declaration is invalid: name: \"a b\" is not a name")
     );
 
-    let validated = ClusterDeclaration::validate(draft()).expect("coherent");
+    let validated = ClusterDeclaration::validate(draft()).expect("valid");
     assert_eq!(validated.digest(), super::validated(&base()).digest());
     assert_eq!(validated, super::validated(&base()));
 }
@@ -648,7 +648,7 @@ fn the_prescribed_declaration_is_adapted_to_topology_and_nodes() {
     ] {
         let draft = prescribed_for(name, nodes).expect(name);
         assert_eq!(draft.strategy.consensus.size, size, "{name}");
-        ClusterDeclaration::validate(draft).expect("what is prescribed is coherent");
+        ClusterDeclaration::validate(draft).expect("a prescribed declaration is valid");
     }
     let error = prescribed_for("phalanx", 4).expect_err("five");
     assert_eq!(error.to_string(), "phalanx requires at least 5 nodes, not 4");
@@ -670,7 +670,7 @@ fn the_public_constructors_give_the_expected_names_and_values() {
         Duration::from_secs(2)
     );
     let declared = |topology: Arc<dyn TopologyStrategy>| {
-        ClusterDeclaration::validate(DraftDeclaration { topology, ..draft() }).expect("coherent")
+        ClusterDeclaration::validate(DraftDeclaration { topology, ..draft() }).expect("valid")
     };
     assert_eq!(declared(Arc::new(Quorum3M)).topology().name(), "quorum-3m");
     assert_eq!(declared(Arc::new(Cluster3MNW)).witness(), None);

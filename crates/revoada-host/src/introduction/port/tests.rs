@@ -72,7 +72,7 @@ impl StartingMember {
         }
     }
 
-    async fn found(&self, group: &InitialCluster) -> Result<MemberIdentity, meet::GroupBootstrapError> {
+    async fn introduce(&self, group: &InitialCluster) -> Result<MemberIdentity, meet::GroupBootstrapError> {
         let limit = Duration::from_secs(20);
         let bootstrapped = meet::initial_members(self.folder.path(), group, &self.url, &self.key, &self.introductions);
         tokio::time::timeout(limit, bootstrapped).await.unwrap()
@@ -121,7 +121,7 @@ async fn members_that_have_only_peer_urls_agree_on_one_cluster_file() {
     };
     for tls in [&PeerTls::default as &dyn Fn() -> PeerTls, &mutual] {
         let (members, group) = three(tls).await;
-        let all = members.iter().map(|member| member.found(&group));
+        let all = members.iter().map(|member| member.introduce(&group));
         let pins: Vec<MemberIdentity> = futures::future::join_all(all)
             .await
             .into_iter()
@@ -204,20 +204,20 @@ async fn a_peer_whose_common_name_is_not_allowed_is_refused() {
 #[tokio::test]
 async fn a_member_that_lost_its_key_fails_as_already_bootstrapped() {
     let (mut members, group) = three(PeerTls::default).await;
-    let all = members.iter().map(|member| member.found(&group));
+    let all = members.iter().map(|member| member.introduce(&group));
     futures::future::join_all(all)
         .await
         .into_iter()
         .for_each(|pins| drop(pins.unwrap()));
     members[2].key = NodeKey::from_seed([9; 32]);
-    let error = members[2].found(&group).await.unwrap_err();
+    let error = members[2].introduce(&group).await.unwrap_err();
     assert!(
         matches!(error, meet::GroupBootstrapError::Bootstrapped { .. }),
         "{error}"
     );
     // One that was only late is admitted.
     members[2].key = NodeKey::from_seed([3; 32]);
-    members[2].found(&group).await.unwrap();
+    members[2].introduce(&group).await.unwrap();
 }
 
 #[tokio::test]
@@ -235,7 +235,7 @@ async fn a_member_of_another_group_is_waited_for() {
         &members[0].key,
         &members[0].introductions,
     );
-    let others = futures::future::join(members[1].found(&other), members[2].found(&other));
+    let others = futures::future::join(members[1].introduce(&other), members[2].introduce(&other));
     tokio::select! {
         _ = waits => panic!("it made a cluster file of members that were started for another group"),
         () = async { tokio::time::timeout(Duration::from_millis(500), others).await.unwrap_err(); } => {}
@@ -258,7 +258,7 @@ async fn idle_connections_do_not_block_the_bootstrap() {
         ]),
         token: "t".to_owned(),
     };
-    let (one, two) = futures::future::join(member.found(&group), other.found(&group)).await;
+    let (one, two) = futures::future::join(member.introduce(&group), other.introduce(&group)).await;
     assert_eq!(one.unwrap().members, two.unwrap().members);
     assert_eq!(silent.len(), limits::HANDSHAKES_MAX);
 }

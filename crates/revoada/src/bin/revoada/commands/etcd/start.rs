@@ -73,7 +73,7 @@ pub enum MemberStartError {
     Pins(#[from] MemberIdentityError),
     /// The initial members could not be introduced to each other.
     #[error("discovery failed")]
-    Found(#[from] GroupBootstrapError),
+    Bootstrap(#[from] GroupBootstrapError),
     /// The existing members did not accept this one.
     #[error("cannot join")]
     Join(#[from] JoinError),
