@@ -177,8 +177,9 @@ fn non_finite_yaml_numbers_are_reported_as_out_of_range() {
         let findings = check(text.as_bytes(), Some(DeclarationFormat::Yaml))
             .expect("YAML")
             .findings;
+        let mut out_of_range = findings.iter().filter(|f| f.code == FindingCode::NumberOutOfRange);
         assert!(
-            findings.iter().any(|f| f.code == FindingCode::NumberOutOfRange),
+            out_of_range.any(|f| f.path == "strategy.consensus.size"),
             "{number}: {findings:?}"
         );
         assert!(
