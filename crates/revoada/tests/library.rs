@@ -335,3 +335,41 @@ async fn a_cluster_answers_and_starts_again_after_a_node_was_removed() {
     cluster.start().await.unwrap();
     cluster.get(&applied[0].reference).await.unwrap();
 }
+
+#[test]
+#[allow(deprecated)]
+fn a_program_with_the_names_of_earlier_releases_works() {
+    use revoada::ClusterCoherenceError;
+    use revoada::core::NodeId;
+    use revoada::core::genesis::GenesisError::TooFewFounders;
+    use revoada::core::genesis::{Genesis, GenesisParseError, InitialMember};
+    // These only have to exist.
+    #[expect(unused_imports)]
+    use revoada::{
+        core::limits::{
+            FORMATION_PATIENCE_MS, FORMATION_PAUSE_MS, FORMATION_PAUSE_MS_MAX, FORMATION_REFUSED_PAUSE_MS_MAX,
+            FORMATION_UNVOUCHED_PAUSE_MS_MAX,
+        },
+        node::introduction::{FoundError, meet::founders},
+        node::{Node, Running, Stopped},
+        store::admin::{History, Wish, WishGranted},
+        store::{Applied, Deleted, Got, Listing, Restored, Snapshotted},
+    };
+
+    let declaration = |topology| -> Result<_, ClusterCoherenceError> {
+        ClusterDeclaration::prove(prescribed_for(topology, 3).unwrap())
+    };
+    // The base point of ed25519 is a valid public key.
+    let mut key = [0x66; 32];
+    key[0] = 0x58;
+    let members = || [(NodeId::from_bytes(key), InitialMember::named("node-1"))];
+
+    let refused = Genesis::prove(declaration("quorum-3m").unwrap(), members(), None);
+    assert!(
+        matches!(refused, Err(TooFewFounders { founders: 1, .. })),
+        "{refused:?}"
+    );
+    let genesis = Genesis::prove(declaration("solo").unwrap(), members(), None).unwrap();
+    let parsed: Result<Genesis, GenesisParseError> = Genesis::parse(genesis.render().as_bytes());
+    assert_eq!(parsed.unwrap().founders().len(), 1);
+}
