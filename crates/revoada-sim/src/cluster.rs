@@ -155,8 +155,8 @@ pub struct SimCluster {
 }
 
 impl SimCluster {
-    /// Creates machines that are off: one for each initial member in `cluster_file`, whose keys are `keys` in the order of
-    /// their places; a spare one behind them, for a copy of another node's key; and `newcomers` that can join.
+    /// Creates machines that are off: one for each initial member in `cluster_file`, whose keys are `keys` in the order
+    /// of their places; a spare one behind them, for a copy of another node's key; and `newcomers` that can join.
     pub fn new(
         seed: u64,
         pace: ClusterPace,

@@ -337,7 +337,7 @@ async fn a_cluster_answers_and_starts_again_after_a_node_was_removed() {
 }
 
 #[test]
-#[allow(deprecated)]
+#[allow(deprecated, reason = "the deprecated names are the subject")]
 fn a_program_with_the_names_of_earlier_releases_works() {
     use revoada::ClusterCoherenceError;
     use revoada::core::NodeId;
@@ -372,4 +372,6 @@ fn a_program_with_the_names_of_earlier_releases_works() {
     let genesis = Genesis::prove(declaration("solo").unwrap(), members(), None).unwrap();
     let parsed: Result<Genesis, GenesisParseError> = Genesis::parse(genesis.render().as_bytes());
     assert_eq!(parsed.unwrap().founders().len(), 1);
+    let path = revoada::node::introduction::MemberIdentity::genesis_path("data".as_ref());
+    assert_eq!(path.to_str(), Some("data/genesis.json"));
 }

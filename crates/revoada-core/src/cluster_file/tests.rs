@@ -278,7 +278,8 @@ proptest! {
         zones in proptest::collection::vec(proptest::option::of("[a-c]"), 12), token in proptest::option::of(any::<[u8; 32]>()),
     ) {
         let placed = initial_members(count).into_iter().zip(zones).map(|((id, initial_member), zone)| (id, InitialMember { zone, ..initial_member }));
-        let cluster_file = ClusterFile::validate(declaration(topology), placed, token.map(Digest::from_bytes)).expect("a cluster file");
+        let token_digest = token.map(Digest::from_bytes);
+        let cluster_file = ClusterFile::validate(declaration(topology), placed, token_digest).expect("a cluster file");
         let again = ClusterFile::parse(cluster_file.render().as_bytes()).expect("it was rendered");
         prop_assert_eq!(again.digest(), cluster_file.digest());
         prop_assert_eq!(again.initial_members(), cluster_file.initial_members());

@@ -6,9 +6,9 @@
 //! asks again ([`MemberIdentity`]).
 //!
 //! *Initial members* exchange their keys, and a digest of the token and of all members that each was started with
-//! ([`meet::initial_members`]). A member is done when all others have answered, and all of them build the same cluster file
-//! from the same answers. A member that loses its disk meanwhile, and with it its key, builds another one. At most one
-//! of the two cluster files has a majority, because each member uses only one.
+//! ([`meet::initial_members`]). A member is done when all others have answered, and all of them build the same cluster
+//! file from the same answers. A member that loses its disk meanwhile, and with it its key, builds another one. At most
+//! one of the two cluster files has a majority, because each member uses only one.
 //!
 //! *A member that is added later* sends its key to an existing one. That commits the key for the member with those
 //! URLs, once, and answers with the cluster file and all keys ([`meet::join`]).

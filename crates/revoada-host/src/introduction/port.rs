@@ -101,8 +101,8 @@ impl IntroductionServer {
         self.known.write().pins = Some(pins.clone());
     }
 
-    /// Sets the identity of a member that was introduced before, as the node with this key. Only an initial member has a
-    /// `cluster_file`.
+    /// Sets the identity of a member that was introduced before, as the node with this key. Only an initial member has
+    /// a `cluster_file`.
     pub fn returned(&self, pins: &MemberIdentity, node: NodeId, cluster_file: Option<&ClusterFile>) {
         self.pinned(pins);
         let Some((cluster_file, group)) =
